@@ -6,7 +6,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { Millis } from "../../core/ids.ts";
 import type { Consumer, Job, RunningJob, Worker, WorkOptions } from "../api.ts";
 import { backoffMs, isTemporary, policies } from "../call/retry.ts";
-import { onAcknowledged } from "./acknowledged.ts";
+import { acknowledgementOf } from "./acknowledgements.ts";
 import { JobIterator, type WorkerHost } from "./consume.ts";
 import type { JobAction } from "./settler.ts";
 import { parseDelay } from "./times.ts";
@@ -99,7 +99,8 @@ class JobWorker {
       cancel = clock.after(parseDelay(timeoutMs, "timeoutMs"), () => {
         cancel = clock.after(releaseWithinMs, this.#abandon);
         for (const attempt of this.#held) {
-          void this.#finish(attempt, "release", "");
+          // If this fails, the job is already finished, or its lease expires.
+          this.#settle(attempt, "release", "").catch(() => {});
           this.#abort(attempt, "cancelled", "its worker was stopped");
         }
         void this.#jobs.idle().then(this.#abandon);
@@ -168,7 +169,6 @@ class JobWorker {
         await this.#settle(attempt, "retry", parseDelay(afterMs), reason),
       release: () => this.#settle(attempt, "release", ""),
       fail: (reason: string) => this.#settle(attempt, "fail", reason),
-      [onAcknowledged]: () => this.#drop(attempt),
     });
     Object.defineProperty(job, "signal", { get: () => (attempt.abort ??= new AbortController()).signal });
     this.#held.add(attempt);
@@ -176,12 +176,17 @@ class JobWorker {
     return attempt;
   }
 
+  /** Waits for the transaction that acknowledges the job. Undefined if there is none. */
+  #dropIfAcknowledged(attempt: Attempt): Promise<void> | undefined {
+    return acknowledgementOf(attempt.job)?.then((isDone) => isDone ? this.#drop(attempt) : undefined);
+  }
+
   #drop(attempt: Attempt): void {
     this.#held.delete(attempt);
     this.#jobs.forget(attempt.job.id);
   }
 
-  #retry(attempt: Attempt, thrown: unknown): Promise<void> | undefined {
+  #retry(attempt: Attempt, thrown: unknown): Promise<void> {
     const { job, abort } = attempt;
     const { taking: { maxTries }, backoff } = this.#settings;
     const error = asError(thrown);
@@ -195,11 +200,14 @@ class JobWorker {
   }
 
   /** Settles the job, unless it is settled or lost. After an error, its lease expires. */
-  #finish(attempt: Attempt, ...action: Action): Promise<void> | undefined {
-    if (!this.#held.has(attempt)) return undefined;
-    return this.#settle(attempt, ...action).catch((error: unknown) =>
-      this.#report(asError(error), attempt.job)
-    );
+  async #finish(attempt: Attempt, ...action: Action): Promise<void> {
+    const committing = this.#dropIfAcknowledged(attempt);
+    if (committing !== undefined) await committing;
+    try {
+      if (this.#held.has(attempt)) await this.#settle(attempt, ...action);
+    } catch (error) {
+      this.#report(asError(error), attempt.job);
+    }
   }
 
   #settle(attempt: Attempt, ...[kind, more, reason]: Action): Promise<void> {
@@ -217,7 +225,8 @@ class JobWorker {
         const ageMs = now - attempt.renewedAt;
         // Renewals continue, for a handler that ignores its signal: the job may not have been redelivered.
         if (
-          ageMs + everyMs > leaseMs && this.#options.abortOnOutage !== false && !attempt.abort?.signal.aborted
+          ageMs + everyMs >= leaseMs && this.#options.abortOnOutage !== false &&
+          !attempt.abort?.signal.aborted
         ) {
           this.#report(
             this.#abort(attempt, "timeout", "its lease could not be renewed in time"),
@@ -232,10 +241,12 @@ class JobWorker {
 
   async #renew(attempt: Attempt, now: Millis): Promise<void> {
     attempt.isRenewing = true;
+    void this.#dropIfAcknowledged(attempt);
     try {
       await this.#jobs.settle({ id: attempt.job.id, kind: "extend", more: this.#settings.taking.leaseMs });
       attempt.renewedAt = now;
     } catch (error) {
+      await this.#dropIfAcknowledged(attempt);
       if (!this.#held.has(attempt) || isTemporary(error, policies.jobs)) return;
       this.#drop(attempt);
       (attempt.abort ??= new AbortController()).abort(error);

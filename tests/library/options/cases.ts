@@ -247,6 +247,10 @@ const own: Record<string, Case> = {
     await s.consumer.seek(3);
     await waits(s, {});
   },
+  async "consumer.take waitOnly"(s) {
+    expect((await s.call({ waitOnly: true })).jobs).toEqual([]);
+    expect(await s.consumer.info()).toMatchObject({ waiting: 3, leased: 0 });
+  },
   "consumer.settle done": leaves(({ job }) => ({ done: [job.id] }), { done: 1 }),
   "consumer.settle fail": leaves(({ job }) => ({ fail: [job.id] }), { failed: 1 }),
   "consumer.settle afterMs": leaves(({ job }) => ({ retry: [job.id], afterMs: minuteMs }), { delayed: 1 }),

@@ -1,0 +1,208 @@
+/** `log.work`, embedded and through the client. */
+import { describe, expect, spyOn, test } from "bun:test";
+import { type CarillonError, type JobLog, open, type RunningJob } from "../../mod.ts";
+import { failure } from "../harness/failure.ts";
+import { startServer } from "../harness/server.ts";
+import { elapse, until } from "../harness/until.ts";
+import { onVirtualTime } from "../harness/virtual_time.ts";
+
+onVirtualTime();
+
+type Intercept = (request: Request, pass: () => Promise<Response>) => Promise<Response>;
+
+/** `log` belongs to the handle under test, and `own` to the node. */
+async function queue(through: string, records: number, intercept: Intercept = (_, pass) => pass()) {
+  const node = await open();
+  const proxy = await startServer((request) => intercept(request, async () => await node.fetch(request)));
+  const carillon = through === "embedded" ? node : await open(proxy.url);
+  const own = node.log("jobs");
+  await own.create({ consumers: ["c"] });
+  if (records > 0) await own.appendAll(Array.from({ length: records }, (_, n) => `${n}`));
+  return {
+    carillon,
+    own,
+    log: carillon.log("jobs"),
+    info: () => own.consumer("c").info(),
+    reasons: async () =>
+      (await node.log("jobs-failed").read()).records.map((one) => one.json<{ reason: string }>().reason),
+    async [Symbol.asyncDispose]() {
+      await carillon.close();
+      await node.close();
+      await proxy[Symbol.asyncDispose]();
+    },
+  };
+}
+
+const busy = (ms: number): Promise<void> => elapse(ms, "the work of a job");
+const idle = (ms: number): Promise<void> => elapse(ms, "the workers wait");
+const aborted = ({ signal }: RunningJob): Promise<never> =>
+  new Promise((_, reject) => signal.addEventListener("abort", () => reject(signal.reason)));
+const triesIn = async (log: JobLog): Promise<number[]> =>
+  (await log.consumer("c").take({ limit: 9, waitMs: 100 })).jobs.map(({ tries }) => tries);
+
+describe.each(["embedded", "client"])("%s", (through) => {
+  test("a stop waits for the running jobs, renews their leases, and takes no others", async () => {
+    await using q = await queue(through, 5);
+    let begun = 0;
+    const worker = q.log.work("c", () => (begun++, busy(4_000)), { concurrency: 3, leaseMs: 1_000 });
+    await until("three jobs run", () => begun === 3);
+    const stopping = worker.stop();
+    await idle(3_000);
+    expect(await q.info()).toMatchObject({ leased: 3, waiting: 2 });
+    await stopping;
+    expect(await q.info()).toMatchObject({ done: 3, leased: 0 });
+    expect(await triesIn(q.own)).toEqual([1, 1]);
+  });
+
+  test("a stop that times out aborts and releases jobs whose handlers never end", async () => {
+    await using q = await queue(through, 2);
+    const jobs: RunningJob[] = [];
+    const { stop } = q.log.work("c", (job) => new Promise(() => jobs.push(job)), { concurrency: 3 });
+    await until("both jobs run", () => jobs.length === 2);
+    await stop({ timeoutMs: 100 });
+    expect(jobs.map(({ signal }) => signal.reason.code)).toEqual(["cancelled", "cancelled"]);
+    expect(await triesIn(q.own)).toEqual([1, 1]);
+  });
+
+  test("retries back off with jitter, and the dead letter has the last error", async () => {
+    await using q = await queue(through, 8);
+    const times = Array.from({ length: 8 }, (): number[] => []);
+    const options = { concurrency: 8, limit: 32, maxTries: 4, backoff: { maxMs: 2_000 }, onError() {} };
+    await q.log.work("c", ({ offset, tries }) => {
+      times[offset]!.push(Date.now());
+      throw offset === 0 ? { status: 500 } : new Error(`attempt ${tries}`);
+    }, options).stopped;
+    for (const [at, ms] of [1_000, 2_000, 2_000].entries()) {
+      const pauses = times.map((one) => one[at + 1]! - one[at]!);
+      for (const pause of pauses) expect(pause).toBeWithin(ms / 2, ms + 100);
+      expect(Math.max(...pauses) - Math.min(...pauses)).toBeGreaterThan(ms / 20);
+    }
+    expect((await q.reasons()).sort()).toEqual([...Array(7).fill("attempt 4"), '{"status":500}']);
+  });
+
+  test("a job that its handler settles is not acknowledged", async () => {
+    await using q = await queue(through, 2);
+    await q.log.work("c", (job) => job.offset === 0 ? job.retry(60_000) : job.fail("invalid"), { limit: 2 })
+      .stopped;
+    expect(await q.info()).toMatchObject({ done: 0, delayed: 1, failed: 1 });
+  });
+
+  test("a lost lease aborts the job's signal, is reported once, and the worker continues", async () => {
+    await using q = await queue(through, 2);
+    const codes: string[] = [];
+    await q.log.work(
+      "c",
+      (job) => job.offset === 0 && Promise.all([aborted(job), q.own.consumer("c").seek(1)]),
+      {
+        leaseMs: 1_000,
+        limit: 2,
+        onError: (error, job) => codes.push(`${(error as CarillonError).code} ${job?.offset}`),
+      },
+    ).stopped;
+    expect([codes, (await q.info()).done]).toEqual([["check-failed 0"], 1]);
+  });
+
+  test("the deletion of its log stops an idle worker with a warning", async () => {
+    await using q = await queue(through, 0);
+    using warn = spyOn(console, "warn").mockImplementation(() => {});
+    const log = q.carillon.log(through);
+    await log.create();
+    const worker = log.work("c", () => {}, { concurrency: 2 });
+    await idle(1_000);
+    await log.delete();
+    expect(await failure(worker.stopped)).toMatchObject({ code: "not-found" });
+    expect(warn.mock.calls).toEqual([[expect.stringContaining("has stopped")]]);
+  });
+
+  test("an idle worker gets a delayed job when it is due", async () => {
+    await using q = await queue(through, 0);
+    const began = Date.now();
+    await q.own.append("later", { delayMs: 2_000 });
+    await q.log.work("c", () => {}, { limit: 1 }).stopped;
+    expect(Date.now() - began).toBeWithin(2_000, 2_100);
+  });
+
+  test("invalid arguments throw", async () => {
+    await using q = await queue(through, 0);
+    expect(() => q.log.work("c", {} as never)).toThrow("must be a function");
+    for (const options of [{ concurrency: 0 }, { backoff: 5 }, { backoff: { delay: 5 } }, { leaseMs: -1 }]) {
+      expect(() => q.log.work("c", () => {}, options as never)).toThrow(Object.keys(options)[0]);
+    }
+  });
+});
+
+test("close() aborts the running jobs and ends their leases", async () => {
+  await using q = await queue("client", 1);
+  const jobs: RunningJob[] = [];
+  const worker = q.log.work("c", (job) => (jobs.push(job), aborted(job)), { concurrency: 2 });
+  await until("the job runs", () => jobs.length === 1);
+  await q.carillon.close();
+  await worker.stopped;
+  expect([jobs[0]!.signal.reason.code, await triesIn(q.own)]).toEqual(["closed", [2]]);
+});
+
+test.each([true, false])(
+  "a worker that is cut off aborts its job before the lease ends: %p",
+  async (abortOnOutage) => {
+    let isCut = false;
+    await using q = await queue(
+      "client",
+      1,
+      (_, pass) => isCut ? Promise.resolve(new Response("", { status: 503 })) : pass(),
+    );
+    const seen: boolean[] = [];
+    await q.log.work("c", async ({ signal }) => {
+      isCut = true;
+      for (const ms of [800, 150]) {
+        await busy(ms).then(() => seen.push(signal.aborted));
+      }
+      isCut = false;
+    }, { leaseMs: 1_000, limit: 1, abortOnOutage, onError() {} }).stopped;
+    expect([seen, (await q.info()).done]).toEqual([[false, abortOnOutage], 1]);
+  },
+);
+
+test.each([[100, 800], [5_000, 800], [5_000, 3_000]])(
+  "a stop that crosses a response costs no attempt, after a wait of %d ms and with a lag of %d ms",
+  async (waitMs, lagMs) => {
+    const stop = new AbortController();
+    await using q = await queue("client", 0, async (_, pass) => {
+      const response = await pass();
+      if (!(await response.clone().text()).includes('"tries"')) return response;
+      stop.abort();
+      await elapse(lagMs, "the response is on its way");
+      return response;
+    });
+    const worker = q.log.work("c", () => {}, { signal: stop.signal });
+    await idle(waitMs);
+    await q.own.append("job");
+    await worker.stopped;
+    await q.carillon.close();
+    expect(await triesIn(q.own)).toEqual([1]);
+  },
+);
+
+test("a job wakes one of twenty idle workers, and the next if that one is paused", async () => {
+  let [woken, stalls] = [0, false];
+  await using q = await queue("client", 0, async (request, pass) => {
+    const response = await pass();
+    if (request.headers.has("carillon-wait-only") && ++woken === 2 && stalls) await idle(1_000);
+    return response;
+  });
+  for (let left = 20; left > 0; left--) q.log.work("c", () => {});
+  await idle(1_000);
+  for (const expected of [[1, 1], [2, 3]]) {
+    await q.own.append("job");
+    await idle(500);
+    expect([(await q.info()).done, woken]).toEqual(expected);
+    stalls = true;
+  }
+});
+
+test("concurrent handlers share their requests", async () => {
+  let requests = 0;
+  await using q = await queue("client", 1_000, (_, pass) => (requests++, pass()));
+  await q.log.work("c", () => {}, { concurrency: 100, limit: 1_000 }).stopped;
+  expect((await q.info()).done).toBe(1_000);
+  expect(requests).toBeLessThan(30);
+});
