@@ -86,6 +86,8 @@ test("a tenant is placed although a region has failed with all moves in flight",
 test("a sign-up names the owner that is down, and one under its region's prefix needs no other", async () => {
   await using cluster = await start();
   const [node, client] = [cluster.node(iad), await cluster.client(iad)];
+  // A new cluster first moves its catalog of logs out of the first region.
+  await cluster.sleep(1_500);
   cluster.kill(fra);
   await cluster.sleep(3_000);
   await client.log("iad/tenant/1/events").create();
