@@ -8,6 +8,7 @@
 import type { Outcome } from "../core/errors.ts";
 import type { CallOptions, IdempotentOptions, Value, Version } from "./api/common.ts";
 import type { PrefixErasing } from "./api/erase.ts";
+import type { Erasing } from "./api/erasure.ts";
 import type { Inventory } from "./api/inventory.ts";
 import type { Kv } from "./api/kv.ts";
 import type { Appended, Log, LogInfo, LogsOptions } from "./api/log.ts";
@@ -23,6 +24,7 @@ export type * from "./api/kv.ts";
 export type * from "./api/log.ts";
 export type * from "./api/placement.ts";
 export type * from "./api/purge.ts";
+export type * from "./api/erasure.ts";
 export type * from "./api/queue.ts";
 export type * from "./api/revert.ts";
 export type * from "./api/status.ts";
@@ -133,7 +135,7 @@ export interface Carillon extends AsyncDisposable {
 }
 
 /** What the handle that `open` returns adds to `Carillon`. It is apart, so that programs' own implementations of that stay valid. */
-export interface Extensions extends Placement, Inventory, PrefixErasing {}
+export interface Extensions extends Placement, Erasing, Inventory, PrefixErasing {}
 
 /**
  * A handle whose reads have the consistency `session` by default: they reflect what the session has written and read, and

@@ -188,7 +188,7 @@ export interface Services
   stats(): ServiceStats;
   inventory(visibility?: LogVisibility): Inventory;
   rangeSizes(): readonly RangeSize[];
-  readonly movingMachines: Pick<Replicas, "kvs" | "logMoves">;
+  readonly movingMachines: Pick<Replicas, "kvs" | "logs" | "logMoves">;
   /** The history of each group of which this node has a store. */
   histories(): ReadonlyMap<GroupId, History>;
   /** See `Replicas.shedMessages`. */

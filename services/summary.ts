@@ -98,6 +98,7 @@ const keys = byOp({ ...kv, ...moves }, {
   },
   // It changes no entry.
   opPurge: () => null,
+  opPurgeThrough: () => null,
   // To an observer, it is a read-only transaction.
   opReadLock: (reader) => {
     reader.skip(1);

@@ -52,7 +52,11 @@ const subjects: readonly Subject[] = [
   subjectOf("Mirrors", "mirrors", ["mirror.ts", "edge/mirror/api.ts"]),
   subjectOf("Transactions", "transactions", ["services/api/txn.ts"]),
   subjectOf("Logs and queues", "logs", ["services/api/log.ts", "services/api/queue.ts"]),
-  subjectOf("Tenants", "tenants", ["services/api/placement.ts", "services/api/erase.ts"]),
+  subjectOf("Tenants", "tenants", [
+    "services/api/placement.ts",
+    "services/api/erasure.ts",
+    "services/api/erase.ts",
+  ]),
   subjectOf("State machines", "state-machines", [
     "state-machine.ts",
     "edge/state_machine/api.ts",
@@ -103,6 +107,7 @@ const handles: Readonly<Record<string, string>> = {
   Log: "log",
   Consumer: "consumer",
   Placement: "carillon",
+  Erasing: "carillon",
   PrefixErasing: "carillon",
   Inventory: "carillon",
   Admin: "admin",

@@ -5,6 +5,7 @@ import type { AdminService, DescribedEvent } from "../admin/api.ts";
 import { audited, auditedRequest } from "../admin/audited.ts";
 import { auditedKv } from "../admin/audited_kv.ts";
 import { localErase } from "../admin/erase.ts";
+import { localErasure } from "../admin/erasure.ts";
 import { type AdminSources, localAdmin } from "../admin/local.ts";
 import { localPlacement } from "../admin/placement.ts";
 import { checkedInventory } from "../library/inventory.ts";
@@ -22,7 +23,9 @@ import type { Backend } from "./service.ts";
 
 /** Returns a function that caches the backend of each caller. */
 export function callerBackends(
-  data: Omit<Backend, "admin" | "place" | "locate" | "erase" | keyof Inventory> & Pick<Services, "inventory">,
+  data:
+    & Omit<Backend, "admin" | "place" | "locate" | "erasure" | "erase" | keyof Inventory>
+    & Pick<Services, "inventory">,
   sources: AdminSources,
   policy: Policy,
 ): (caller: Caller) => Backend {
@@ -37,6 +40,7 @@ export function callerBackends(
       ...checkedInventory(() => data.inventory(logVisibility(allows))),
       kv: auditedKv(data.kv, () => sources.audit, identity),
       ...localPlacement(sources, identity),
+      erasure: (...args) => localErasure(sources.cluster, ...args),
       erase: localErase(sources, identity),
       backup: (options) =>
         sources.audit.record(

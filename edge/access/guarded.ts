@@ -26,6 +26,7 @@ import {
   intentOf,
   toAdminister,
   toBackUp,
+  toCheckErasure,
   toErase,
   toIdentify,
   toInspectAccess,
@@ -185,6 +186,10 @@ export class GuardedService implements Service {
 
   locate(...args: ArgsOf<Service, "locate">): ResultOf<Service, "locate"> {
     return this.#pipeline.call(() => toLocate(args[0]), [], (backend) => backend.locate(...args));
+  }
+
+  erasure(...args: ArgsOf<Service, "erasure">): ResultOf<Service, "erasure"> {
+    return this.#pipeline.call(() => toCheckErasure(args[0]), [], (backend) => backend.erasure(...args));
   }
 
   snapshot(...args: ArgsOf<Service, "snapshot">): ResultOf<Service, "snapshot"> {

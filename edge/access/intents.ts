@@ -1,5 +1,6 @@
 /** An intent describes a call before it runs. Authorization and admission see nothing else of it. */
 import type { Key } from "../../services/api.ts";
+import { parseErasureId } from "../../services/call/erasure_id.ts";
 import { type KeyRange, parseBound, parseRange } from "../../services/machines/keys.ts";
 import { kvOperations } from "../../services/operations/kv.ts";
 import { type Operation, optionsIn } from "../../services/operations/operation.ts";
@@ -129,6 +130,11 @@ export function toErase(prefix: string, unplace = false): Intent {
 export function toLocate(prefix: string): Intent {
   const { from, to } = parseRange({ prefix }, anyLength);
   return { needs: [{ resource: "keys", right: "locate", from, to }], kind: "read" };
+}
+
+export function toCheckErasure(id: string): Intent {
+  const { from, to } = parseErasureId(id);
+  return { needs: [{ resource: "keys", right: "locate", from, to }], kind: "read", waits: true };
 }
 
 function stepNeed(step: Step): Need {

@@ -38,6 +38,7 @@ import type {
   MoveRange,
   UnmetList,
 } from "./api.ts";
+import { withErasure } from "./erasure.ts";
 import { createToken, type CredentialSources, importCredentials, revokeCredential } from "./credentials.ts";
 import { skipLostRevisions } from "./lost_revisions.ts";
 import { quotaAdmin, type QuotaSources } from "./quotas.ts";
@@ -141,7 +142,7 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
           isDry(options),
           options?.pin,
           moverOf(options),
-        );
+        ).then((config) => withErasure(config, { keys: { from, to } }, group, isDry(options)));
       }
       return await control(options).movePrefix(
         range.prefix,
@@ -149,7 +150,7 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
         isDry(options),
         options?.pin,
         moverOf(options),
-      );
+      ).then((config) => withErasure(config, { prefix: range.prefix! }, group, isDry(options)));
     },
     cancelMoves: async (group, range, options) =>
       await change(cancelByOperator(boundsOf(range), group), options),
@@ -161,6 +162,8 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
         isDry(options),
         options?.pin,
         moverOf(options),
+      ).then((config) =>
+        withErasure(config, { logs: selectionOf(logs), source: logs.source }, group, isDry(options))
       ),
     cancelLogMoves: async (group, logs, options) =>
       await change(cancelLogsByOperator(selectionOf(logs), group, logs.source), options),

@@ -4,6 +4,7 @@ import type { Placement } from "../../services/api.ts";
 import type { PrefixPlacer } from "../cluster/controllers/prefix_placer.ts";
 import type { Identity } from "./api.ts";
 import { auditedRequest } from "./audited.ts";
+import { withErasure } from "./erasure.ts";
 import type { AdminSources } from "./local.ts";
 
 export function localPlacement(
@@ -24,7 +25,7 @@ export function localPlacement(
         region,
         options,
         (start) => audit.record(auditedRequest(caller, "place", prefix, { region }), start),
-      ),
+      ).then((placed) => withErasure(placed, { prefix }, region, options.dryRun)),
     locate: async (prefix, options = {}) => await placer().locate(prefix, options),
   };
 }

@@ -8,7 +8,7 @@ import type { Output } from "./io/output.ts";
 export const families: readonly (readonly [title: string, names: readonly string[]])[] = [
   ["Start", ["dev", "demo", "init", "cert", "start", "deploy", "rollout"]],
   ["Data", ["kv", "lock", "log", "queue", "machine", "txn", "multicast", "erase", "backup", "etcd"]],
-  ["Inspect", ["status", "links", "doctor", "usage", "events", "config", "journal", "version"]],
+  ["Inspect", ["status", "links", "doctor", "usage", "events", "erasure", "config", "journal", "version"]],
   ["Operate", ["nodes", "regions", "global", "groups", "keys", "place", "locate", "recover", "upgrade"]],
   ["Access", ["token", "issuer", "quota", "audit"]],
   ["Shell", ["completion"]],

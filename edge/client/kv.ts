@@ -270,6 +270,7 @@ class RemoteKv implements PurgingKv {
         position: textOf(result, "position"),
         groups: result["groups"] as string[],
         ...Array.isArray(result["warnings"]) && { warnings: result["warnings"] },
+        ..."erasure" in result && { erasure: textOf(result, "erasure") },
       }),
     }).catch((error: unknown) => {
       throw explainMissingRoute(error, "purge these keys", "joining");

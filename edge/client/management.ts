@@ -4,6 +4,7 @@ import type { Admin } from "../admin/api.ts";
 import { validated } from "../library/validated_admin.ts";
 import { remoteAdmin } from "./admin.ts";
 import { remoteErase } from "./erase.ts";
+import { remoteErasing } from "./erasure.ts";
 import { remoteInventory } from "./inventory.ts";
 import { remotePlacement } from "./placement.ts";
 import type { Transport } from "./transport.ts";
@@ -16,6 +17,7 @@ export function managementOf(transport: Transport): Management {
   return {
     ...validated(remoteAdmin(transport)),
     ...remotePlacement(transport),
+    ...remoteErasing(transport),
     erase: remoteErase(transport),
     prefixUsage,
     ...listings,

@@ -81,6 +81,7 @@ export function managementMethods(transport: Transport, { management }: Parts): 
     queues: call,
     place: call,
     locate: call,
+    erasure: call,
     erase: call,
   };
   return Object.fromEntries(

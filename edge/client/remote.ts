@@ -142,6 +142,7 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Extens
   readonly queues: Extensions["queues"];
   readonly place: Extensions["place"];
   readonly locate: Extensions["locate"];
+  readonly erasure: Extensions["erasure"];
   readonly erase: Extensions["erase"];
   readonly #transport: Transport;
   readonly #onClose: (() => Promise<void>) | undefined;
@@ -186,7 +187,7 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Extens
     };
     super(calls, path.platform, "client");
     this.#transport = transport;
-    const { place, locate, erase, prefixUsage, largest, queues, ...admin } = managementMethods(
+    const { place, locate, erasure, erase, prefixUsage, largest, queues, ...admin } = managementMethods(
       transport,
       parts,
     );
@@ -196,6 +197,7 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Extens
     this.queues = queues;
     this.place = place;
     this.locate = locate;
+    this.erasure = erasure;
     this.erase = erase;
     this.#onClose = onClose;
   }

@@ -12,7 +12,7 @@ import {
   type Topology,
 } from "../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../core/view.ts";
-import type { CallOptions } from "../../services/api.ts";
+import type { CallOptions, Erasing } from "../../services/api.ts";
 import { currentLevel } from "../../services/call/command_levels.ts";
 import { carrying, type Effects } from "../../services/call/effects.ts";
 import { partitionsOf } from "../../services/call/partitions.ts";
@@ -101,6 +101,7 @@ export interface ControlOptions {
   readonly homesOf?: (selection: LogSelection) => Promise<readonly GroupId[]>;
   readonly placer?: PrefixPlacer | undefined;
   readonly eraser?: Eraser | undefined;
+  readonly erasures?: Erasing;
   readonly restores: RestoreSteps;
   readonly announceRestore?: (options: CallOptions, replaces: boolean) => Promise<boolean>;
   readonly finishUpgrade?: (lost: readonly string[], options: CallOptions) => Promise<number>;
@@ -136,6 +137,10 @@ export class ClusterControl {
       logMoves: [],
       ...pendingLists(awaitedPolicies(topology)),
     }, survivalsNow(topology, this.#options.view()));
+  }
+
+  get erasures(): Erasing | undefined {
+    return this.#options.erasures;
   }
 
   /** Undefined if the cluster has no configuration group. */

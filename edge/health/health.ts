@@ -56,6 +56,7 @@ export interface ErasureHealth {
   readonly waitsFor:
     | "watches"
     | "history"
+    | "retention"
     | "data files"
     | "checkpoints"
     | "moves"

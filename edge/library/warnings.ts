@@ -58,6 +58,7 @@ export function checked(
       return placed;
     },
     locate: (...args) => carillon.locate(...args),
+    erasure: (...args) => carillon.erasure(...args),
     erase: (...args) => carillon.erase(...args),
     admin: checkedAdmin(carillon.admin),
     fetch: carillon.fetch,

@@ -17,7 +17,7 @@ import { ClusterCheck } from "../cluster/check/check.ts";
 import { ConfigFile } from "../cluster/store/config_file.ts";
 import { ConfigStore } from "../cluster/store/config_store.ts";
 import { ClusterControl } from "../cluster/control.ts";
-import { type ClusterDocument, publicKeysOf } from "../cluster/document/document.ts";
+import { type ClusterDocument, initialDocument, publicKeysOf } from "../cluster/document/document.ts";
 import { announcementOf } from "../cluster/recovery/losses.ts";
 import { advanceJobs } from "../cluster/changes/move_jobs.ts";
 import { withNewGroups } from "../cluster/changes/new_groups.ts";
@@ -40,6 +40,7 @@ import { sleep } from "../util/timer.ts";
 import { Balancing, type BalancingOptions } from "./balancing.ts";
 import { DiskRegistry } from "./disk_registry.ts";
 import type { OwnIdentity } from "./identity.ts";
+import { Erasures } from "./erasures.ts";
 import { LeftReplicas } from "./left_replicas.ts";
 import type { PublicKeys } from "./options.ts";
 import { PeerReports, type Reporter } from "./peer_reports.ts";
@@ -61,7 +62,7 @@ export interface ClusterAgentOptions {
   readonly identity: OwnIdentity | null;
   readonly node: RunningNode;
   readonly services: Services;
-  readonly checkpoints: Pick<Checkpoints, "makeAll" | "forgetOthers" | "erasure">;
+  readonly checkpoints: Pick<Checkpoints, "makeAll" | "forgetOthers" | "erasure" | "erasureReport">;
   /** The keys from the local configuration. */
   readonly keys: PublicKeys;
   readonly servesEtcd?: boolean;
@@ -85,6 +86,7 @@ export class ClusterAgent {
   readonly #placer: PrefixPlacer | undefined;
   readonly #diskRegistry: DiskRegistry | null;
   readonly #leftReplicas: LeftReplicas;
+  readonly #erasures: Erasures;
   readonly #file: ConfigFile | null;
   #keys: PublicKeys;
   /** The last error of saving a document that was in effect already. */
@@ -215,6 +217,13 @@ export class ClusterAgent {
       lost: () => lostIn(view()),
       after,
     });
+    this.#erasures = new Erasures({
+      context: services.context,
+      disk,
+      document: async (signal) => await this.#configStore?.current(signal) ?? initialDocument(topology, {}),
+      homesOf,
+      report: (query) => checkpoints.erasureReport(query),
+    });
     const check = new ClusterCheck({ services, configStore: this.#configStore, topology, view, log });
     this.#lossChecker = this.#configStore &&
       new LossChecker({ configStore: this.#configStore, check, view, host: runtime, log });
@@ -254,6 +263,7 @@ export class ClusterAgent {
         report: this.unmet.reporter(),
         log,
       }),
+      erasures: this.#erasures,
       newToken: () => {
         const validMs = inviteMs - Math.round(node.orderer.timekeeping.times().error / 1_000);
         const { token, listing } = newToken(runtime, runtime.clock.unixMs() + validMs);
@@ -291,6 +301,7 @@ export class ClusterAgent {
     this.health.close();
     this.unmet.close();
     this.#leftReplicas.close();
+    this.#erasures.close();
     this.#reconciler?.close();
     this.balancing?.close();
     this.#lossChecker?.close();

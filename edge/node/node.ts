@@ -11,6 +11,7 @@ import { adminGrants } from "../access/rights.ts";
 import { Tokens } from "../access/tokens.ts";
 import type { Admin } from "../admin/api.ts";
 import { audited } from "../admin/audited.ts";
+import { localErasure } from "../admin/erasure.ts";
 import { localAdmin } from "../admin/local.ts";
 import { auditedKv } from "../admin/audited_kv.ts";
 import { inProcessAdmin } from "../client/admin.ts";
@@ -296,6 +297,7 @@ export class LocalNode implements LocalCarillon, Extensions {
   readonly place: Extensions["place"] = (...args) => this.#tenancy.place(...args);
   readonly locate: Extensions["locate"] = (...args) => this.#tenancy.locate(...args);
   readonly erase: Extensions["erase"] = (...args) => this.#tenancy.erase(...args);
+  readonly erasure: Extensions["erasure"] = (...args) => localErasure(this.#agent.control, ...args);
 
   get #tenancy(): ReturnType<typeof embeddedTenancy> {
     return embeddedTenancy({ cluster: this.#agent.control, audit: this.#security.audit });

@@ -148,9 +148,10 @@ export class Unmet {
   }
 }
 
-const erasureOutlooks: Readonly<Record<ErasureHealth["waitsFor"], string>> = {
-  "watches": "earlier erasures have ended",
+export const erasureOutlooks: Readonly<Record<ErasureHealth["waitsFor"], string>> = {
+  "watches": "interrupted watches have had five minutes to resume, and earlier erasures have ended",
   "history": "no revert holds the history any more",
+  "retention": "the changes are older than store.history",
   "data files": "the data files are rewritten, which needs free disk space",
   "checkpoints": "the node has written new checkpoints, which needs free disk space",
   "moves": "the moves of these keys have ended",
@@ -159,7 +160,7 @@ const erasureOutlooks: Readonly<Record<ErasureHealth["waitsFor"], string>> = {
 };
 
 function overdueErasure(node: string, erasure: ErasureHealth | null): UnmetReason[] {
-  return erasure === null || erasure.forMs <= erasureMs ? [] : [{
+  return erasure === null || erasure.waitsFor === "retention" || erasure.forMs <= erasureMs ? [] : [{
     kind: "erasure-overdue",
     subject: node,
     text: `${node} still stores moved or purged values, which it should have erased within ${

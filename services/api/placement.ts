@@ -53,6 +53,8 @@ export interface Placed extends Home {
   readonly endsHistory: boolean;
   /** Present if the prefix ends inside a name, unless the call has `insist`. */
   readonly warnings?: readonly Reason[];
+  /** The id for `carillon.erasure`. Absent after a dry run, and from a node before 0.4.0. */
+  readonly erasure?: string;
 }
 
 /** The result of `locate`. */

@@ -6,9 +6,10 @@ import type { DeletedRange, Kv } from "./kv.ts";
 /** The store of the handle that `open` returns. */
 export interface PurgingKv extends Kv {
   /**
-   * Erases the deleted and replaced values of a key or a range, which cannot be undone. Current values stay. When it resolves,
-   * reads, watches and reverts of these keys from before the purge throw `compacted`. The values leave the files of all nodes
-   * within 30 minutes, but **remain in backups**. It needs the right `purge`, and is safe to repeat.
+   * Erases the deleted and replaced values of a key or a range, and the deleted and trimmed records of the logs with such
+   * names, which cannot be undone. Current values stay. When it resolves, reads, watches and reverts that would need an erased
+   * value throw `compacted`. The values leave the files of all nodes within 30 minutes, but **remain in backups**. It needs the
+   * right `purge`, and is safe to repeat.
    */
   purge(range: DeletedRange | { readonly key: Key }, options?: PurgeOptions): Promise<Purged>;
 }
@@ -24,10 +25,12 @@ export interface PurgeOptions extends CallOptions {
 }
 
 export interface Purged {
-  /** The history of the keys now begins here. With several groups, the latest of their positions. */
+  /** No value that was replaced before this position can be read. With several groups, the latest of their positions. */
   readonly position: Version;
-  /** The groups that have or had some of the keys. Each of their nodes reports the event `erased` when it is done. */
+  /** The groups that have or had some of the keys or logs. */
   readonly groups: readonly string[];
   /** Present if the prefix ends inside a name, unless the call has `insist`. */
   readonly warnings?: readonly Reason[];
+  /** The id for `carillon.erasure`. Absent from a node before 0.4.0. */
+  readonly erasure?: string;
 }

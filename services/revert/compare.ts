@@ -40,6 +40,8 @@ export interface Plan {
   readonly skipped: Micros;
   /** The caller writes attachments. A node of 0.2.0 does not. */
   readonly attaches?: true;
+  /** The keys whose erasure must wait for it. Absent for a dry run, and from a node before 0.4.0. */
+  readonly guarded?: KeyRange | undefined;
 }
 
 export interface Difference extends Pick<RevertedKey, "action" | "reason"> {
@@ -97,10 +99,10 @@ const lockEntry = /\.lock\/[0-9a-f]{20}$/;
 const etcdRecord = /^etcd\/(leases\/|(compacted|counter)$)/;
 
 /** Holds the history after `to`. Throws `compacted` if that is too late. */
-export const holdCall: PeerCall<Part & Pick<Plan, "name" | "to">, null> = peerCall(
+export const holdCall: PeerCall<Part & Pick<Plan, "name" | "to" | "guarded">, null> = peerCall(
   "revert.hold",
-  async (context, { group, range, name, to }, options) => {
-    hold(context, group, name, parseAfter(to));
+  async (context, { group, range, name, to, guarded }, options) => {
+    hold(context, group, name, parseAfter(to), guarded);
     const scan = { ...range, limit: 1, reverse: false, keysOnly: true };
     if ((await scanGroup(context, group, scan, { ...options, at: to })).entries.length > 0) return null;
     if ((await scanGroup(context, group, scan, options)).entries.length === 0) return null;
@@ -148,7 +150,7 @@ export const releaseCall: PeerCall<{ readonly group: GroupId; readonly name: str
 export const compareCall: PeerCall<Part & { readonly plan: Plan; readonly room: Room }, Compared> = peerCall(
   "revert.compare",
   async (context, { group, range, plan, room }, options) => {
-    hold(context, group, plan.name, parseAfter(plan.to));
+    hold(context, group, plan.name, parseAfter(plan.to), plan.guarded);
     const differences: Difference[] = [];
     let rest: string | null = range.from;
     for (let pages = 0; rest !== null && pages < pagesPerCall; pages++) {

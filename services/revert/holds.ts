@@ -5,6 +5,7 @@
 import type { GroupId } from "../../core/ids.ts";
 import type { Position } from "../../core/position.ts";
 import type { Context } from "../call/context.ts";
+import type { KeyRange } from "../machines/keys.ts";
 
 const holdMs = 600_000;
 /** Bounds what abandoned reverts can cost. */
@@ -13,12 +14,12 @@ const holdsMax = 256;
 /** The functions that end this node's holds, oldest first. */
 const holdsOf = new WeakMap<Context, Map<string, () => void>>();
 
-/** Begins or extends the hold with this name. */
-export function hold(context: Context, group: GroupId, name: string, after: Position): void {
+/** Begins or extends the hold with this name. It delays the erasure of `keys`, and of no others. */
+export function hold(context: Context, group: GroupId, name: string, after: Position, keys?: KeyRange): void {
   const holds = holdsOf.get(context) ?? new Map<string, () => void>();
   holdsOf.set(context, holds);
   const id = `${group} ${name}`;
-  const unhold = context.replicas.kv(group).machine.history.keep(after);
+  const unhold = context.replicas.kv(group).machine.history.keep(after, keys);
   const end = (): void => {
     holds.delete(id);
     cancel();

@@ -9,8 +9,10 @@ import { type Call, exits } from "../command.ts";
 import { timeoutOf, wholeConfig, withFewRanges, withNode } from "../connect.ts";
 import { adviceAt } from "../doctor/deployed.ts";
 import { unmetPolicies } from "../doctor/regions.ts";
+import { reportErasure } from "../erasure.ts";
 import { interruptible } from "../io/interruptible.ts";
 import {
+  erasureNote,
   type GroupField,
   groupRemoved,
   groupSet,
@@ -274,7 +276,9 @@ export function change(
       ". The change is committed, and continues in the background",
       "carillon nodes ls",
     );
-    if (output.format !== "text") await output.json(config);
+    if (output.format !== "text") {
+      await output.json({ ...config, ...asked.erasure && { erasure: asked.erasure } });
+    }
     await warnOfPolicies(call, config, before);
     if (isUnderWay()) {
       await output.note(
@@ -292,6 +296,7 @@ export function change(
     }
     if (output.format === "text") await output.line(outcome.done);
     if (outcome.note !== undefined) await output.note(outcome.note);
+    if (outcome.note === erasureNote || call.on("wait")) await reportErasure(call, carillon, asked.erasure);
     return exits.fine;
   });
 }

@@ -4,6 +4,7 @@ import type { Home, Placed, Placement } from "../../../services/api.ts";
 import { quote, quoted } from "../../cluster/document/refusals.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
+import { reportErasure } from "../erasure.ts";
 import { interruptible } from "../io/interruptible.ts";
 import { alsoCovered, lacksSeparator } from "../../../services/call/neighbours.ts";
 import { refuseWildcard } from "../prefixes.ts";
@@ -45,6 +46,9 @@ export function place(call: Call): Promise<number> {
           quoted(region)
         } --prefix ${quoted(prefix)}`,
       );
+    }
+    if (!isDry && (placed.endsHistory || call.on("wait"))) {
+      await reportErasure(call, carillon, placed.erasure);
     }
     return exits.fine;
   });

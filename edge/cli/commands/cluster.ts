@@ -1,5 +1,6 @@
 /** Commands that reconfigure a running cluster. */
 import type { Command, Flag } from "../command.ts";
+import { waitForErasure } from "./flags.ts";
 
 const dryRun: Flag = { name: "dry-run", help: "show the result without changing anything" };
 const node = { name: "NODE", help: "name of a node" };
@@ -392,6 +393,7 @@ export const clusterCommands: readonly Command[] = [
         help: 'the Deno KV keys of a database and prefix: app/eu is ["eu", …] in app',
       },
       noPin,
+      waitForErasure,
       dryRun,
     ],
     client: true,
@@ -426,7 +428,7 @@ export const clusterCommands: readonly Command[] = [
     words: ["log", "move"],
     summary: "move logs and their queues to another group, without downtime",
     operands: [{ name: "GROUP", help: "the target group or region" }, oneLog],
-    flags: [noPin, ...logFlags],
+    flags: [noPin, waitForErasure, ...logFlags],
     client: true,
     examples: ["log move asia jobs", "log move asia --prefix asia/ --dry-run", "log move main --source asia"],
     notes,

@@ -29,3 +29,8 @@ export const settingFlags: readonly Flag[] = settings.map(({ key, choices, kind,
   value: choices?.join("|") ?? placeholders[kind],
   help,
 }));
+
+export const waitForErasure: Flag = {
+  name: "wait",
+  help: "wait until every node has erased the old values, which takes up to 30 minutes",
+};

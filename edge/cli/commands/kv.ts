@@ -9,6 +9,7 @@ import { preview } from "../io/content.ts";
 import type { Output } from "../io/output.ts";
 import { existing } from "./backup.ts";
 import { after, consistency, idempotencyKey, lines, maxStaleness, type, value } from "./data_flags.ts";
+import { waitForErasure } from "./flags.ts";
 
 const at: Flag = {
   name: "at",
@@ -181,13 +182,13 @@ export const kvCommands: readonly Command[] = [
     words: ["kv", "purge"],
     summary: "erase the deleted and replaced values of a key or a key range",
     operands: [{ ...key, optional: true }],
-    flags: [...destructiveRange, denoPath, {
+    flags: [...destructiveRange, denoPath, waitForErasure, {
       name: "insist",
       help: "accept a prefix that ends inside a name",
     }],
     examples: ["kv purge --prefix tenant/42/", "kv purge user/ada"],
     notes: [
-      "Current values stay: delete them first. This cannot be undone. Reads, watches and reverts of these keys\ncan no longer reach before the purge.",
+      "Current values stay: delete them first. This cannot be undone. Reads, watches and reverts of these keys\ncan no longer reach the old values. It also erases the deleted and trimmed records of logs with such names.",
       "The values leave the files of all nodes within 30 minutes, but remain in backups. It needs the right purge.",
     ],
     ...onNode(async (connected) => await (await import("../data/purge.ts")).purge(connected)),

@@ -18,6 +18,7 @@ import {
   type,
   value,
 } from "./data_flags.ts";
+import { waitForErasure } from "./flags.ts";
 
 const generation: Flag = {
   name: "generation",
@@ -193,6 +194,18 @@ export const logCommands: readonly Command[] = [
       const deleted = await carillon.log(name).delete(options);
       await output.result(deleted, deleted.existed ? `deleted ${name}` : `there was no log ${name}`);
     }),
+  },
+  {
+    words: ["log", "purge"],
+    summary: "erase the deleted and trimmed records of a log from the disks",
+    operands: [log],
+    flags: [waitForErasure],
+    examples: ["log purge audit"],
+    notes: [
+      "Current records stay: delete or trim the log first. Its dead-letter log needs a purge of its own.",
+      "This is a purge of the key with the log's name, and needs the right purge on that key.",
+    ],
+    ...onNode(async (connected) => await (await import("../data/purge.ts")).purgeLog(connected)),
   },
 ];
 

@@ -1,5 +1,6 @@
 /** Commands for all keys and logs of a prefix. */
 import type { Command } from "../command.ts";
+import { waitForErasure } from "./flags.ts";
 
 const prefix = { name: "PREFIX", help: "the keys and logs that begin with this" };
 
@@ -11,6 +12,7 @@ export const placementCommands: readonly Command[] = [
     flags: [
       { name: "keep-history", help: "refuse a move that would end the history of the keys" },
       { name: "insist", help: "accept a prefix that ends inside a name, and move all that it covers" },
+      waitForErasure,
       { name: "dry-run", help: "show the result without changing anything" },
     ],
     client: true,
@@ -20,6 +22,16 @@ export const placementCommands: readonly Command[] = [
       "Global data stays global. To cancel a move: carillon keys cancel REGION --prefix PREFIX",
     ],
     run: async (call) => (await import("../cluster/placement.ts")).place(call),
+  },
+  {
+    words: ["erasure"],
+    summary: "check whether an erasure is complete on every node",
+    operands: [{ name: "ID", help: "the id that erase, a purge, place or a move has printed" }],
+    flags: [waitForErasure],
+    client: true,
+    examples: ["erasure e1WyJwcmVmaXgiLCJ0LyIsInQwIiwibWFpbiJd"],
+    notes: ["It lists what remains, and exits with 4 unless the erasure is complete."],
+    run: async (call) => (await import("../erasure.ts")).erasure(call),
   },
   {
     words: ["locate"],

@@ -1,12 +1,12 @@
 /** For data commands that are short enough to be implemented in their row. The client is imported only when one runs. */
-import type { Carillon, Kv, Value } from "../../../services/api.ts";
+import type { Carillon, Erasing, Kv, Value } from "../../../services/api.ts";
 import { type Call, type Command, exits } from "../command.ts";
 import type { Output } from "../io/output.ts";
 import type { DataOptions } from "./options.ts";
 
 export interface Connected {
   readonly call: Call;
-  readonly carillon: Carillon;
+  readonly carillon: Carillon & Erasing;
   readonly kv: Kv;
   readonly output: Output;
   /** The parser has checked that the required ones are there. */

@@ -1,11 +1,14 @@
-/** carillon kv purge: erases the deleted and replaced values of a range of keys. */
-import type { PurgingKv } from "../../../services/api.ts";
+/** carillon kv purge and log purge: erase deleted and replaced values. */
+import type { Purged, PurgingKv } from "../../../services/api.ts";
 import { alsoCovered, lacksSeparator } from "../../../services/call/neighbours.ts";
+import { parseLogName } from "../../../services/log/names.ts";
+import { reportErasure } from "../erasure.ts";
 import { refuseWildcard } from "../prefixes.ts";
 import type { Connected } from "./on_node.ts";
 import { rangeOf } from "./revert.ts";
 
-export async function purge({ call, kv, options: { timeoutMs }, output }: Connected): Promise<void> {
+export async function purge(connected: Connected): Promise<void> {
+  const { call, kv, options: { timeoutMs }, output } = connected;
   const prefix = call.text("prefix");
   refuseWildcard(call, prefix);
   // A warning would come too late, and a scan would not show neighbours whose keys are all deleted.
@@ -24,6 +27,19 @@ export async function purge({ call, kv, options: { timeoutMs }, output }: Connec
     ...timeoutMs !== undefined && { timeoutMs },
     insist: call.on("insist"),
   });
+  await report(connected, result);
+}
+
+export async function purgeLog(connected: Connected): Promise<void> {
+  const { kv, operands: [name], options: { timeoutMs } } = connected;
+  const key = parseLogName(name);
+  await report(
+    connected,
+    await (kv as PurgingKv).purge({ key }, timeoutMs === undefined ? {} : { timeoutMs }),
+  );
+}
+
+async function report({ call, carillon, output }: Connected, result: Purged): Promise<void> {
   await output.result(
     result,
     output.human
@@ -31,6 +47,7 @@ export async function purge({ call, kv, options: { timeoutMs }, output }: Connec
       : result.position,
   );
   await output.note(
-    "The nodes erase the old values from their files within 30 minutes, and then report the event erased. Backups still have them",
+    "The nodes erase the old values from their files within 30 minutes. Backups still have them",
   );
+  await reportErasure(call, carillon, result.erasure);
 }

@@ -216,6 +216,7 @@ export const ClusterConfig = object({
   moves: maybe(list(MoveStatus), "Unfinished key moves, oldest first."),
   logMoves: maybe(list(LogMoveStatus), "Unfinished log moves, oldest first."),
   moveJobs: maybe(list(MoveJobStatus), "Unfinished jobs, oldest first. Absent if there are none."),
+  erasure: maybe(text, "Only in the result of `moveKeys` and `moveLogs`: the id for `carillon.erasure`."),
   failedMoves: maybe(
     list(FailedMove),
     "The latest moves that were cancelled because their copy differed or did not fit, oldest first.",

@@ -1,6 +1,6 @@
 /**
- * The key ranges of which a replica may have values that must be erased, now or later. A range that has moved within the
- * region stays here until it leaves the region, however many moves that takes. See erasure.ts.
+ * The key ranges of which a replica may have values or log records that must be erased, now or later. A range that has moved
+ * within the region stays here until it leaves the region, however many moves that takes. See erasure.ts.
  */
 import type { GroupId } from "../../../core/ids.ts";
 import { comparePositions, type Position, start } from "../../../core/position.ts";
@@ -11,16 +11,20 @@ import { type KeyRange, overlap } from "../../../services/machines/keys.ts";
 import { type ErasedRange, hullOf } from "../../../services/machines/kv/erased.ts";
 import type { Remains } from "../../../services/machines/kv/history.ts";
 import type { KvMachine } from "../../../services/machines/kv/machine.ts";
+import { mayHaveHad, movingIn } from "../../../services/machines/log/named_in.ts";
+import { LogBacklog } from "./log_backlog.ts";
 
 export interface Pending extends KeyRange {
   cause: Remains["cause"];
   /** Its last change, once it is known to have left the region. */
   through?: Position | undefined;
-  /** An erasure is working on it. */
-  isTaken?: boolean;
+  /** The major of the earliest purge that it stands for. 0 if that is unknown, or if it has another cause. */
+  since: number;
   /** For a purged range: only the copies of the move with this number are left to erase. */
   afterMove?: number;
-  /** Set with `afterMove`, but kept if the range is purged again. */
+  /** The same for a batch of logs. */
+  afterBatch?: number;
+  /** Set with these two, but kept if the range is purged again. */
   hasCopies?: true;
 }
 
@@ -37,6 +41,8 @@ export interface Taken {
   readonly pending: readonly Pending[];
   /** Those of them that the history has yet to erase. */
   readonly inHistory: readonly ErasedRange[];
+  /** From the backlog of logs. */
+  readonly logs: readonly KeyRange[];
   /** Whether some range has just been found outside the region, even if it must be kept for now. */
   readonly isNew: boolean;
 }
@@ -45,15 +51,24 @@ const rangesPerStep = 1_000;
 
 export class Backlog {
   readonly machine: KvMachine;
-  /** What still keeps values that are due: the history, of a range that has left the region, or a move of a purged one. */
-  heldBy: "history" | "moves" | null = null;
+  readonly logs: LogBacklog;
+  /** What still keeps values that are due: a revert or `store.history`, of a range that has left the region, or a move of a purged one. */
+  heldBy: "history" | "retention" | "moves" | null = null;
   /** Whether `stored` has other ranges than at its last call. */
   isChanged = false;
   readonly #topology: Topology;
   readonly #group: GroupId;
   readonly #pending = new Map<string, Pending>();
+  /** Erasures are working on these. Their ranges may have been added again since. */
+  readonly #taken = new Set<Pending>();
 
-  constructor(topology: Topology, group: GroupId, machine: KvMachine) {
+  constructor(
+    topology: Topology,
+    group: GroupId,
+    machine: KvMachine,
+    logs: LogBacklog = new LogBacklog(topology, group),
+  ) {
+    this.logs = logs;
     this.#topology = topology;
     this.#group = group;
     this.machine = machine;
@@ -88,10 +103,11 @@ export class Backlog {
     if (applied.move > move || applied.purge > purge) this.addAll();
   }
 
-  add({ from, to, cause }: Remains): Pending {
+  add({ from, to, cause, since = 0 }: Remains): Pending {
     const name = nameOf({ from, to, cause });
     const known = this.#pending.get(name);
-    const pending: Pending = { from, to, cause: known?.cause === "moved" ? "moved" : cause };
+    const pending: Pending = { from, to, cause: known?.cause === "moved" ? "moved" : cause, since };
+    if (known !== undefined && !this.#taken.has(known)) pending.since = Math.min(since, known.since);
     if (known?.hasCopies) pending.hasCopies = true;
     this.#pending.set(name, pending);
     this.isChanged = true;
@@ -111,37 +127,63 @@ export class Backlog {
       range.cause === "moved" && this.#partsOf(range).some(({ group }) => this.#isOutside(group));
   }
 
+  /** What is left of the purges of a range up to a major, and of the moves that have given its keys to `owners`. */
+  unerased(
+    range: KeyRange,
+    upTo: number,
+    owners: readonly (KeyRange & { readonly group: GroupId })[],
+  ): Pending[] {
+    const left = owners.filter(({ group }) => this.#isOutside(group));
+    return [...this.#taken, ...this.#pending.values()].filter((one) =>
+      overlap(one, range) &&
+      (one.cause === "purged" ? one.since <= upTo : left.some((part) => overlap(one, part)))
+    );
+  }
+
+  /** Why an erasure has passed over the range, if one has. */
+  holderOf({ from, to, through, hasCopies }: Pending): Backlog["heldBy"] {
+    if (hasCopies) return "moves";
+    const keeper = through && this.machine.history.keeperOf({ from, to, through });
+    return keeper === "time" ? "retention" : keeper === "hold" ? "history" : null;
+  }
+
   /** Takes the ranges that can be erased now. Yields between short steps. */
   *take(): Generator<void, Taken> {
     yield* this.#dropEmpty();
-    const { history } = this.machine;
     const purged: Pending[] = [];
     const left: Pending[] = [];
     let steps = 0;
     const outside = new Set(this.#topology.groups.map(({ id }) => id).filter((id) => this.#isOutside(id)));
     for (const one of [...this.#pending.values()]) {
       if (++steps % rangesPerStep === 0) yield;
-      if (one.isTaken || !this.#has(one)) continue;
+      if (this.#taken.has(one) || !this.#has(one)) continue;
       if (one.cause === "purged") purged.push(one);
       else if (one.cause === "moved") { for (const part of this.#gone(one, outside)) left.push(part); }
     }
     const found = left.filter(({ through }) => through === undefined);
     for (const [one, through] of yield* this.#lastChanges(found)) one.through = through;
-    const erasable = left.filter(({ through }) => history.mayErase(through!));
+    const holders = left.map((one) => this.holderOf(one));
+    const erasable = left.filter((_, at) => holders[at] === null);
     const { due, awaitsMove } = yield* this.#deferCopies(purged);
-    this.heldBy = erasable.length < left.length ? "history" : awaitsMove ? "moves" : null;
+    this.heldBy = holders.includes("history")
+      ? "history"
+      : awaitsMove
+      ? "moves"
+      : holders.find(Boolean) ?? null;
     const taken = [...due, ...erasable];
-    for (const one of taken) one.isTaken = true;
+    for (const one of taken) this.#taken.add(one);
     const inHistory = erasable.map(({ from, to, through }) => ({ from, to, through: through! }))
       .filter(({ through }) => comparePositions(through, start) > 0);
-    return { pending: taken, inHistory, isNew: found.length > 0 };
+    return { pending: taken, inHistory, logs: this.logs.take(), isNew: found.length > 0 };
   }
 
   /** Ends what `take` has begun. */
-  release({ pending }: Taken, isErased: boolean): void {
+  release({ pending, logs }: Taken, isErased: boolean): void {
+    this.logs.release(logs, isErased);
     for (const one of pending) {
-      one.isTaken = false;
+      this.#taken.delete(one);
       if (isErased) this.#remove(one);
+      else if (!this.#has(one)) this.add(one);
     }
   }
 
@@ -162,8 +204,16 @@ export class Backlog {
         if (number > (one.afterMove ?? Infinity)) continue;
         if (!machine.moves.areComing(part) && machine.keys(part, 1).length === 0) continue;
         awaitsMove = true;
-        if (one.afterMove !== undefined) isDue = false;
+        if (one.afterMove !== undefined || one.afterBatch !== undefined) isDue = false;
         else Object.assign(this.add({ ...part, cause: "purged" }), { afterMove: number, hasCopies: true });
+      }
+      const copies = (this.logs.moves ? movingIn(this.logs.moves, one) : [])
+        .filter(({ number }) => number <= (one.afterBatch ?? Infinity));
+      if (copies.length > 0) {
+        awaitsMove = true;
+        const afterBatch = copies.reduce((last, { number }) => Math.max(last, number), 0);
+        if (one.afterBatch !== undefined || one.afterMove !== undefined) isDue = false;
+        else Object.assign(this.add({ ...hullOf(copies), cause: "purged" }), { afterBatch, hasCopies: true });
       }
       if (isDue) due.push(one);
     }
@@ -175,7 +225,7 @@ export class Backlog {
     const empty = [...this.#pending.values()].filter(({ cause }) => cause === "moved empty");
     for (const [one, last] of yield* this.#lastChanges(empty)) {
       const isBlank = [last, this.machine.history.oldest].every((at) => comparePositions(at, start) === 0);
-      if (isBlank) this.#remove(one);
+      if (isBlank && !mayHaveHad(this.logs.machine, undefined, one)) this.#remove(one);
       else one.cause = "moved";
     }
   }

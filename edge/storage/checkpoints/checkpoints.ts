@@ -152,7 +152,7 @@ export class Checkpoints {
     this.#reclaim = new Reclaim(this.#store, this.#data, this.#limits);
     this.#erasure = new Erasure({
       ...options,
-      machines: options.machines ?? { kvs: new Map(), logMoves: new Map() },
+      machines: options.machines ?? { kvs: new Map(), logs: new Map(), logMoves: new Map() },
       tell: options.tell ?? (() => {}),
       limits: this.#limits,
       data: this.#data,
@@ -285,6 +285,10 @@ export class Checkpoints {
 
   erasure(): ErasureHealth | null {
     return this.#erasure.health();
+  }
+
+  erasureReport(...args: Parameters<Erasure["report"]>): ReturnType<Erasure["report"]> {
+    return this.#erasure.report(...args);
   }
 
   onAdvisory(...args: Parameters<Erasure["onAdvisory"]>): void {

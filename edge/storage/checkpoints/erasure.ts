@@ -5,7 +5,7 @@
  * An erasure that is not complete begins again after a restart.
  */
 import type { Advisory } from "../../../core/advisory.ts";
-import type { Millis, NodeId } from "../../../core/ids.ts";
+import type { GroupId, Millis, NodeId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import { start } from "../../../core/position.ts";
 import { hullOf } from "../../../services/machines/kv/erased.ts";
@@ -15,8 +15,9 @@ import type { Happening } from "../../health/event.ts";
 import type { ErasureHealth } from "../../health/health.ts";
 import type { Clock } from "../../runtime.ts";
 import type { DataStore } from "../data/store.ts";
-import type { Backlog, Taken } from "./backlog.ts";
+import type { Backlog, Pending, Taken } from "./backlog.ts";
 import { ErasureLedger, type LedgerOptions, type Reason } from "./erasure_ledger.ts";
+import { type ErasureQuery, type ErasureReport, reportOn } from "./erasure_report.ts";
 import { Leftovers } from "./leftovers.ts";
 import type { CheckpointLimits } from "./limits.ts";
 import type { TrackedReplica } from "./tracked.ts";
@@ -35,6 +36,9 @@ interface Round {
   readonly since: Millis;
   isOpen: boolean;
   reason: Reason;
+  /** False if it may erase anybody's data, such as that of a group that the node has left. */
+  isNamed: boolean;
+  parts: readonly Part[];
   waitsFor: ErasureHealth["waitsFor"];
 }
 
@@ -44,6 +48,8 @@ interface Part {
   /** The replica's files when the round began. */
   readonly files: DataFiles;
   readonly keys: { readonly backlog: Backlog; readonly taken: Taken } | null;
+  /** For a second replica with the group's logs: the major of the last purge, which it may have yet to pass. */
+  readonly purge: number;
   readonly leftovers: Leftovers;
 }
 
@@ -60,16 +66,19 @@ export class Erasure {
   readonly #waiting = new Set<() => void>();
   /** Set while some backlog has values that are due, but cannot be erased yet. */
   #held: Pick<Round, "since" | "waitsFor"> | null = null;
+  /** By group, the `upTo` of the latest advisory whose erasure is complete. */
+  #journals = new Map<GroupId, number>();
   #isClosed = false;
 
   constructor(options: ErasureOptions) {
     this.#options = options;
-    this.#ledger = new ErasureLedger(options, (reason) => this.begin(reason));
+    this.#ledger = new ErasureLedger(options, (...args) => this.begin(...args));
   }
 
   /** Call this once the replicas are restored. */
-  open(): Promise<void> {
-    return this.#ledger.open();
+  async open(): Promise<void> {
+    await this.#ledger.open();
+    if (this.#rounds.every(({ isNamed }) => isNamed)) this.#journals = new Map(this.#ledger.asked);
   }
 
   /** Steps that still wait are abandoned. */
@@ -82,10 +91,30 @@ export class Erasure {
   /** The oldest erasure that is not complete. */
   health(): ErasureHealth | null {
     const round = this.#rounds.find(({ reason }) => reason !== "maybe");
-    const since = Math.min(round?.since ?? Infinity, this.#held?.since ?? Infinity);
-    if (since === Infinity) return null;
-    const { waitsFor } = since === this.#held?.since ? this.#held : round!;
-    return { forMs: this.#options.clock.now().mono - since, waitsFor };
+    const held = this.#held;
+    // Waiting for `store.history` is no delay, and must not hide one.
+    const isHeld = held !== null &&
+      (round === undefined || held.waitsFor !== "retention" && held.since <= round.since);
+    const oldest = isHeld ? held : round;
+    return oldest
+      ? { forMs: this.#options.clock.now().mono - oldest.since, waitsFor: oldest.waitsFor }
+      : null;
+  }
+
+  /** What this node has yet to do for one purge or move. */
+  report(query: ErasureQuery): ErasureReport {
+    this.#ledger.collect();
+    const stageOf = (pending: Pending): Round["waitsFor"] | undefined =>
+      this.#rounds.find(({ parts }) => parts.some(({ keys }) => keys?.taken.pending.includes(pending)))
+        ?.waitsFor;
+    return reportOn(query, {
+      ...this.#options,
+      ledger: this.#ledger,
+      journals: this.#journals,
+      stageOf,
+      oldest: this.#rounds[0]?.waitsFor ?? "watches",
+      unnamed: this.#rounds.find(({ isNamed }) => !isNamed)?.waitsFor,
+    });
   }
 
   poll(): void {
@@ -109,13 +138,20 @@ export class Erasure {
   }
 
   /** Call this when data has left the node. */
-  begin(reason: Reason = "forced"): void {
+  begin(reason: Reason = "forced", isNamed: boolean = reason !== "forced"): void {
     const { node, clock, tell } = this.#options;
     // After `close`, the round makes no progress. But a last save must not record its cause without it.
     if (node.disk === null) return;
     let round = this.#rounds.at(-1)!;
     if (!round?.isOpen) {
-      round = { since: clock.now().mono, isOpen: true, reason: "maybe", waitsFor: "watches" };
+      round = {
+        since: clock.now().mono,
+        isOpen: true,
+        reason: "maybe",
+        isNamed,
+        parts: [],
+        waitsFor: "watches",
+      };
       this.#rounds.push(round);
       void this.#erase(round).then((hasErased) => {
         this.#rounds.splice(this.#rounds.indexOf(round), 1);
@@ -123,6 +159,7 @@ export class Erasure {
         if (hasErased) tell({ kind: "erased", afterMs: clock.now().mono - round.since });
       }, (error) => node.crash(error));
     }
+    round.isNamed &&= isNamed;
     if (reason === "maybe" || round.reason === "forced" || round.reason === reason) return;
     round.reason = reason;
     void this.notice();
@@ -135,7 +172,8 @@ export class Erasure {
     await this.#until(() => this.#rounds.length <= roundsMax);
     this.#ledger.collect();
     round.isOpen = false;
-    const parts = await this.#take(round);
+    const { asked } = this.#ledger;
+    const parts = round.parts = await this.#take(round);
     if (round.reason !== "forced") {
       if (parts.every(({ keys }) => keys === null)) return false;
       round.reason = "due";
@@ -152,31 +190,48 @@ export class Erasure {
     }
     // Another node's checkpoint may have brought the values back.
     const isComplete = parts.every((part) =>
-      !this.#isGone(part) || part.keys === null && round.reason !== "forced"
+      !this.#isGone(part) || part.leftovers.isEmpty && round.reason !== "forced"
     );
     for (const { keys } of parts) keys?.backlog.release(keys.taken, isComplete);
     MARK: mark?.("erasure: a replica was replaced meanwhile", !isComplete);
-    if (!isComplete) this.begin(round.reason);
+    if (!isComplete) this.begin(round.reason, round.isNamed);
+    else {for (const [group, upTo] of asked) {
+        this.#journals.set(group, Math.max(upTo, this.#journals.get(group) ?? 0));
+      }}
     return isComplete && ![...this.#ledger.backlogs.values()].some(({ hasCopies }) => hasCopies);
   }
 
   async #take(round: Round): Promise<Part[]> {
-    const { tracked: all, machines: { kvs, logMoves }, data } = this.#options;
+    const { tracked: all, machines: { kvs, logs }, data } = this.#options;
     const parts: Part[] = [];
     for (const tracked of [...all]) {
       const { replica } = tracked;
       const { files, home } = replica;
       const backlog = kvs.get(home)?.replica === replica ? this.#ledger.backlogs.get(home) : undefined;
-      const taken = backlog && await this.#stepwise(backlog.take());
-      if (taken?.isNew || taken?.pending.some(({ cause }) => cause === "purged")) this.#ledger.owe(home);
-      const logs = logMoves.get(home);
-      const hasLogs = round.reason === "forced" && logs?.replica === replica && !logs.machine.isBlank;
-      const keys = taken?.pending.length ? { backlog: backlog!, taken } : null;
-      const leftovers = new Leftovers(data, taken?.pending ?? [], hasLogs ? logs.machine : null);
-      parts.push({ tracked, files, keys, leftovers });
+      // The logs of a spanned group are in a second replica, which follows that of its keys.
+      const taken = backlog
+        ? await this.#stepwise(backlog.take())
+        : parts.find((part) => part.tracked.replica.home === home)?.keys?.taken;
+      const { pending = [], logs: gone = [] } = taken ?? {};
+      const ranges = [...pending, ...gone];
+      if (taken?.isNew || ranges.length > 0) {
+        for (const group of replica.groups) this.#ledger.owe(group, ranges);
+      }
+      const keys = backlog && ranges.length > 0 ? { backlog, taken: taken! } : null;
+      const machine = logs.get(home)?.replica === replica ? logs.get(home)!.machine : null;
+      const purge = backlog ? 0 : this.#ledger.backlogs.get(home)?.applied.purge ?? 0;
+      parts.push({
+        tracked,
+        files,
+        keys,
+        purge,
+        leftovers: new Leftovers(data, pending, machine, gone.length > 0),
+      });
     }
-    const waitsFor = [...this.#ledger.backlogs.values()].find(({ heldBy }) => heldBy !== null)?.heldBy;
-    this.#held = waitsFor ? { since: this.#held?.since ?? round.since, waitsFor } : null;
+    const holders = [...this.#ledger.backlogs.values()].flatMap(({ heldBy }) => heldBy ?? []);
+    const waitsFor = holders.find((holder) => holder !== "retention") ?? holders[0];
+    const isSameWait = (this.#held?.waitsFor === "retention") === (waitsFor === "retention");
+    this.#held = waitsFor ? { since: (isSameWait ? this.#held ?? round : round).since, waitsFor } : null;
     if (waitsFor) this.begin("maybe");
     return parts;
   }
@@ -203,7 +258,9 @@ export class Erasure {
     for (const part of parts) {
       if (this.#isGone(part)) continue;
       const { keys, files, leftovers } = part;
-      const search = keys?.backlog.machine.history.retainsErased(hullOf(keys.taken.pending));
+      const search = keys?.taken.pending.length
+        ? keys.backlog.machine.history.retainsErased(hullOf(keys.taken.pending))
+        : undefined;
       if (search !== undefined && await this.#stepwise(search)) return true;
       for (const file of files.full) if (file.stored !== null && await leftovers.remainIn(file)) return true;
     }
@@ -215,7 +272,7 @@ export class Erasure {
     const { backlog: { machine: { history } }, taken: { inHistory, pending } } = part.keys;
     // A revert may hold them for a while.
     await this.#until(() =>
-      this.#isGone(part) || inHistory.every(({ through }) => history.mayErase(through))
+      this.#isGone(part) || inHistory.every((range) => history.keeperOf(range) === null)
     );
     if (this.#isGone(part)) return;
     // A purge has erased its range itself, so this only visits it again.
@@ -245,6 +302,8 @@ export class Erasure {
     const { limits, log } = this.#options;
     const { tracked, files, leftovers } = part;
     const isGone = (): boolean => this.#isGone(part);
+    await this.#until(() => isGone() || tracked.replica.applied.major >= part.purge);
+    await this.#stepwise(leftovers.blankTrimmed());
     // These may copy items that were live when they were planned.
     const { jobs } = files;
     await this.#until(() => isGone() || jobs.every((job) => !files.jobs.includes(job)));
@@ -260,7 +319,10 @@ export class Erasure {
       }
       const planned = new Set(files.jobs.flatMap((job) => job.files.map(({ file }) => file)));
       const unplanned = found.filter((one) => !one.isDropped && !planned.has(one));
-      files.jobs = [...files.jobs, ...unplanned.map((file) => ({ files: [{ file, dead: file.dead }] }))];
+      files.jobs = [
+        ...files.jobs,
+        ...unplanned.map((file) => ({ files: [{ file, dead: file.dead }], redact: leftovers.redact })),
+      ];
       await this.#sleep(limits.wantedMs);
     }
   }

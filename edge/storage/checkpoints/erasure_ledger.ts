@@ -5,20 +5,24 @@
 import type { AdvisoryOn } from "../../../core/advisory.ts";
 import type { GroupId, Instance, NodeId } from "../../../core/ids.ts";
 import { replicates, type Topology } from "../../../core/topology.ts";
+import { type KeyRange, overlap } from "../../../services/machines/keys.ts";
+import { mayHaveHad } from "../../../services/machines/log/named_in.ts";
 import type { Replicas } from "../../../services/replica/replicas.ts";
 import { checkedText, readCheckedText } from "../../formats/checked_text.ts";
 import { describeSystemError } from "../../runtime/system_errors.ts";
 import type { Crc32 } from "../journal/frame.ts";
 import { Backlog, type StoredBacklog } from "./backlog.ts";
 import type { Checkpointing } from "./checkpointing.ts";
+import { LogBacklog, type StoredLogBacklog } from "./log_backlog.ts";
 import type { TrackedReplica } from "./tracked.ts";
 
-export type MovingMachines = Pick<Replicas, "kvs" | "logMoves">;
+export type MovingMachines = Pick<Replicas, "kvs" | "logs" | "logMoves">;
 export type ErasureAdvisory = AdvisoryOn<"erase" | "erasing">;
 
 export interface LedgerOptions {
   readonly node: Checkpointing;
   readonly topology: Topology;
+  readonly self: NodeId;
   readonly machines: MovingMachines;
   readonly tracked: readonly TrackedReplica[];
   readonly crc32: Crc32;
@@ -29,15 +33,23 @@ export interface LedgerOptions {
 
 /**
  * Why an erasure begins. `maybe`: a backlog may have ranges that are due. `due`: it has. `forced`: there is data to erase that
- * no backlog names, such as that of logs, or of a group without a replica here.
+ * no backlog of keys names, such as that of logs, or of a group without a replica here.
  */
 export type Reason = "maybe" | "due" | "forced";
+
+/** `isNamed`: a backlog or an advisory says whose data it is. Otherwise it may be anybody's. */
+type Begin = (reason: Reason, isNamed?: boolean) => void;
+
+/** `since`: see `Pending`. */
+type Owed = KeyRange & { readonly since?: number };
 
 /** 0.2.0 has only `isDue`. */
 interface Facts {
   readonly isDue?: boolean;
   readonly isForced?: boolean;
   readonly backlogs?: Readonly<Record<GroupId, StoredBacklog>>;
+  /** Releases before 0.4.0 omit it, and have left the records of deleted and trimmed logs behind. */
+  readonly logs?: Readonly<Record<GroupId, StoredLogBacklog>>;
   readonly owed?: readonly (readonly [GroupId, number])[];
   readonly asked?: readonly (readonly [GroupId, number])[];
   readonly left?: readonly (readonly [GroupId, Instance])[];
@@ -47,13 +59,16 @@ const file = "erasure";
 const version = 1;
 /** A poll examines only the latest departures, to report an erasure early. The others wait for the erasure's own search. */
 const recentMax = 16;
+/** Several times the erasures that begin within the time limit. Beyond that, the oldest counts for all keys. */
+const debtsMax = 64;
+const everything: readonly KeyRange[] = [{ from: "", to: null }];
 
 export class ErasureLedger {
   readonly backlogs = new Map<GroupId, Backlog>();
   readonly #options: LedgerOptions;
-  readonly #begin: (reason: Reason) => void;
+  readonly #begin: Begin;
   /** The counters of each replica at the last poll. */
-  readonly #seen = new WeakMap<TrackedReplica, { installed: number; keys: number; logs: number }>();
+  readonly #seen = new WeakMap<TrackedReplica, { installed: number; keys: number }>();
   /** Where this node has left each group. An erasure has begun for that, and is saved together with it. */
   #left = new Map<GroupId, Instance>();
   #recent: (() => boolean)[] = [];
@@ -61,13 +76,15 @@ export class ErasureLedger {
   /** By group, the `upTo` that its acceptors must be told, and the one that this node has been told. */
   #owed = new Map<GroupId, number>();
   #asked = new Map<GroupId, number>();
+  /** By group: the latest values of `#owed`, oldest first, with the ranges that have raised it. */
+  readonly #debts = new Map<GroupId, { readonly upTo: number; ranges: readonly Owed[] }[]>();
   /** The `upTo` that each acceptor has acknowledged, by group and node. */
   readonly #acknowledged = new Map<string, number>();
   /** What the file has, except for the ranges. Null after a failure. */
   #summary: string | null;
   #saving: Promise<boolean> = Promise.resolve(true);
 
-  constructor(options: LedgerOptions, begin: (reason: Reason) => void) {
+  constructor(options: LedgerOptions, begin: Begin) {
     this.#options = options;
     this.#begin = begin;
     this.#topology = { groups: options.topology.groups, nodes: options.topology.nodes };
@@ -76,13 +93,14 @@ export class ErasureLedger {
 
   /** Call this once the replicas are restored. Releases before 0.2.0 have no such file, and erased nothing. */
   async open(): Promise<void> {
-    const { node: { disk }, crc32, machines } = this.#options;
+    const { node: { disk }, crc32 } = this.#options;
     if (disk === null) return;
     const facts: Facts | null = (await disk.list()).includes(file)
       ? readCheckedText(await disk.read(file, 0, await disk.size(file)), crc32) ?? { isDue: true }
       : null;
     if (facts !== null) this.#summary = null;
     this.#owed = new Map(facts?.owed);
+    for (const [group, upTo] of this.#owed) this.#debts.set(group, [{ upTo, ranges: everything }]);
     this.#asked = new Map(facts?.asked);
     this.#left = new Map(facts?.left);
     this.#follow();
@@ -98,10 +116,16 @@ export class ErasureLedger {
         );
         for (const range of uncleared) backlog.add({ ...range, cause: "moved" });
       }
+      if (facts?.logs !== undefined) backlog.logs.restore(facts.logs[group]);
+      else {
+        backlog.logs.addAll();
+        if (mayHaveHad(backlog.logs.machine, undefined, everything[0]!)) backlog.addAll();
+      }
+      if (backlog.logs.isDue) this.#begin("forced", true);
+      else if (backlog.logs.awaitsMoves) this.#begin("maybe");
       if (!backlog.isEmpty) this.#begin(facts?.isDue === false ? "maybe" : "due");
     }
-    const hasLogs = [...machines.logMoves.values()].some(({ machine }) => !machine.isBlank);
-    if (facts === null ? hasLogs : facts.isForced ?? facts.isDue) this.#begin("forced");
+    if (facts?.isForced ?? facts?.isDue) this.#begin("forced");
   }
 
   /** Begins an erasure if there may be something new to erase. */
@@ -118,30 +142,26 @@ export class ErasureLedger {
     const before = this.#topology;
     if (topology.groups === before.groups && topology.nodes === before.nodes) return;
     this.#topology = { groups: topology.groups, nodes: topology.nodes };
-    if ([...this.backlogs.values()].some(({ isEmpty }) => !isEmpty)) this.#begin("maybe");
+    if ([...this.backlogs.values()].some(({ isEmpty, logs }) => !isEmpty || logs.awaitsMoves)) {
+      this.#begin("maybe");
+    }
     this.#checkRecent();
   }
 
   #collectFrom(tracked: TrackedReplica): void {
     const { replica, installed } = tracked;
-    const { kvs, logMoves } = this.#options.machines;
-    const [kv, logs] = [kvs.get(replica.home), logMoves.get(replica.home)];
-    const seen = this.#seen.get(tracked) ?? { installed: 0, keys: 0, logs: 0 };
+    const kv = this.#options.machines.kvs.get(replica.home);
+    const backlog = this.backlogs.get(replica.home);
+    if (kv === undefined || backlog === undefined) return;
+    const seen = this.#seen.get(tracked) ?? { installed: 0, keys: 0 };
     this.#seen.set(tracked, seen);
     const isInstalled = installed > seen.installed;
     seen.installed = installed;
-    if (logs?.replica === replica) {
-      if (logs.machine.departures > seen.logs || isInstalled && !logs.machine.isBlank) {
-        this.owe(replica.home);
-        this.#begin("forced");
-      }
-      seen.logs = logs.machine.departures;
-    }
-    if (kv?.replica !== replica) return;
-    const backlog = this.backlogs.get(replica.home)!;
     const added = kv.machine.history.remains.splice(0);
-    if (this.#options.node.disk === null) return;
-    if (isInstalled) backlog.addAll();
+    if (this.#options.node.disk === null) return backlog.logs.discard();
+    if (isInstalled) { for (const one of [backlog, backlog.logs]) one.addAll(); }
+    backlog.logs.collect((key) => kv.machine.moves.hasLeft(key));
+    if (backlog.logs.isDue) this.#begin("forced", true);
     for (const range of added) backlog.add(range);
     if (!backlog.isEmpty && (isInstalled || added.length > 0 || kv.machine.departures > seen.keys)) {
       this.#begin(added.some(({ cause }) => cause === "purged") ? "due" : "maybe");
@@ -160,31 +180,58 @@ export class ErasureLedger {
 
   /** Keeps one backlog for each store of this node. */
   #follow(): void {
-    const { topology, machines: { kvs } } = this.#options;
+    const { topology, machines: { kvs, logs, logMoves } } = this.#options;
     for (const [group, { machine }] of this.backlogs) {
       if (kvs.get(group)?.machine !== machine) this.backlogs.delete(group);
     }
     for (const [group, { machine }] of kvs) {
-      if (!this.backlogs.has(group)) this.backlogs.set(group, new Backlog(topology, group, machine));
+      if (this.backlogs.has(group)) continue;
+      const ofLogs = new LogBacklog(topology, group, logs.get(group)?.machine, logMoves.get(group)?.machine);
+      this.backlogs.set(group, new Backlog(topology, group, machine, ofLogs));
     }
   }
 
-  /** The group's acceptors must erase what it has ordered so far. */
-  owe(group: GroupId): void {
+  /** The group's acceptors must erase what it has ordered so far, because of these ranges. */
+  owe(group: GroupId, ranges: readonly Owed[]): void {
     const majors = this.#options.tracked.filter(({ replica }) => replica.home === group)
       .map(({ replica }) => replica.applied.major);
-    this.#owed.set(group, Math.max(this.#owed.get(group) ?? 0, ...majors));
+    const upTo = Math.max(this.#owed.get(group) ?? 0, ...majors);
+    this.#owed.set(group, upTo);
+    const debts = [...this.#debts.get(group) ?? [], { upTo, ranges }].slice(-debtsMax);
+    if (debts.length === debtsMax) debts[0]!.ranges = everything;
+    this.#debts.set(group, debts);
+  }
+
+  /** How far the group's acceptors must have erased for this range, and its purges up to a major. They are told again, since one may have lost its file. */
+  owedFor(group: GroupId, range: KeyRange, major: number): number {
+    for (const key of this.#acknowledged.keys()) {
+      if (key.startsWith(`${group} `)) this.#acknowledged.delete(key);
+    }
+    return this.#debts.get(group)?.findLast(({ ranges }) =>
+      ranges.some((one) => (one.since ?? 0) <= major && overlap(one, range))
+    )?.upTo ?? 0;
+  }
+
+  /** By group, the `upTo` that this node has been told. */
+  get asked(): ReadonlyMap<GroupId, number> {
+    return new Map(this.#asked);
   }
 
   tellAcceptors(): void {
-    const { topology, node, advise } = this.#options;
+    const { topology, self, node, advise } = this.#options;
     for (const [group, upTo] of this.#owed) {
       const spec = topology.groups.find(({ id }) => id === group);
-      if (spec === undefined) this.#owed.delete(group);
-      for (const acceptor of spec?.acceptors ?? []) {
-        if (replicates(spec!, acceptor) || (this.#acknowledged.get(`${group} ${acceptor}`) ?? 0) >= upTo) {
-          continue;
-        }
+      if (spec === undefined) {
+        this.#owed.delete(group);
+        this.#debts.delete(group);
+        continue;
+      }
+      // A spanning group orders appends to the logs of others, and its replicas have no backlog.
+      const unaware = spec.spans.length > 0
+        ? new Set([...spec.acceptors, ...spec.learners])
+        : spec.acceptors.filter((acceptor) => !replicates(spec, acceptor));
+      for (const acceptor of unaware) {
+        if (acceptor === self || (this.#acknowledged.get(`${group} ${acceptor}`) ?? 0) >= upTo) continue;
         if (node.isReachable(acceptor)) advise?.(acceptor, { kind: "advisory", topic: "erase", group, upTo });
       }
     }
@@ -198,7 +245,7 @@ export class ErasureLedger {
       const view = this.#options.node.view().groups.find((one) => one.group === group);
       if (view === undefined || view.frontier.major < upTo) return;
       this.#asked.set(group, upTo);
-      this.#begin("forced");
+      this.#begin("forced", true);
     }
     void save().then((isSaved) =>
       isSaved && this.#options.advise?.(from, { kind: "advisory", topic: "erasing", group, upTo })
@@ -220,12 +267,23 @@ export class ErasureLedger {
       const facts = this.#facts(erasures());
       const all = [...this.backlogs].map(([group, backlog]) => ({ group, backlog, ...backlog.applied }))
         .filter(({ backlog, move, purge }) => move + purge > 0 || backlog.isChanged || !backlog.isEmpty);
+      const ofLogs = [...this.backlogs].map(([group, { logs }]) => [group, logs] as const);
       const summary = JSON.stringify(facts) +
-        all.map(({ group, move, purge }) => [group, move, purge]).join(" ");
-      if (summary === this.#summary && all.every(({ backlog }) => !backlog.isChanged)) return true;
+        all.map(({ group, move, purge }) => [group, move, purge]).join(" ") +
+        ofLogs.map(([group, { batch, machine }]) =>
+          batch > 0 || machine?.tombstones ? ` ${group}:${batch}` : ""
+        ).join("");
+      const isChanged = [...this.backlogs.values()].some(({ isChanged, logs }) =>
+        isChanged || logs.isChanged
+      );
+      if (summary === this.#summary && !isChanged) return true;
       this.#summary = null;
       const backlogs = Object.fromEntries(all.map(({ group, backlog }) => [group, backlog.stored()]));
-      await disk.replace(file, checkedText({ version, ...facts, backlogs }, crc32));
+      const logs = Object.fromEntries(ofLogs.map(([group, backlog]) => [group, backlog.stored()]));
+      await disk.replace(
+        file,
+        checkedText({ version, ...facts, backlogs, ...ofLogs.length > 0 && { logs } }, crc32),
+      );
       this.#summary = summary;
       return true;
     }).catch((error) => {

@@ -253,12 +253,17 @@ export class Restorer {
     }
     const stored = await store.adopt(part, head);
     MARK: mark?.("checkpoint transfer: adopted");
-    if (!await this.#restore(tracked, stored, false)) {
-      if (!store.of(replica.name).includes(stored)) exchange.distrust(replica.name, found);
-      return false;
+    tracked.isInstalling = true;
+    try {
+      if (await this.#restore(tracked, stored, false)) tracked.installed++;
+      else {
+        if (!store.of(replica.name).includes(stored)) exchange.distrust(replica.name, found);
+        return false;
+      }
+    } finally {
+      tracked.isInstalling = false;
     }
     MARK: mark?.("checkpoint transfer: installed");
-    tracked.installed++;
     log(
       `Replica "${replica.name}" resumes from a checkpoint of another node, at ${
         formatPosition(stored.position)

@@ -38,6 +38,8 @@ export interface TrackedReplica {
   made: number;
   installed: number;
   busy: boolean;
+  /** The replica may have another node's state, which `installed` does not count yet. */
+  isInstalling?: boolean;
   /** How often all checkpoints were invalidated. This also invalidates one that is being written. */
   invalidations: number;
   /** The earliest time to retry after a failed checkpoint. */

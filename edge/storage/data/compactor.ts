@@ -54,7 +54,11 @@ export async function compact(replica: Replica, options: CompactorOptions): Prom
   return jobs.some((job) => !files.jobs.includes(job));
 }
 
-async function rewrite(replica: Replica, { files: victims }: Job, options: CompactorOptions): Promise<void> {
+async function rewrite(
+  replica: Replica,
+  { files: victims, redact }: Job,
+  options: CompactorOptions,
+): Promise<void> {
   const { store, pause, pace } = options;
   const { files } = replica;
   const places: number[] = [];
@@ -75,7 +79,7 @@ async function rewrite(replica: Replica, { files: victims }: Job, options: Compa
           for (const item of needed) {
             const bytes = items?.[item - from] ?? await unlessDispensable(files, store, file, item);
             if (bytes === null) continue;
-            writer.add(bytes);
+            writer.add(redact?.(bytes) ?? bytes);
             places.push(files.address(file, item));
           }
           if (writer.isFull) await writer.flush();

@@ -19,6 +19,11 @@ export function timedName(prefix: string, { wall }: Now): string {
   return prefix + new Date(unixMs).toISOString().replace(/[-:]|\.\d+/g, "");
 }
 
+/** Whether this entry of the data directory is a copy that no erasure reaches. */
+export function isSetAside(name: string): boolean {
+  return name.startsWith(prefix) || name.startsWith(asidePrefix);
+}
+
 export async function removeQuarantined(disk: Disk): Promise<void> {
   for (const name of await disk.list()) if (name.startsWith(prefix)) await disk.remove(name);
 }

@@ -1,12 +1,13 @@
-/** `kv.purge`: one command in each group that has or had keys of the range (docs/design/store.md#erasure). */
+/** `kv.purge`: one command in each group that has or had keys or logs of the range (docs/design/store.md#erasure). */
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
-import { formatPosition, latest, type Position, start } from "../../../core/position.ts";
+import { comparePositions, formatPosition, latest, type Position, start } from "../../../core/position.ts";
 import { extended } from "../../../core/reasons.ts";
-import type { DeletedRange, KeyBounds, Purged, PurgingKv } from "../../api.ts";
+import type { CallOptions, DeletedRange, KeyBounds, Purged, PurgingKv } from "../../api.ts";
 import { executed } from "../../call/blocked.ts";
 import type { Context } from "../../call/context.ts";
 import { prefixWarnings, refuseNeighbours } from "../../call/neighbours.ts";
+import { formatErasureId } from "../../call/erasure_id.ts";
 import { order } from "../../call/order.ts";
 import { partitionsOf } from "../../call/partitions.ts";
 import { peerCall } from "../../call/peers/operations.ts";
@@ -14,6 +15,9 @@ import { passed, ready } from "../../call/ready.ts";
 import { kvService } from "../../machines/command.ts";
 import { type KeyRange, overlap, parseErased } from "../../machines/keys.ts";
 import { encodePurge } from "../../machines/kv/command.ts";
+import { purgedRunsPerStep } from "../../machines/kv/history.ts";
+import { cleanAfter } from "../../machines/kv/purge.ts";
+import { mayHaveHad } from "../../machines/log/named_in.ts";
 import { rangeClaim } from "../../machines/parking/claims.ts";
 
 /** A replica that takes longer is cut off or far behind, and must not keep the purge from succeeding. */
@@ -65,6 +69,11 @@ export async function purge(
       position: formatPosition(positions.reduce<Position>((a, b) => latest(a, b ?? start), start)),
       groups: purged,
       ...prefixWarnings(prefix),
+      erasure: formatErasureId({
+        kind: "purge",
+        ...keys,
+        groups: groups.flatMap(({ id }, at) => positions[at] ? [[id, positions[at].major] as const] : []),
+      }),
     };
   }
   const error: unknown = failure.reason;
@@ -88,28 +97,57 @@ interface Asked {
   readonly strict: boolean;
 }
 
-/** Returns null, and orders nothing, if the group never had any of the keys. It then does not store their names either. */
+/** Returns null, and orders nothing, if the group never had any of the keys or logs. It then does not store their names either. */
 const purgeCall = peerCall(
   "purge",
   async (context, { group, keys, isOwner, strict }: Asked, options): Promise<Position | null> => {
-    if (!isOwner) {
-      const { replica, machine: { moves, history } } = context.replicas.kv(group);
-      await ready(context, replica, options, what);
-      await executed(context, replica, rangeClaim(keys), replica.applied, options, what);
-      const hasHad = moves.leftOf(keys) !== null || moves.areComing(keys) ||
-        history.arrivals.after(start, [keys]).length > 0;
-      if (!hasHad) return null;
-    }
-    const command = {
-      service: kvService,
-      group,
-      bytes: encodePurge(keys),
-      what,
-      options: { ...options, strict },
+    if (!isOwner && !await hasHad(context, group, keys, options)) return null;
+    const ordered = async (through?: Position): Promise<Position> => {
+      const command = { service: kvService, group, bytes: encodePurge(keys, through), what };
+      return (await order(context, { ...command, options: { ...options, strict } })).position;
     };
-    return (await order(context, command)).position;
+    const through = context.upgraded.reached(5) ? await searchHistory(context, group, keys) : null;
+    if (through === null) return await ordered();
+    // The history has nothing to erase, but the files may. The second search finds what was ordered meanwhile.
+    const position = await ordered(through);
+    const again = await searchHistory(context, group, keys);
+    if (again === null) return await ordered();
+    // This replica has evicted changes meanwhile, which others may retain.
+    if (comparePositions(again, through) > 0) await ordered(again);
+    return position;
   },
 );
+
+async function hasHad(
+  context: Context,
+  group: GroupId,
+  keys: KeyRange,
+  options: CallOptions,
+): Promise<boolean> {
+  const { replicas } = context;
+  const { replica, machine: { moves, history } } = replicas.kv(group);
+  await ready(context, replica, options, what);
+  await executed(context, replica, rangeClaim(keys), replica.applied, options, what);
+  if (
+    moves.leftOf(keys) !== null || moves.areComing(keys) || history.arrivals.after(start, [keys]).length > 0
+  ) return true;
+  const logs = replicas.logs.get(group);
+  // A node that lacks a spanning group has no replica of the logs, and cannot tell.
+  if (logs === undefined) return true;
+  if (logs.replica !== replica) await ready(context, logs.replica, options, what);
+  return mayHaveHad(logs.machine, replicas.logMoves.get(group)?.machine, keys);
+}
+
+/** See `cleanAfter`. Other work runs between its steps. */
+async function searchHistory(context: Context, group: GroupId, keys: KeyRange): Promise<Position | null> {
+  const { history, moves } = context.replicas.kv(group).machine;
+  const search = cleanAfter(history, moves, keys);
+  for (let runs = 1;; runs++) {
+    const step = search.next();
+    if (step.done) return step.value;
+    if (runs % purgedRunsPerStep === 0) await new Promise<void>((resolve) => void context.after(0, resolve));
+  }
+}
 
 const appliedCall = peerCall(
   "purge.applied",

@@ -8,6 +8,7 @@ import type { GroupId } from "../../../core/ids.ts";
 import { causeOfCompaction } from "../../../core/older_messages.ts";
 import { formatPosition, latest } from "../../../core/position.ts";
 import { errorFrom, reasonOf, reworded } from "../../../core/reasons.ts";
+import { groupById } from "../../../core/topology.ts";
 import type { CallOptions, Kv, Reverted, RevertedKey, RevertOptions, Txn, Version } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
 import { parseAfter } from "../../call/parse.ts";
@@ -67,6 +68,7 @@ export async function revert(
     try {
       return await step(context, newTxn, keys, progress, options);
     } catch (error) {
+      if (target.isDry) release(context, keys, progress.plan.name);
       throw interrupted(withReach(context, error), progress.plan.to, false);
     }
   });
@@ -75,14 +77,14 @@ export async function revert(
 /** Every group must have the history, and hold it, before anything is written. */
 async function begin(context: Context, target: Target, to: Version, options: CallOptions): Promise<Plan> {
   const { keys, isDry } = target;
-  const { name } = planOf(context, target, to, to);
+  const { name, guarded } = planOf(context, target, to, to);
   const calling = { what, options, avoidsLag: true };
   try {
     const from = await followingRedirects(context, what, options, async () => {
       const parts = partsOf(context, [keys]);
       const held = await Promise.allSettled(
         parts.map(({ group, ...range }) =>
-          context.peers.call(holdCall, [group], { group, range, name, to }, calling)
+          context.peers.call(holdCall, [group], { group, range, name, to, guarded }, calling)
         ),
       );
       const errors = held.flatMap((one) => one.status === "rejected" ? [one.reason as CarillonError] : []);
@@ -127,7 +129,8 @@ function resume(context: Context, target: Target, cursor: string): Progress {
 function planOf(context: Context, { keys, isDry }: Target, to: Version, from: Version): Plan {
   // A dry run has its own holds, so that its end does not release those of a real one.
   const name = JSON.stringify([to, keys.from, keys.to, isDry]);
-  return { name, to, from, skipped: skippedSince(parseAfter(to).major, context.times()), attaches: true };
+  const skipped = skippedSince(parseAfter(to).major, context.times());
+  return { name, to, from, skipped, attaches: true, ...!isDry && { guarded: keys } };
 }
 
 async function step(
@@ -286,10 +289,12 @@ function conflict(key: string, { to }: Plan): CarillonError {
   }, { facts: { to } });
 }
 
-/** A hold that this does not reach expires. */
+/** After a fail-over, several replicas have the hold. One that this does not reach expires. */
 function release(context: Context, keys: KeyRange, name: string): void {
   for (const group of new Set(partsOf(context, [keys]).map(({ group }) => group))) {
-    context.peers.call(releaseCall, [group], { group, name }, { what, avoidsLag: true }).catch(() => {});
+    for (const node of groupById(context.orderer.topology, group).learners) {
+      context.peers.call(releaseCall, [], { group, name }, { what, node }).catch(() => {});
+    }
   }
 }
 

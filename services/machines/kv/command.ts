@@ -9,6 +9,7 @@
  *   add with bounds (level 4): condition 4 · prefix · from length u16 · from · to length u16 · to · the rest of an add
  *   renew: condition 3 · … · key · time to live u53
  *   erase, purge, and read lock: ranges u16 · each: from length u16 · from · has end u8 · to length u16 · to
+ *   purge through: position 10 bytes · ranges, as for purge
  *   expire: until u53, a timestamp; absent: the command's own timestamp
  */
 import type { Micros } from "../../../core/ids.ts";
@@ -38,6 +39,8 @@ export const opReadLock = 19;
 // 20 announces lost history: see losses.ts.
 /** Erases the old values of one range from the history. Command level 4. */
 export const opPurge = 30;
+/** A purge that leaves the history after a position alone. Command level 5. */
+export const opPurgeThrough = 31;
 export const ttlBytes = 7;
 
 /** The values of a module's `op…` constants. */
@@ -122,19 +125,23 @@ export function encodeErase(ranges: readonly KeyRange[]): Uint8Array {
   return encodeRanges(opErase, ranges);
 }
 
-export function encodePurge(range: KeyRange): Uint8Array {
-  return encodeRanges(opPurge, [range]);
+export function encodePurge(range: KeyRange, through?: Position): Uint8Array {
+  return encodeRanges(through === undefined ? opPurge : opPurgeThrough, [range], through);
 }
 
 export function encodeReadLock(ranges: readonly KeyRange[]): Uint8Array {
   return encodeRanges(opReadLock, ranges);
 }
 
-function encodeRanges(op: number, ranges: readonly KeyRange[]): Uint8Array {
+function encodeRanges(op: number, ranges: readonly KeyRange[], through?: Position): Uint8Array {
   const sizes = ranges.map(({ from, to }) => 5 + from.length + (to ?? "").length);
-  const writer = new Writer(headerBytes + 4 + sizes.reduce((sum, size) => sum + size, 0));
+  const writer = new Writer(
+    headerBytes + 4 + sizes.reduce((sum, size) => sum + size, through ? positionBytes : 0),
+  );
   writer.at = headerBytes;
-  writer.u8(op).u8(always).u16(ranges.length);
+  writer.u8(op).u8(always);
+  if (through) writer.position(through);
+  writer.u16(ranges.length);
   for (const { from, to } of ranges) {
     writer.u16(from.length).binary(from).u8(to === null ? 0 : 1).u16((to ?? "").length).binary(to ?? "");
   }

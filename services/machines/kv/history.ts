@@ -58,6 +58,8 @@ export interface StoredHistory {
 export interface Remains extends KeyRange {
   /** `moved empty`: the range had no entries when it was handed over, but may have had some before. */
   readonly cause: "moved" | "moved empty" | "purged";
+  /** The major of a purge's position. */
+  readonly since?: number | undefined;
 }
 
 interface Listener extends KeyRange {
@@ -169,9 +171,9 @@ export class History {
     this.#evictor.retain(bounds);
   }
 
-  /** Keeps the changes after a position beyond the bound on bytes, until the returned function is called. */
-  keep(after: Position): () => void {
-    return this.#evictor.keep(after);
+  /** Keeps the changes after a position beyond the bound on bytes, until the returned function is called. Erasures of `keys` wait too. */
+  keep(after: Position, keys?: KeyRange): () => void {
+    return this.#evictor.keep(after, keys);
   }
 
   /** Evicts the oldest changes, whatever keeps them, until `bytes` are freed. Returns the bytes freed, including those left for later steps. */
@@ -187,9 +189,9 @@ export class History {
   }
 
   /** Has the range's dead items erased from the files, wherever its keys are: after a purge, or a cancelled move. */
-  discard(position: Position, { from, to }: KeyRange): void {
+  discard(position: Position, { from, to }: KeyRange, since?: number): void {
     this.#changes.erased.addPurge({ from, to, through: position });
-    this.remains.push({ from, to, cause: "purged" });
+    this.remains.push({ from, to, cause: "purged", since });
   }
 
   /** The position of the last retained change in each of these sorted ranges that has one. Yields after each run. */
@@ -210,9 +212,9 @@ export class History {
     return last;
   }
 
-  /** Whether the changes up to this position are kept neither by time nor by `keep`. */
-  mayErase(through: Position): boolean {
-    return this.#evictor.mayDrop(through);
+  /** What keeps these changes from being erased after a move: `store.history`, or `keep`. */
+  keeperOf(range: ErasedRange): "time" | "hold" | null {
+    return this.#evictor.keeperOf(range);
   }
 
   /** Frees the old values of these ranges, and of no other key. Readers are refused immediately. Yields after each run. */
@@ -250,13 +252,14 @@ export class History {
     return false;
   }
 
-  /** Erases the values that this range has had before the current command, whatever keeps them. */
-  purge(position: Position, { from, to }: KeyRange): void {
-    const purge = { from, to, through: position };
+  /** Erases the values that this range has had before the current command, whatever keeps them. None was replaced after `through`. */
+  purge(position: Position, { from, to }: KeyRange, through?: Position): void {
+    const purge = { from, to, through: through ?? position };
     this.storesErased = true;
-    this.discard(position, purge);
+    this.discard(position, purge, position.major);
+    if (through !== undefined && comparePositions(through, this.oldest) <= 0) return;
     // With a record, the purge counts towards the bounds. One that was parked has its record already.
-    if (this.#late === null) this.#addPlaceholder(position);
+    if (through === undefined && this.#late === null) this.#addPlaceholder(position);
     this.#refuse([purge]);
     if (this.#changes.end - this.#changes.first > purgedRunsPerStep * recordsMax) {
       this.#unpurged = hullOf([purge, this.#unpurged ?? purge]);

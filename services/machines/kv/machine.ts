@@ -27,6 +27,7 @@ import {
   opErase,
   opExpire,
   opPurge,
+  opPurgeThrough,
   opPut,
   opPutFor,
   opReadLock,
@@ -42,12 +43,13 @@ import { counterKey } from "./etcd_layout.ts";
 import { EtcdRevisions } from "./etcd_revisions.ts";
 import { History } from "./history.ts";
 import { historyItems } from "./history_snapshot.ts";
-import { contains, type KeyRange, overlap } from "../keys.ts";
+import { contains, type KeyRange } from "../keys.ts";
 import { Losses, opAnnounce, readAnnounce } from "./losses.ts";
 import { MoveSteps } from "./move_steps.ts";
 import { type MoveOp, Moves } from "./moves.ts";
 import { kvOutcomes, type KvResult, type Stored } from "./outcome.ts";
 import { type Former, HistoricalEntries } from "./historical_entries.ts";
+import { applyPurge } from "./purge.ts";
 import { eraseRange } from "./range_deletion.ts";
 import { KvLoader, type KvState, OldKvLoader } from "./restore.ts";
 import { KvItems } from "./snapshot.ts";
@@ -280,7 +282,8 @@ export class KvMachine implements Machine {
       case opErase:
         return this.#erase(position, reader);
       case opPurge:
-        return this.#purge(position, reader);
+      case opPurgeThrough:
+        return applyPurge(this.history, op, position, reader);
       case opReadLock:
         return locked;
       case opExpire:
@@ -344,15 +347,6 @@ export class KvMachine implements Machine {
     for (const { from, to } of ranges) count += this.eraseRange(position, from, to, erasedPerCommand - count);
     this.publish();
     return { kind: "erased", count, more: count === erasedPerCommand };
-  }
-
-  /** Changes no entry, so the group need not own the keys. */
-  #purge(position: Position, reader: Reader): KvResult {
-    reader.skip(1);
-    const ranges = readRanges(reader);
-    if (ranges?.length !== 1 || !overlap(ranges[0]!, ranges[0]!)) return badRequest;
-    this.history.purge(position, ranges[0]!);
-    return { kind: "erased", count: 0, more: false };
   }
 
   /**
@@ -532,7 +526,7 @@ export class KvMachine implements Machine {
 
   get isBlank(): boolean {
     return this.#isKeyless && this.#entries.index.size === 0 && this.moves.isEmpty &&
-      this.losses.all.length === 0;
+      this.losses.all.length === 0 && this.history.changes.erased.purges.length === 0;
   }
 
   snapshot(_position?: Position, hasMetadata = false): KvItems {

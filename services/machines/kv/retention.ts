@@ -1,7 +1,9 @@
 /** The bounds of a history, and the eviction that keeps them. */
 import type { Micros, Millis } from "../../../core/ids.ts";
 import { comparePositions, type Position } from "../../../core/position.ts";
+import { type KeyRange, overlap } from "../keys.ts";
 import type { Changes } from "./changes.ts";
+import type { ErasedRange } from "./erased.ts";
 
 export interface Retention {
   /** For what only the history keeps in the data files: replaced values, and the records of the changes. */
@@ -55,7 +57,7 @@ export class Evictor {
   /** How many records may be evicted now. Commands and polls raise it. */
   #allowance = evictedPerStep;
   #changes: Changes;
-  readonly #kept = new Set<{ readonly after: Position }>();
+  readonly #kept = new Set<{ readonly after: Position; readonly keys: KeyRange | undefined }>();
   /** It does not count for a while, since no reader can start on a command before it is complete. */
   #large: Large | null = null;
   /** The current command has deleted too much to be retained. */
@@ -90,8 +92,8 @@ export class Evictor {
   }
 
   /** See `History.keep`. */
-  keep(after: Position): () => void {
-    const kept = { after };
+  keep(after: Position, keys?: KeyRange): () => void {
+    const kept = { after, keys };
     this.#kept.add(kept);
     return () => void this.#kept.delete(kept);
   }
@@ -168,10 +170,15 @@ export class Evictor {
     this.#mark();
   }
 
-  /** Whether the changes up to this position may be dropped, being kept neither by time nor by `keep`. */
-  mayDrop(position: Position): boolean {
-    const kept = this.#keptAfter();
-    return kept === null || comparePositions(position, kept) <= 0;
+  /** See `History.keeperOf`. */
+  keeperOf(range: ErasedRange): "time" | "hold" | null {
+    if (range.through.major > (this.bounds.after ?? Infinity)) return "time";
+    for (const { after, keys } of this.#kept) {
+      if (keys !== undefined && overlap(keys, range) && comparePositions(range.through, after) > 0) {
+        return "hold";
+      }
+    }
+    return null;
   }
 
   /** `end`: the first record that stays in any case. `next`: the large command after the present one. */

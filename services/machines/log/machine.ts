@@ -24,6 +24,7 @@ import {
   opSweep,
   opTrim,
 } from "./command.ts";
+import { blankInMemory } from "./erasure.ts";
 import { tombstoneOffset } from "./tombstone.ts";
 import { type Extent, logOutcomes, type LogResult, type Offsets, type Refusal } from "./outcome.ts";
 import { type Records, runOfItem } from "./records.ts";
@@ -55,6 +56,8 @@ export class LogMachine implements Machine {
   onChange: (name: string) => void = () => {};
   /** Set by the queues. Unlike retention, a trim by a user also deletes unfinished jobs. */
   onTrim: (name: string, offset: number) => void = () => {};
+  /** The logs that were deleted, for the node's erasure, which empties it. */
+  readonly deleted: string[] = [];
   readonly #home: GroupId;
   /** Positions contain timestamps (merge `ts`). */
   readonly #isTimed: boolean;
@@ -215,10 +218,16 @@ export class LogMachine implements Machine {
 
   /** Replaces the log by a tombstone. It must not be deleted yet. */
   delete(name: string): void {
+    this.deleted.push(name);
     this.#restart(name, tombstoneOffset);
     this.#logs.floor.setExempt(name, false);
     for (const deleted of this.#onDelete) deleted(name);
     this.#changed(name);
+  }
+
+  /** See erasure.ts. */
+  blankTrimmed(name: string): void {
+    if (this.extent(name).first > 0) this.#logs.change(name, (log) => blankInMemory(log, this.files));
   }
 
   /** Reports that `holding` has changed. */
@@ -349,8 +358,10 @@ export class LogMachine implements Machine {
     const hash = new Hash();
     for (const [key, value] of this.#logs.floor.entries()) hash.text(key).number(value);
     for (const { name, first, next, tail, runs } of this.#logs.all()) {
-      hash.text(name).number(first).number(next).bytes(tail.data.subarray(0, tail.used));
-      for (const { address } of runs) hash.number(this.files.checksum(address));
+      // Each replica blanks trimmed records at its own time.
+      const kept = tail.data.subarray(tail.start(Math.max(first, tail.first)), tail.used);
+      hash.text(name).number(first).number(next).bytes(kept);
+      for (const run of runs) hash.number(run.first < first ? run.payload : this.files.checksum(run.address));
     }
     return hash.digest();
   }

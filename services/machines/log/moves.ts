@@ -90,8 +90,8 @@ const carrying: readonly number[] = [command.opCopy, command.opRemember, command
 
 export class LogMoves implements Machine {
   readonly tags: readonly number[] = [residenceTag];
-  /** Counts the steps that have deleted logs of another group. */
-  departures = 0;
+  /** The batches whose logs this group has dropped, for the node's erasure, which empties it. */
+  readonly departed: (readonly command.MovingLog[])[] = [];
   readonly #machines: MovedMachines;
   #state: MoveState;
   /** Derived: the batch of each log that is in one. */
@@ -293,7 +293,7 @@ export class LogMoves implements Machine {
 
   /** Frees the logs. Without a record of where they are, a node with a stale catalog would take them for empty. */
   #leave({ logs, other }: Pick<Batch, "logs" | "other">, moved: 0 | 1): void {
-    if (logs.length > 0) this.departures++;
+    if (logs.length > 0) this.departed.push(logs);
     const names = new Set(logs.map(({ name }) => name));
     this.#machines.adopted.forget(amongLogs((name) => names.has(name)));
     for (const { name, moves } of logs) {

@@ -402,8 +402,10 @@ export function bodyAt(bytes: Uint8Array, at = 0): number {
 }
 
 /** `head` is after the item's service number. */
-export function runOfItem(head: Reader): { readonly log: string; readonly first: number } {
-  const first = head.u53();
-  head.skip(22);
-  return { log: head.binary(head.left), first };
+export function runOfItem(
+  head: Reader,
+): { readonly log: string; readonly first: number; readonly count: number } {
+  const [first, count] = [head.u53(), head.u32()];
+  head.skip(18);
+  return { log: head.binary(head.left), first, count };
 }

@@ -132,6 +132,20 @@ export function pass(
   return { payload, at };
 }
 
+/** A copy in which the payloads of `count` records from `at` on are zeros. Null if they are already. */
+export function blanked(bytes: Uint8Array, at: number, count: number): Uint8Array | null {
+  let copy: Uint8Array | null = null;
+  for (; count > 0; count--) {
+    const end = endOfRecord(bytes, at);
+    const payload = end - readU32(bytes, at);
+    if (bytes.subarray(payload, end).some((byte) => byte !== 0)) {
+      (copy ??= new Uint8Array(bytes)).fill(0, payload, end);
+    }
+    at = end;
+  }
+  return copy;
+}
+
 /** Major of the position of the record at `at`. */
 export function majorAt(bytes: Uint8Array, at: number): number {
   return readU53(bytes, at + 4);

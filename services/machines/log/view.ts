@@ -39,8 +39,8 @@ export class LogsView {
   }
 
   /** The logs that have been written or deleted, sorted. */
-  names(): Iterable<string> {
-    return this.#rows.keys();
+  names(from?: string): Iterable<string> {
+    return this.#rows.keys(from);
   }
 
   namesWithTail(): Iterable<string> {

@@ -7,6 +7,8 @@ import type { DataFile } from "./data_file.ts";
 /** The input for one new file: the items of each file that were live when the job was planned. */
 export interface Job {
   readonly files: readonly { readonly file: DataFile; readonly dead: Uint8Array }[];
+  /** For an erasure: returns what to write instead of an item, with the same head and size. */
+  readonly redact?: (item: Uint8Array) => Uint8Array;
 }
 
 /**

@@ -98,6 +98,7 @@ const rows: [name: string, call: (service: Service) => unknown, ...needs: string
 
   ["place", (s) => s.place("p/", "main"), "place p/..p0"],
   ["erase", (s) => s.erase("p/1/"), "erase p/1/..p/10"],
+  ["erasure", (s) => s.erasure("e1WyJwcmVmaXgiLCJ0LyIsInQwIiwibWFpbiJd"), "locate t/..t0"],
   ["locate", (s) => s.locate("p/"), "locate p/..p0"],
 
   ["commands", (s) => s.commands(["main"]), "admin cluster"],

@@ -12,6 +12,7 @@ import { reaching } from "../../harness/marks.ts";
 import { until } from "../../harness/until.ts";
 import { nodesIn } from "./regional.ts";
 
+const erasure = expect.stringMatching(/^e1/);
 const topology = withMeta(parseCluster({
   nodes: nodesIn({ fra: 1, iad: 1, sin: 1 }),
   regions: [{ name: "fra" }, { name: "iad" }, { name: "sin" }],
@@ -63,10 +64,15 @@ for (const flavour of ["embedded", "client"]) {
     const placed = { prefix: "t/42/", ...sin, from: [fra], endsHistory: true };
     expect(await carillon.place("t/42/", "sin", { dryRun: true })).toEqual(placed);
     expect((await carillon.locate("t/42/")).region).toBe("fra");
-    expect(await carillon.place("t/42/", "sin")).toEqual(placed);
+    expect(await carillon.place("t/42/", "sin")).toEqual({ ...placed, erasure });
     expect(await cluster.node(1).locate("t/42/"))
       .toEqual({ prefix: "t/42/", region: "sin", homes: [sin], hasGlobalData: false, movingTo: null });
-    expect(await carillon.place("t/42/", "sin")).toEqual({ ...placed, from: [], endsHistory: false });
+    expect(await carillon.place("t/42/", "sin")).toEqual({
+      ...placed,
+      from: [],
+      endsHistory: false,
+      erasure,
+    });
     expect(await carillon.locate("t/", { local: true })).toMatchObject({ region: null, homes: [fra, sin] });
     for (const region of ["fra", "sin", "iad"]) await carillon.place("t/42/", region);
     expect((await carillon.logs()).map(({ name, group }) => [name, group])).toEqual([["t/42/events", "iad"]]);
@@ -218,9 +224,10 @@ test.each(["times out", "loses its node"])("a poll that %s does not undo a later
   expect(cluster.control(1).config().moveJobs).toHaveLength(2);
   heal();
   await later;
-  expect([{ prefix: "t/", ...sin, from: [fra], endsHistory: true }, "exists-differently"]).toContainEqual(
-    await first,
-  );
+  expect([{ prefix: "t/", ...sin, from: [fra], endsHistory: true, erasure }, "exists-differently"])
+    .toContainEqual(
+      await first,
+    );
   expect(await client.locate("t/")).toMatchObject({ region: "fra", movingTo: null });
 });
 

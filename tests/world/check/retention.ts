@@ -4,7 +4,7 @@
  */
 import type { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, Millis, NodeId } from "../../../core/ids.ts";
-import { formatPosition, type Position, start } from "../../../core/position.ts";
+import { formatPosition, start } from "../../../core/position.ts";
 import { defaultCheckpointLimits } from "../../../edge/storage/checkpoints/limits.ts";
 import { defaultServiceLimits } from "../../../services/limits.ts";
 import { type KeyRange, overlap } from "../../../services/machines/keys.ts";
@@ -34,11 +34,7 @@ export class Retention {
   since: string | null = null;
   /** The same for messages. During a held upgrade, checkpoints have the format of 0.2.0, which has none. */
   messagesSince: string | null = null;
-  /** The positions to which clients have planned reverts. */
-  readonly revertTargets: Set<string> = new Set();
   readonly #world: World;
-  /** The positions after which each history is being kept. */
-  readonly #holds = new WeakMap<object, Set<{ readonly after: Position }>>();
   /** The ranges that have moved, by the position of their arrival. */
   readonly #arrivals = new Map<string, KeyRange>();
   /** The purges that clients have sent. One without a position has not succeeded, and may be applied at any time. */
@@ -57,7 +53,6 @@ export class Retention {
     const { plan } = this.#world;
     if (plan.work.clients.history !== undefined) {
       this.#count();
-      this.#observeHolds();
     }
     this.#noteArrivals();
     this.#noteFullDisks();
@@ -150,11 +145,6 @@ export class Retention {
     );
   }
 
-  isHeldForRevert(node: NodeId): boolean {
-    return this.#kvs([node]).flatMap(({ history }) => [...this.#holds.get(history) ?? []])
-      .some(({ after }) => this.revertTargets.has(formatPosition(after)));
-  }
-
   isFirstWrite(position: unknown): boolean {
     return this.#kvs().some(({ history: { firstWrite } }) =>
       firstWrite && formatPosition(firstWrite) === position
@@ -177,7 +167,6 @@ export class Retention {
 
   /** Counts the retained items that compaction moves in this process. */
   started({ services }: Incarnation): void {
-    this.#observeHolds();
     for (const replica of services!.replicas) {
       const moved = replica.moved.bind(replica);
       replica.moved = (head, from, to) => {
@@ -209,21 +198,6 @@ export class Retention {
       for (const one of history.arrivals.after(start, everything)) {
         this.#arrivals.set(formatPosition(one.at), one);
       }
-    }
-  }
-
-  #observeHolds(): void {
-    for (const { history } of this.#kvs().filter(({ history }) => !this.#holds.has(history))) {
-      const holds = this.#holds.set(history, new Set()).get(history)!;
-      const keep = history.keep.bind(history);
-      history.keep = (after) => {
-        const [hold, release] = [{ after }, keep(after)];
-        holds.add(hold);
-        return () => {
-          holds.delete(hold);
-          release();
-        };
-      };
     }
   }
 

@@ -241,7 +241,6 @@ export class History implements Users {
 
   /** A dry run must say of each key that it lists whether it existed at the position. */
   async #planRevert(client: Client, range: KeyRange, at: string): Promise<void> {
-    this.#kit.world.retention.revertTargets.add(at);
     const options = { dryRun: true, timeoutMs: client.timeoutMs };
     const reply = await client.ask(({ kv }) => kv.revert(boundsOf(range), at, options), ["compacted"]);
     if (!reply.ok) {

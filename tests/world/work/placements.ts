@@ -195,10 +195,7 @@ export class Placements implements Users {
           if (isHome && !this.#purged.has(value)) continue;
           const why = isHome ? "was purged" : `has moved to ${owner.name}`;
           const state = JSON.stringify(checkpoints?.erasure());
-          const hold = world.retention.isHeldForRevert(node)
-            ? "; a dry run of a revert still holds its history"
-            : "";
-          return `n${node} has ${value} of ${key}, which ${why}, in ${file}; its erasure: ${state}${hold}`;
+          return `n${node} has ${value} of ${key}, which ${why}, in ${file}; its erasure: ${state}`;
         }
       }
     }

@@ -110,6 +110,22 @@ export const clusterSchemas = {
     from: list(object(home), "Where its keys and logs were. Empty if nothing had to move."),
     endsHistory: about(flag, "Keys leave a region, so reads and reverts cannot reach before the move."),
     warnings: maybe(list(reason), "Present if the prefix ends inside a name."),
+    erasure: maybe(text, "The id for `GET /v1/erasure`. Absent after a dry run."),
+  }),
+  ErasureStatus: object({
+    complete: about(flag, "No member of the cluster has the values in its data directory."),
+    remaining: list(
+      object({
+        kind: one("erasing", "behind", "unreachable", "copy", "move", "lost"),
+        node: maybe(text),
+        text,
+      }),
+      "Why it is not complete.",
+    ),
+    elsewhere: list(
+      object({ kind: one("backups", "removed-nodes"), text }),
+      "Copies that the cluster can neither see nor erase.",
+    ),
   }),
   Located: object({
     prefix: text,

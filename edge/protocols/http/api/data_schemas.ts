@@ -143,8 +143,13 @@ export const dataSchemas = {
     "more?": { const: true, description: "With `paged`: entries may remain." },
   }),
   PurgedEntries: object({
-    position: { ...position, description: "The history of the keys now begins here." },
-    groups: { type: "array", items: text(), description: "The groups that have or had some of the keys." },
+    position: { ...position, description: "No value that was replaced before it can be read." },
+    groups: {
+      type: "array",
+      items: text(),
+      description: "The groups that have or had some of the keys or logs.",
+    },
+    "erasure?": text("The id for `GET /v1/erasure`."),
     "warnings?": {
       type: "array",
       items: object({ kind: text(), text: text() }),

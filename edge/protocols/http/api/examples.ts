@@ -217,6 +217,11 @@ export const examples: Readonly<Partial<Record<SchemaName, Readonly<Record<strin
     from: [{ region: "fra", group: "fra" }],
     endsHistory: true,
   },
+  ErasureStatus: {
+    complete: false,
+    remaining: [{ kind: "behind", node: "fra2", text: "fra2 has yet to catch up with its groups" }],
+    elsewhere: [{ kind: "backups", text: "Earlier backups and snapshots of volumes still have the values" }],
+  },
   Located: {
     prefix: "tenant/42/",
     region: "sin",

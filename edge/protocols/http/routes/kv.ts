@@ -212,7 +212,7 @@ export const kvRoutes: Routes = {
     summary: "Erase the deleted and replaced values of a range",
     runs: kvOperations.purge,
     details:
-      "Current values stay. Reads, watches and reverts of these keys can no longer reach before the purge. " +
+      "Current values stay. Reads, watches and reverts can no longer reach the others. It also erases the deleted and trimmed records of the logs with such names. " +
       "The values leave the files of all nodes within 30 minutes, but remain in backups. It is safe to repeat.",
     query: {
       ...parameter.key,

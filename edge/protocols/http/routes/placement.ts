@@ -1,4 +1,4 @@
-/** The routes that choose and report the home region of a prefix. Every node serves them itself. */
+/** The routes that choose and report the home region of a prefix, and the erasure that follows. Every node serves them itself. */
 import { carrying } from "../../../../services/call/effects.ts";
 import { guarded } from "../api/failures.ts";
 import type { Parsed } from "../api/operation.ts";
@@ -34,6 +34,35 @@ export const placementRoutes: Routes = {
     async serve(call) {
       const { prefix, local } = call.given;
       return call.answer(await call.service.locate(prefix!, { local }));
+    },
+  }),
+  "GET /v1/erasure": route({
+    id: "checkErasure",
+    summary: "Check whether an erasure is complete",
+    details: "It asks every node, and needs any right on the erasure's keys.",
+    query: {
+      id: required(
+        "id",
+        "The field `erasure` of the response to an erasure, a purge or a move.",
+        "e1WyJwcmVmaXgiLCJ0LyIsInQwIiwibWFpbiJd",
+      ),
+      wait: parameter.filling(
+        "waitMs",
+        parameter.duration("How long to wait for its completion.", "50ms", 0, "60s"),
+      ),
+      "node-timeout": parameter.filling(
+        "timeoutMs",
+        parameter.duration("How long each node has to respond; 3 s by default.", "5s", 1, "60s"),
+      ),
+    },
+    answers: {
+      200: { description: "Its status, also if `wait` has ended first.", body: { json: "ErasureStatus" } },
+    },
+    errors: [...guarded, "closed"],
+    curl: 'curl "localhost:4100/v1/erasure?id=e1WyJwcmVmaXgiLCJ0LyIsInQwIiwibWFpbiJd"',
+    async serve(call) {
+      const { id, ...given } = call.given;
+      return call.answer(await call.service.erasure(id!, { ...given, signal: call.linger() }));
     },
   }),
   "PUT /v1/placement": route({

@@ -13,7 +13,7 @@ import { grants, root } from "./callers.ts";
 /** The right that a route needs, by the first pattern that matches. It is independent of the product's own tables. */
 const table: readonly (readonly [RegExp, string])[] = [
   [/^GET \/v1\/whoami$/, ""],
-  [/^GET \/v1\/(kv|count|watch|placement)/, "keys read"],
+  [/^GET \/v1\/(kv|count|watch|placement|erasure)/, "keys read"],
   [/^POST \/v1\/snapshot$/, "keys read"],
   [/^\w+ \/v1\/(kv|add|increment|renew|revert|txn|batch)/, "keys write"],
   [/^POST \/v1\/purge$/, "keys purge"],
@@ -42,7 +42,7 @@ function suffices(held: string, route: Described): boolean {
   const needed = neededBy(route);
   return needed === "" || held === needed || held === "cluster admin" ||
     held === "keys write" && needed === "keys read" || held === "logs consume" && needed === "logs read" ||
-    held.startsWith("keys ") && route.operation.id === "locate" ||
+    held.startsWith("keys ") && ["locate", "checkErasure"].includes(route.operation.id) ||
     held === "logs manage" && route.method === "GET" && route.path === "/v1/logs";
 }
 

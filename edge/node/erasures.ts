@@ -1,0 +1,220 @@
+/** `erasure`: asks every member what it still has of one purge or move (docs/design/store.md#knowing-that-it-is-complete). */
+import { CarillonError } from "../../core/errors.ts";
+import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
+import { groupName, hasGroup } from "../../core/topology.ts";
+import type {
+  CallOptions,
+  Erasing,
+  ErasureOptions,
+  ErasureRemainder,
+  ErasureStatus,
+} from "../../services/api.ts";
+import { sleep } from "../../services/call/activities.ts";
+import type { Context } from "../../services/call/context.ts";
+import { type ErasureId, type MoveId, parseErasureId } from "../../services/call/erasure_id.ts";
+import { partitionsOf } from "../../services/call/partitions.ts";
+import { peerCall } from "../../services/call/peers/operations.ts";
+import { ready } from "../../services/call/ready.ts";
+import { leavesRegion } from "../../services/call/residency.ts";
+import { defaultFailures } from "../../services/log/names.ts";
+import { type LogSelection, selectionsOverlap } from "../../services/log/selection.ts";
+import { overlap } from "../../services/machines/keys.ts";
+import { type ClusterDocument, movesOf } from "../cluster/document/document.ts";
+import { isGlobal } from "../cluster/document/policy.ts";
+import { binaryRange } from "../cluster/document/ranges.ts";
+import { isInvited } from "../cluster/document/refusals.ts";
+import { checkErasure } from "../library/erasure.ts";
+import type { Disk } from "../runtime.ts";
+import type { ErasureQuery, ErasureReport } from "../storage/checkpoints/erasure_report.ts";
+import { isSetAside } from "../storage/journal/quarantine.ts";
+import { erasureOutlooks } from "./unmet.ts";
+
+export interface ErasuresOptions {
+  readonly context: Context;
+  readonly disk: Disk | null;
+  /** A linearizable read. */
+  readonly document: (signal: AbortSignal) => Promise<ClusterDocument>;
+  /** The groups that have some of these logs. */
+  readonly homesOf: (selection: LogSelection, options: CallOptions) => Promise<readonly GroupId[]>;
+  readonly report: (query: ErasureQuery) => ErasureReport;
+}
+
+interface NodeReport extends ErasureReport {
+  /** The names of the files and directories that were set aside. */
+  readonly copies: readonly string[];
+}
+
+const respondMs: Millis = 3_000;
+const pollMs: Millis = 3_000;
+const what = (): string => "check this erasure";
+const backups = {
+  kind: "backups",
+  text: "Earlier backups and snapshots of volumes still have the values",
+} as const;
+const removed = {
+  kind: "removed-nodes",
+  text: "The directories of removed nodes may still have the values",
+} as const;
+
+const nodes = new WeakMap<Context["replicas"], ErasuresOptions>();
+
+const reportCall = peerCall(
+  "erasure.report",
+  async ({ replicas }, query: ErasureQuery, options): Promise<NodeReport> => {
+    const { context, disk, report } = nodes.get(replicas)!;
+    // A move has no position, so the replicas must catch up with all that their groups have ordered.
+    const moved = replicas.all.filter(({ home }) =>
+      query.groups.some(([group, major]) => group === home && major === 0)
+    );
+    const waits = await Promise.allSettled(moved.map((replica) => ready(context, replica, options, what)));
+    const own = report(query);
+    const copies = (await disk?.list() ?? []).filter(isSetAside).sort();
+    return { ...own, copies, ...waits.some(({ status }) => status === "rejected") && { state: "behind" } };
+  },
+);
+
+export class Erasures implements Erasing {
+  readonly #options: ErasuresOptions;
+  /** Ends each call in progress. */
+  readonly #calls = new Set<AbortController>();
+  #isClosed = false;
+
+  constructor(options: ErasuresOptions) {
+    this.#options = options;
+    nodes.set(options.context.replicas, options);
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    for (const call of this.#calls) call.abort();
+  }
+
+  async erasure(text: string, options: ErasureOptions = {}): Promise<ErasureStatus> {
+    checkErasure(text, options);
+    const { signal, timeoutMs = respondMs, waitMs = 0 } = options;
+    const { mono, after } = this.#options.context;
+    const [id, until, call] = [parseErasureId(text), mono() + waitMs, new AbortController()];
+    const abort = (): void => call.abort();
+    this.#calls.add(call);
+    signal?.addEventListener("abort", abort);
+    try {
+      while (!this.#isClosed && !signal?.aborted) {
+        const status = await this.#status(id, { signal: call.signal, timeoutMs }).catch(unknownStatus);
+        if (call.signal.aborted) break;
+        if (status.complete || mono() >= until) return status;
+        await sleep(after, Math.min(pollMs, until - mono()), call.signal);
+      }
+    } finally {
+      this.#calls.delete(call);
+      signal?.removeEventListener("abort", abort);
+    }
+    throw this.#isClosed
+      ? new CarillonError("closed", `Cannot ${what()}: this node is closed`)
+      : new CarillonError("cancelled", `Cannot ${what()}: the caller cancelled the call`);
+  }
+
+  async #status(id: ErasureId, options: { signal: AbortSignal; timeoutMs: Millis }): Promise<ErasureStatus> {
+    const document = await this.#options.document(options.signal);
+    const query = id.kind === "purge" ? id : await this.#queryOf(id, document, options);
+    const remaining = typeof query === "string"
+      ? [{ kind: "move", text: query } as const]
+      : await this.#gather(query, document, options);
+    const elsewhere = document.departures?.length ? [backups, removed] : [backups];
+    return { complete: remaining.length === 0, remaining, elsewhere };
+  }
+
+  /** Returns a sentence instead unless the move is complete. */
+  async #queryOf(
+    id: MoveId,
+    document: ClusterDocument,
+    options: CallOptions,
+  ): Promise<ErasureQuery | string> {
+    const { kind, from, to, source } = id;
+    const { groups, regions = [], moveJobs = [], logMoves = [] } = document;
+    const hasKeys = kind === "keys" || kind === "prefix";
+    const logs = kind === "keys" ? null : kind === "log" ? { name: from } : { prefix: from };
+    if (
+      hasKeys && [...movesOf(document), ...moveJobs].some((move) => overlap(binaryRange(move), id)) ||
+      logs !== null && logMoves.some(({ selection }) => selectionsOverlap(selection, logs))
+    ) return "The move has not ended yet";
+    const target = regions.find(({ name }) => name === id.target)?.group ??
+      groups.find(({ name }) => name === id.target)?.id;
+    const owners = hasKeys ? partitionsOf(document).within(from, to, false) : [];
+    const homes = (logs === null ? [] : await this.#options.homesOf(logs, options))
+      .filter((home) => source === undefined || groupName(document, home) === source);
+    const holders = [...new Set([...owners.map(({ group }) => group), ...homes])]
+      .filter((group) => group !== target && group !== regions.find(isGlobal)?.group);
+    if (target === undefined || holders.some((group) => leavesRegion(document, group, target))) {
+      return `Some of the data is not in ${id.target}: the move was cancelled, or another one has followed it`;
+    }
+    return {
+      from,
+      // A log moves with its dead-letter log.
+      to: kind === "log" ? `${defaultFailures(from)}\0` : to,
+      groups: groups.filter(({ id, spans }) => id !== target && spans.length === 0).map(({ id }) => [id, 0]),
+      owners,
+      ...logs !== null && { logsAt: target },
+    };
+  }
+
+  /** Any member may once have had a role in the groups, and only it knows. */
+  async #gather(
+    query: ErasureQuery,
+    document: ClusterDocument,
+    options: CallOptions,
+  ): Promise<ErasureRemainder[]> {
+    const members = document.nodes.filter((node) => !isInvited(node));
+    const reports = await Promise.all(members.map(({ id }) => this.#ask(id, query, options)));
+    const owed = new Map<GroupId, number>();
+    for (const [group, upTo] of reports.flatMap((report) => report?.owed ?? [])) {
+      owed.set(group, Math.max(upTo, owed.get(group) ?? 0));
+    }
+    return members.flatMap(({ name: node }, at): ErasureRemainder[] => {
+      const report = reports[at];
+      if (!report) {
+        return [{
+          kind: "unreachable",
+          node,
+          text: `${node} does not respond, or runs a release before 0.4.0`,
+        }];
+      }
+      const { journals, oldest, copies } = report;
+      const hasRemovedGroup = [...journals, ...report.owed].some(([group]) => !hasGroup(document, group));
+      const isInJournal = journals.some(([group, upTo]) => upTo < (owed.get(group) ?? 0));
+      const state = report.state ?? (hasRemovedGroup ? "behind" : isInJournal ? oldest : null);
+      const text = `${node} has set aside ${
+        copies.join(", ")
+      } in its data directory, which an operator must delete`;
+      return [
+        ...state === null ? [] : [remainderOf(node, state)],
+        ...copies.length === 0 ? [] : [{ kind: "copy", node, text } as const],
+      ];
+    });
+  }
+
+  async #ask(node: NodeId, query: ErasureQuery, options: CallOptions): Promise<NodeReport | null> {
+    try {
+      return await this.#options.context.peers.call(reportCall, [], query, { what, node, options });
+    } catch (error) {
+      if (error instanceof CarillonError) return null;
+      throw error;
+    }
+  }
+}
+
+function remainderOf(node: string, state: NonNullable<ErasureReport["state"]>): ErasureRemainder {
+  if (state === "behind") return { kind: state, node, text: `${node} has yet to catch up with its groups` };
+  if (state === "lost") return { kind: state, node, text: `${node} has no record of this purge; repeat it` };
+  return {
+    kind: "erasing",
+    node,
+    text: `${node} is still erasing, and continues when ${erasureOutlooks[state]}`,
+  };
+}
+
+/** A wait must outlast an outage of the configuration group. */
+function unknownStatus(error: unknown): ErasureStatus {
+  if (!(error instanceof CarillonError)) throw error;
+  const text = `The configuration or the list of logs cannot be read now (${error.code})`;
+  return { complete: false, remaining: [{ kind: "unreachable", text }], elsewhere: [backups] };
+}

@@ -1,0 +1,94 @@
+/** One node's part of the status of an erasure (docs/design/store.md#knowing-that-it-is-complete). */
+import type { GroupId } from "../../../core/ids.ts";
+import { metaId } from "../../../core/topology.ts";
+import { leavesRegion } from "../../../services/call/residency.ts";
+import { encloses, type KeyRange } from "../../../services/machines/keys.ts";
+import type { ErasureHealth } from "../../health/health.ts";
+import type { Pending } from "./backlog.ts";
+import type { ErasureLedger, LedgerOptions } from "./erasure_ledger.ts";
+
+type Stage = ErasureHealth["waitsFor"];
+
+export interface ErasureQuery extends KeyRange {
+  /** The groups that may have values, each with the major of its purge. It is 0 for a move, whose steps the node must have applied. */
+  readonly groups: readonly (readonly [GroupId, number])[];
+  /** After a move: who has the keys now, and the group that has got the logs. */
+  readonly owners?: readonly (KeyRange & { readonly group: GroupId })[];
+  readonly logsAt?: GroupId;
+}
+
+export interface ErasureReport {
+  /** Null if the node's replicas have nothing left to erase. */
+  readonly state: Stage | "behind" | "lost" | null;
+  /** For each group in question that it replicates: how far the nodes without a replica must have erased their journals. */
+  readonly owed: readonly (readonly [GroupId, number])[];
+  /** For each other group that it stores: how far it has erased its journal at the request of the replicas. */
+  readonly journals: readonly (readonly [GroupId, number])[];
+  /** What its oldest erasure waits for. */
+  readonly oldest: Stage;
+}
+
+interface Sources extends LedgerOptions {
+  readonly ledger: ErasureLedger;
+  readonly journals: ReadonlyMap<GroupId, number>;
+  /** Undefined until an erasure has taken the range. */
+  readonly stageOf: (pending: Pending) => Stage | undefined;
+  readonly oldest: Stage;
+  /** Of an erasure that may concern anybody's data. */
+  readonly unnamed: Stage | undefined;
+}
+
+export function reportOn(query: ErasureQuery, sources: Sources): ErasureReport {
+  const { node, self, topology, ledger, tracked, journals, oldest, unnamed } = sources;
+  const own = query.groups.filter(([group]) => ledger.backlogs.has(group));
+  const states = own.map(([group, major]) => stateOf(group, major, query, sources));
+  const owed = own.flatMap(([home, major]) => {
+    const groups = new Set(tracked.flatMap(({ replica }) => replica.home === home ? replica.groups : []));
+    return [...groups].map((group) =>
+      [group, ledger.owedFor(group, query, purgedAt(home, major, query, sources) ?? 0)] as const
+    );
+  });
+  const replicated = new Set(owed.map(([group]) => group));
+  const stored = new Set(
+    node.disk === null ? [] : [
+      ...node.view().groups.filter(({ last }) => last > 0).map(({ group }) => group),
+      ...topology.groups.filter(({ acceptors }) => acceptors.includes(self)).map(({ id }) => id),
+      ...tracked.map(({ replica }) => replica.home),
+    ],
+  );
+  return {
+    state: states.find((state) => state !== null) ?? unnamed ?? null,
+    owed,
+    journals: [...stored].filter((group) => group !== metaId && !replicated.has(group))
+      .map((group) => [group, journals.get(group) ?? 0]),
+    oldest,
+  };
+}
+
+function stateOf(
+  group: GroupId,
+  major: number,
+  query: ErasureQuery,
+  sources: Sources,
+): ErasureReport["state"] {
+  const { topology, ledger, tracked, machines, stageOf, oldest } = sources;
+  const backlog = ledger.backlogs.get(group)!;
+  const { replica } = machines.kvs.get(group)!;
+  const own = tracked.filter((one) => one.replica.home === group);
+  if (own.some(({ isInstalling, isInvalid, replica }) => isInstalling || isInvalid || replica.isLost)) {
+    return "behind";
+  }
+  const upTo = purgedAt(group, major, query, sources);
+  if (upTo === undefined) return replica.applied.major > major && replica.parking.isEmpty ? "lost" : "behind";
+  const { logsAt = group, owners = [] } = query;
+  if (logsAt !== group && leavesRegion(topology, group, logsAt)) backlog.logs.onLeft(query);
+  const [pending] = backlog.unerased(query, upTo, owners);
+  if (pending !== undefined) return stageOf(pending) ?? backlog.holderOf(pending) ?? "watches";
+  return query.logsAt !== undefined && backlog.logs.has(query) ? oldest : null;
+}
+
+/** The major of the purge, or of one that has repeated it. Passing its position proves nothing, since a recovery may have lost it. */
+function purgedAt(group: GroupId, major: number, range: KeyRange, { machines }: Sources): number | undefined {
+  const { purges } = machines.kvs.get(group)!.machine.history.changes.erased;
+  return major && purges.find((one) => one.through.major >= major && encloses(one, range))?.through.major;
+}
