@@ -137,6 +137,7 @@ const logs = byOp(log, {
 
 const catalogs = byOp(catalog, {
   opCreate: (reader) => ({ kind: "create", logs: [logNameAfter(3, reader)] }),
+  opCreateAtKey: (reader) => ({ kind: "create", logs: [logNameAfter(3, reader)] }),
   opReplace: (reader) => ({ kind: "create", logs: [logNameAfter(5, reader)] }),
   opRetain: (reader) => ({ kind: "retain", logs: [logNameAfter(1 + retentionBytes, reader)] }),
   opRemove: (reader) => ({ kind: "unlist", logs: [logNameAfter(7, reader)] }),

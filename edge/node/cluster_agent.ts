@@ -42,6 +42,7 @@ import { DiskRegistry } from "./disk_registry.ts";
 import type { OwnIdentity } from "./identity.ts";
 import { Erasures } from "./erasures.ts";
 import { LeftReplicas } from "./left_replicas.ts";
+import { watchNewLogs } from "./new_logs.ts";
 import type { PublicKeys } from "./options.ts";
 import { PeerReports, type Reporter } from "./peer_reports.ts";
 import { removed, type ResolvedOptions } from "./resolve.ts";
@@ -282,7 +283,7 @@ export class ClusterAgent {
     });
     // This node may have exited before freeing the space of a group that it no longer replicates.
     if (resolved.document !== null) void checkpoints.forgetOthers();
-    services.context.onLogPlaced.add((name, home) => void this.#placer?.checkNewLog(name, home));
+    watchNewLogs(services.context, (name, home) => void this.#placer?.checkNewLog(name, home));
     services.context.adopters.add(() => this.#catchUp());
     this.health.start();
     this.#configStore?.start();

@@ -17,6 +17,7 @@ import { type CatalogResult, encodeCreate, encodeReplace, type Fenced } from "..
 import { hasLeftFirstGroup, orderInCatalog, readCatalog } from "./catalog_calls.ts";
 import { generationOf, type Homed, plainName, storedName } from "../machines/log/command.ts";
 import { type Found, hasArrived, isLost, knownLog, withoutConsistency } from "./find.ts";
+import { isPlacedLikeKey } from "./placement.ts";
 import { retentionOf } from "./retain.ts";
 import { timeOfMajor } from "../machines/log/time.ts";
 import { parseRetention } from "./arguments.ts";
@@ -54,9 +55,11 @@ export class Logs {
     if (isUsable && hasLeftFirstGroup(context) && options?.strict !== true) {
       return { kind: "found", home: known.home, generation: generationOf(known.name), created: false };
     }
+    const isAtKey = !isChosen && purpose === undefined && isPlacedLikeKey(name) &&
+      context.upgraded.reached(5);
     const bytes = replaces
       ? encodeReplace(name, known!.home, home, isChosen)
-      : encodeCreate(name, home, isChosen);
+      : encodeCreate(name, home, isChosen, isAtKey);
     const check = (): void => {
       context.restoreGate.check([home], what);
       // Below command level 5, a removal waits only for the commands that were proposed before it began.

@@ -28,9 +28,9 @@ import {
 import { quote } from "../document/refusals.ts";
 
 const placeTimeoutMs = 30_000;
-/** How often the group of a new log is checked, while that fails or other moves are in the way. */
-const checksMax = 60;
+/** The group of a new log is checked again while that fails, or other moves are in the way. */
 const checkRetryMs = 1_000;
+const checkRetryMsMax = 30_000;
 
 export interface PlacerOptions {
   readonly configStore: Pick<ConfigStore, "change" | "current" | "document" | "newest">;
@@ -163,10 +163,12 @@ export class PrefixPlacer {
   async checkNewLog(name: string, home: GroupId): Promise<void> {
     const { configStore, topology, after, lost } = this.#options;
     const { signal } = this.#closing;
-    for (let tries = 0; tries < checksMax && topology.groups.length > 1 && !signal.aborted; tries++) {
+    for (let tries = 1; topology.groups.length > 1 && !signal.aborted; tries++) {
       try {
         const seen = await configStore.current(signal);
         let next = withLogAtKey(seen, name, home, lost());
+        // Several nodes check the same log.
+        if (next !== seen && !(await homesOf({ name }, { signal })).includes(home)) return;
         if (next !== null && next !== seen) {
           await configStore.change(
             (current) => (next = withLogAtKey(current, name, home, lost())) ?? current,
@@ -180,7 +182,7 @@ export class PrefixPlacer {
       } catch (error) {
         if (!(error instanceof CarillonError)) throw error;
       }
-      await sleep(after, checkRetryMs, signal);
+      await sleep(after, Math.min(tries * checkRetryMs, checkRetryMsMax), signal);
     }
   }
 

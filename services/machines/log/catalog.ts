@@ -15,6 +15,7 @@
  *   replace: 9 · lost group u16 · as in create
  *   fence:  10 · group u16 · 2 × the rank of a configuration + (the group is closed in it: 1), 7 bytes
  *   sweep:  11 · floor 7 bytes · length u8 · the first name to visit
+ *   create at key: 12 · as create, for a log that is placed like the key of its name
  *
  * `remove` follows the deletion in the home group, and `generation` identifies the log; see `storedName`. `which`
  * changes nothing. Its result is stored under the idempotency key of a deletion, so that a retry refers to the same
@@ -68,6 +69,8 @@ export const opRehome = 7;
 export const opRemember = 8;
 export const opReplace = 9;
 /** Command level 5. */
+export const opCreateAtKey = 12;
+/** Command level 5. */
 export const opFence = 10;
 export const opSweep = 11;
 
@@ -120,10 +123,12 @@ export type RemoveResult = { readonly kind: "removed" } | BadRequest;
 export type RehomeResult = { readonly kind: "rehomed" } | BadRequest;
 
 /** Room for the header is left in front. `strict`: the log must be in this group, or have been created there. */
-export function encodeCreate(name: string, home: GroupId, strict: boolean): Uint8Array {
+export function encodeCreate(name: string, home: GroupId, strict: boolean, isAtKey = false): Uint8Array {
   const writer = new Writer(headerBytes + 5 + name.length);
   writer.at = headerBytes;
-  return writer.u8(opCreate).u8(strict ? 1 : 0).u16(home).u8(name.length).binary(name).out;
+  return writer.u8(isAtKey ? opCreateAtKey : opCreate).u8(strict ? 1 : 0).u16(home).u8(name.length).binary(
+    name,
+  ).out;
 }
 
 /** Like a creation, which first removes a log of this name in the `lost` group. The name is never free in between. */
@@ -225,6 +230,8 @@ export class Catalog implements Machine {
   #state: CatalogState;
   /** A call looks its log up several times. */
   #recent: CatalogEntry | undefined;
+  /** Called inside `apply` for a new log that should be where the key of its name is. */
+  onPlaced: (name: string, home: GroupId, position: Position) => void = () => {};
   readonly #isTarget: boolean;
   /** Only a checkpoint of the cluster's own group may leave the catalog out. */
   readonly clear?: (position: Position, files: DataFiles) => void;
@@ -249,7 +256,7 @@ export class Catalog implements Machine {
   }
 
   apply(
-    _position: Position,
+    position: Position,
     reader: Reader,
   ):
     | CatalogResult
@@ -274,7 +281,7 @@ export class Catalog implements Machine {
     if (op === opRehome) return this.#rehome(reader);
     if (op === opFence) return this.#fence(reader);
     if (op === opSweep) return this.#sweep(reader);
-    return this.#create(op, reader);
+    return this.#create(op, position, reader);
   }
 
   #fence(reader: Reader): FenceResult {
@@ -340,8 +347,8 @@ export class Catalog implements Machine {
     return entries;
   }
 
-  #create(op: number, reader: Reader): CatalogResult | Fenced {
-    if (op !== opCreate && op !== opReplace) return badRequest;
+  #create(op: number, position: Position, reader: Reader): CatalogResult | Fenced {
+    if (op !== opCreate && op !== opCreateAtKey && op !== opReplace) return badRequest;
     const lost = op === opReplace ? reader.u16() : null;
     const strict = reader.u8();
     const home = reader.u16();
@@ -355,6 +362,7 @@ export class Catalog implements Machine {
     const generation = this.generation(name);
     if (existing === undefined) {
       this.#set({ name, home, retention: null, generations: generation });
+      if (op === opCreateAtKey) this.onPlaced(name, home, position);
       return { kind: "found", home, generation, created: true };
     }
     // A program that names the group at every start must keep working after an operator has moved its log.

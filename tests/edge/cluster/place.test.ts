@@ -174,24 +174,41 @@ test(
   }),
 );
 
-test(
-  "a log follows its prefix although its creator learns of the move only after the job has ended",
-  reaching(["job: has missed a new log"], async () => {
-    const regions = [{ name: "fra" }, { name: "sin" }];
-    await using cluster = await Cluster.start(
-      withMeta(parseCluster({ nodes: nodesIn({ fra: 3, sin: 1 }), regions })),
-    );
-    await cluster.settled();
-    await cluster.node(1).place("t/1/", "sin");
-    await cluster.node(3).log("first").create();
-    const heal = cluster.partition([3]);
-    const creating = cluster.node(3).log("t/2/late").create();
-    await cluster.node(1).place("t/2/", "sin");
-    heal();
-    expect((await creating).created).toBe(true);
-    await until("the log has followed", async () => (await cluster.node(1).locate("t/2/")).region === "sin");
-  }),
-);
+for (
+  const [checker, title] of [
+    [
+      "creator",
+      "a log follows its prefix although its creator learns of the move only after the job has ended",
+    ],
+    ["voter", "a log follows its prefix although its creator never checks it"],
+  ] as const
+) {
+  test(
+    title,
+    reaching(["job: has missed a new log"], async () => {
+      const regions = [{ name: "fra" }, { name: "sin" }];
+      await using cluster = await Cluster.start(
+        withMeta(parseCluster({ nodes: nodesIn({ fra: 3, sin: 1 }), regions })),
+      );
+      await cluster.settled();
+      await cluster.node(1).place("t/1/", "sin");
+      await cluster.node(3).log("first").create();
+      if (checker === "voter") cluster.control(3).placer!.close();
+      else {for (const node of [1, 2, 3, 4]) {
+          cluster.at(node).context.replicas.ownCatalog().machine.onPlaced = () => {};
+        }}
+      const heal = cluster.partition([3]);
+      const creating = cluster.node(3).log("t/2/late").create();
+      await cluster.node(1).place("t/2/", "sin");
+      heal();
+      expect((await creating).created).toBe(true);
+      await until(
+        "the log has followed",
+        async () => (await cluster.node(1).locate("t/2/")).region === "sin",
+      );
+    }),
+  );
+}
 
 test("beside an earlier release, place and its right are refused, and keys move without a job", async () => {
   const groups = [{ name: "a", keys: [{}] }, { name: "b" }];
