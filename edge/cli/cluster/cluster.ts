@@ -255,7 +255,7 @@ export function change(
     const isUnderWay = (): boolean =>
       config.version < asked.version || awaited(config, asked).length > 0 && failure() === null;
     const wait = async ({ admin }: CarillonWithAdmin): Promise<void> => {
-      for (let told = ""; isUnderWay() && call.clock.mono() < end;) {
+      for (let told = ""; isUnderWay() && (call.on("wait") || call.clock.mono() < end);) {
         const open = awaited(config, asked);
         const state = open.join("; ") || told;
         if (state !== told && output.format === "text") await output.note(`… ${state}`);

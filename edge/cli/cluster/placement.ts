@@ -10,11 +10,18 @@ import { alsoCovered, lacksSeparator } from "../../../services/call/neighbours.t
 import { refuseWildcard } from "../prefixes.ts";
 import { warnOfHistory, withinMs } from "./cluster.ts";
 
+const dayMs = 86_400_000;
+
 export function place(call: Call): Promise<number> {
   const [prefix, region] = call.operands as [string, string];
   const { output } = call;
   const insist = call.on("insist");
-  const options = { timeoutMs: withinMs, ...timeoutOf(call), keepHistory: call.on("keep-history"), insist };
+  const options = {
+    timeoutMs: call.on("wait") ? dayMs : withinMs,
+    ...timeoutOf(call),
+    keepHistory: call.on("keep-history"),
+    insist,
+  };
   refuseWildcard(call, prefix);
   return withNode(call, async (carillon) => {
     const planned = await carillon.place(prefix, region, { ...options, dryRun: true }).catch(

@@ -2,15 +2,16 @@
 import { expect, test } from "bun:test";
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { parseTopology, withMeta } from "../../../../core/topology.ts";
 import { formatErasureId, parseErasureId } from "../../../../services/call/erasure_id.ts";
 import { opHandOver } from "../../../../services/machines/kv/moves.ts";
 import { namedIn } from "../../../../services/machines/log/named_in.ts";
-import type { Cluster } from "../../../harness/cluster.ts";
+import { Cluster } from "../../../harness/cluster.ts";
 import { failure } from "../../../harness/failure.ts";
 import { startRegional } from "../../../harness/regional_cluster.ts";
 import { stallMovesAt } from "../../../harness/stalled_moves.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
-import { hurried, kindsWith } from "./erasure_kit.ts";
+import { hurried, kindsWith, pendingAt } from "./erasure_kit.ts";
 
 onVirtualTime();
 
@@ -117,6 +118,41 @@ test("a tenant without keys that leaves the region takes its deleted logs along,
   expect([kindsWith(cluster, secret, "eu1"), await remainingOf(cluster, erasure)]).toEqual([[], []]);
   await cluster.node("eu1").place("t/", "eu");
   expect(await remainingOf(cluster, erasure)).toEqual(["move"]);
+});
+
+test("a purge reaches the logs of a spanned group, and the journals of the spanning one", async () => {
+  const nodes = [{ name: "eu1" }, { name: "eu2" }];
+  const own = { acceptors: ["eu1"], learners: ["eu1"] };
+  const groups = [{ name: "eu", keys: [{}], ...own }, { name: "side", ...own }, {
+    name: "both",
+    spans: ["eu", "side"],
+    acceptors: ["eu1", "eu2"],
+    learners: ["eu1"],
+  }];
+  await using cluster = await Cluster.start(withMeta(parseTopology({ nodes, groups })), {
+    durability: "async",
+    serviceLimits: { dataFileBytes: 4_000 },
+    options: hurried(),
+  });
+  await cluster.settled();
+  const logs = [await written(cluster, "t/a"), await written(cluster, "t/b", "side")];
+  await cluster.node("eu1").append(["t/a", "t/b"], [secret]);
+  for (const log of logs) await log.delete();
+  await cluster.sleep(1_000);
+  expect(kindsWith(cluster, secret, "eu2")).toEqual(["journal"]);
+  await expectErased(cluster, (await cluster.node("eu1").kv.purge({ prefix: "t/" })).erasure, "eu1", "eu2");
+});
+
+test("an erasure that waits for store.history says so", async () => {
+  const options = hurried({ store: { history: "1h" } });
+  await using cluster = await startRegional({ regions: { eu: 1, us: 1 }, durability: "async", options });
+  await cluster.node("eu1").kv.put("t/a", secret);
+  const { erasure } = await cluster.node("eu1").place("t/", "us");
+  const { remaining } = await cluster.node("eu1").erasure(erasure!, { waitMs: 5_000 });
+  expect([remaining[0]!.text, pendingAt(cluster, "eu1")?.waitsFor]).toEqual([
+    expect.stringContaining("store.history"),
+    "retention",
+  ]);
 });
 
 test("a log that moves leaves no earlier generation behind", async () => {
