@@ -29,7 +29,7 @@ export const placementCommands: readonly Command[] = [
     operands: [{ name: "ID", help: "the id that erase, a purge, place or a move has printed" }],
     flags: [waitForErasure],
     client: true,
-    examples: ["erasure e1WyJwcmVmaXgiLCJ0LyIsInQwIiwibWFpbiJd"],
+    examples: ["erasure e1WyJwcmVmaXgiLCJ1c2VyLyIsInVzZXIwIiwibWFpbiJd"],
     notes: ["It lists what remains, and exits with 4 unless the erasure is complete."],
     run: async (call) => (await import("../erasure.ts")).erasure(call),
   },

@@ -161,7 +161,7 @@ export class PrefixPlacer {
    * after the key has moved, and this reads the key's owner after the log is in the catalog. So one of them sees the other.
    */
   async checkNewLog(name: string, home: GroupId): Promise<void> {
-    const { configStore, topology, after, lost } = this.#options;
+    const { configStore, topology, homesOf, after, lost } = this.#options;
     const { signal } = this.#closing;
     for (let tries = 1; topology.groups.length > 1 && !signal.aborted; tries++) {
       try {

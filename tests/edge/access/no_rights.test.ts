@@ -118,6 +118,7 @@ const argumentsOf: Readonly<Record<string, readonly unknown[]>> = {
   "kv.revert": [{ everything: true }, "1m ago"],
   "kv.getMany": [["user/ada"]],
   "kv.scan": [],
+  "erasure": ["e1WyJwcmVmaXgiLCJ1c2VyLyIsInVzZXIwIiwibWFpbiJd"],
   "kv.list": [],
   "kv.watch": [{}],
   "append": [["audit"], ["x"]],

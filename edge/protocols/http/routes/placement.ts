@@ -44,7 +44,7 @@ export const placementRoutes: Routes = {
       id: required(
         "id",
         "The field `erasure` of the response to an erasure, a purge or a move.",
-        "e1WyJwcmVmaXgiLCJ0LyIsInQwIiwibWFpbiJd",
+        "e1WyJwcmVmaXgiLCJ1c2VyLyIsInVzZXIwIiwibWFpbiJd",
       ),
       wait: parameter.filling(
         "waitMs",
@@ -59,7 +59,7 @@ export const placementRoutes: Routes = {
       200: { description: "Its status, also if `wait` has ended first.", body: { json: "ErasureStatus" } },
     },
     errors: [...guarded, "closed"],
-    curl: 'curl "localhost:4100/v1/erasure?id=e1WyJwcmVmaXgiLCJ0LyIsInQwIiwibWFpbiJd"',
+    curl: 'curl "localhost:4100/v1/erasure?id=e1WyJwcmVmaXgiLCJ1c2VyLyIsInVzZXIwIiwibWFpbiJd"',
     async serve(call) {
       const { id, ...given } = call.given;
       return call.answer(await call.service.erasure(id!, { ...given, signal: call.linger() }));

@@ -2,7 +2,8 @@
 import { expect, test } from "bun:test";
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { parseTopology, withMeta } from "../../../../core/topology.ts";
+import { parseTopology } from "../../../../core/topology.ts";
+import { withMeta } from "../../../../edge/cluster/document/document.ts";
 import { formatErasureId, parseErasureId } from "../../../../services/call/erasure_id.ts";
 import { opHandOver } from "../../../../services/machines/kv/moves.ts";
 import { namedIn } from "../../../../services/machines/log/named_in.ts";
