@@ -112,12 +112,14 @@ export interface ControlOptions {
 }
 
 export class ClusterControl {
+  readonly erasures: Erasing | undefined;
   readonly #options: ControlOptions;
   /** The incarnations that were seen without their data. A recovery still names them after it has forced their groups. */
   readonly #seenEmptied: Map<NodeId, number>;
 
   constructor(options: ControlOptions, seenEmptied: Map<NodeId, number> = new Map()) {
     this.#options = options;
+    this.erasures = options.erasures;
     this.#seenEmptied = seenEmptied;
   }
 
@@ -137,10 +139,6 @@ export class ClusterControl {
       logMoves: [],
       ...pendingLists(awaitedPolicies(topology)),
     }, survivalsNow(topology, this.#options.view()));
-  }
-
-  get erasures(): Erasing | undefined {
-    return this.#options.erasures;
   }
 
   /** Undefined if the cluster has no configuration group. */

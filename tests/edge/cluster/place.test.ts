@@ -194,9 +194,10 @@ for (
       await cluster.node(1).place("t/1/", "sin");
       await cluster.node(3).log("first").create();
       if (checker === "voter") cluster.control(3).placer!.close();
-      else {for (const node of [1, 2, 3, 4]) {
-          cluster.at(node).context.replicas.ownCatalog().machine.onPlaced = () => {};
-        }}
+      const catalogs = [1, 2, 3, 4].flatMap((
+        node,
+      ) => [...cluster.at(node).context.replicas.catalogs.values()]);
+      if (checker === "creator") { for (const { machine } of catalogs) machine.onPlaced = () => {}; }
       const heal = cluster.partition([3]);
       const creating = cluster.node(3).log("t/2/late").create();
       await cluster.node(1).place("t/2/", "sin");

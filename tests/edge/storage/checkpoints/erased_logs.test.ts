@@ -101,7 +101,8 @@ test("a purge erases the waiting jobs of a deleted queue, with their ids", async
   await using cluster = await start({ eu: 1 });
   const log = cluster.node("eu1").log("t/jobs");
   await log.create({ consumers: ["mail"] });
-  await log.append(secret, { delayMs: 3_600_000, id: secret });
+  const job = { delayMs: 3_600_000, id: secret };
+  await log.append(secret, job);
   await seal(cluster);
   await log.delete();
   await expectErased(cluster, (await cluster.node("eu1").kv.purge({ key: "t/jobs" })).erasure, "eu1");
