@@ -27,7 +27,6 @@ export type ErrorKind =
   | "closed-target"
   | "ends-history"
   | "covers-neighbour"
-  | "quota"
   | "etcd-keys"
   | "quota"
   | "local-reads"

@@ -10,7 +10,7 @@ export interface Quota {
   readonly keyMemory?: number | undefined;
   /** The number of logs, including queues and dead-letter logs. */
   readonly logs?: number | undefined;
-  /** The number of key ranges that `place` may create. */
+  /** How many separate parts of the prefix may be placed in one region. The whole prefix can always move. */
   readonly ranges?: number | undefined;
   /** A new log must be in the region that has the key of its name. */
   readonly localLogs?: boolean | undefined;

@@ -133,7 +133,8 @@ test("no entrance places or purges a neighbour, unless the caller insists", asyn
   await using cluster = await start();
   const [node, client] = [cluster.node(1), await cluster.client(1)];
   await node.place("t/42/", "sin");
-  const { version } = await node.kv.put("t/42/plan", "old");
+  await node.kv.put("t/42/plan", "old");
+  const { version } = (await node.kv.get("t/42/plan"))!;
   await node.kv.put("t/42/plan", "new");
   for (const { kv, place } of [node, client]) {
     const calls = [
