@@ -188,6 +188,8 @@ export type {
   RevertOptions,
   RunningJob,
   ScanOptions,
+  Schedule,
+  ScheduleTiming,
   Session,
   Settled,
   Settlement,

@@ -9,6 +9,7 @@ import type {
   Delay,
   GenerationOptions,
   IdempotentOptions,
+  JobLog,
   Log,
   LogInfo,
   LogPage,
@@ -22,6 +23,7 @@ import { parseCount } from "./call/parse.ts";
 import { appendDelayed, delayRecords } from "./queue/delays.ts";
 import { infoOf } from "./queue/queue.ts";
 import { parseDelay } from "./queue/times.ts";
+import { declareSchedule, deleteSchedule, listSchedules } from "./queue/schedule/calls.ts";
 import { within } from "./call/ready.ts";
 import { passedByAll } from "./call/strict.ts";
 import { encodeAppend, encodeTrim, generationOf, type Homed } from "./machines/log/command.ts";
@@ -143,6 +145,18 @@ export class OneLog implements Omit<Log, "create" | "retain" | "delete" | "tail"
       generation: generationOf(log.name),
       position: formatPosition(position),
     };
+  }
+
+  schedule(...args: Parameters<JobLog["schedule"]>): ReturnType<JobLog["schedule"]> {
+    return declareSchedule(this.#logs.context, this.name, ...args);
+  }
+
+  schedules(options?: ReadOptions): ReturnType<JobLog["schedules"]> {
+    return listSchedules(this.#logs.context, this.name, options);
+  }
+
+  unschedule(name: string, options?: CallOptions): ReturnType<JobLog["unschedule"]> {
+    return deleteSchedule(this.#logs.context, this.name, name, options);
   }
 
   async trim(

@@ -51,7 +51,11 @@ const subjects: readonly Subject[] = [
   ]),
   subjectOf("Mirrors", "mirrors", ["mirror.ts", "edge/mirror/api.ts"]),
   subjectOf("Transactions", "transactions", ["services/api/txn.ts"]),
-  subjectOf("Logs and queues", "logs", ["services/api/log.ts", "services/api/queue.ts"]),
+  subjectOf("Logs and queues", "logs", [
+    "services/api/log.ts",
+    "services/api/queue.ts",
+    "services/api/jobs.ts",
+  ]),
   subjectOf("Tenants", "tenants", [
     "services/api/placement.ts",
     "services/api/erasure.ts",
@@ -105,6 +109,8 @@ const handles: Readonly<Record<string, string>> = {
   Txn: "txn",
   Transaction: "tx",
   Log: "log",
+  JobLog: "log",
+  Worker: "worker",
   Consumer: "consumer",
   Placement: "carillon",
   Erasing: "carillon",

@@ -3,6 +3,7 @@ import type { Key } from "../../services/api.ts";
 import { parseErasureId } from "../../services/call/erasure_id.ts";
 import { type KeyRange, parseBound, parseRange } from "../../services/machines/keys.ts";
 import { kvOperations } from "../../services/operations/kv.ts";
+import { logOperations } from "../../services/operations/log.ts";
 import { type Operation, optionsIn } from "../../services/operations/operation.ts";
 import { rangeOf, type Step, stores } from "../../services/txn/steps.ts";
 import type { LogRight, Need } from "./needs.ts";
@@ -60,6 +61,7 @@ export function needsOf(operation: Operation, args: readonly unknown[], log = ""
       // The default dead-letter log is covered by `consume`.
       const failures = failuresIn(operation, args);
       const own = logNeed(log, right as LogRight);
+      if (operation === logOperations.schedule) return [own, logNeed(log, "append")];
       return failures === undefined ? [own] : [own, logNeed(failures, "append")];
     }
     case "logs":

@@ -4,10 +4,12 @@ import * as workers from "../../services/queue/worker.ts";
 import * as management from "./management.ts";
 import type { Part } from "./part.ts";
 import type { Parts } from "./parts.ts";
+import * as schedules from "./schedules.ts";
 
 export const loadedParts: Parts = {
   management: loaded(management),
   locks: loaded(locks),
+  schedules: loaded(schedules),
   workers: loaded(workers),
 };
 

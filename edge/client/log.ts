@@ -210,6 +210,30 @@ class RemoteLog implements JobLog {
     }
   }
 
+  schedule(...args: Parameters<JobLog["schedule"]>): ReturnType<JobLog["schedule"]> {
+    return this.#parts.schedules.use(
+      this.#transport,
+      args[3] ?? {},
+      ({ schedule }) => schedule(this.#send.bind(this), ...args),
+    );
+  }
+
+  schedules(options: ReadOptions = {}): ReturnType<JobLog["schedules"]> {
+    return this.#parts.schedules.use(
+      this.#transport,
+      options,
+      ({ schedules }) => schedules(this.#send.bind(this), options),
+    );
+  }
+
+  unschedule(name: string, options: CallOptions = {}): ReturnType<JobLog["unschedule"]> {
+    return this.#parts.schedules.use(
+      this.#transport,
+      options,
+      ({ unschedule }) => unschedule(this.#send.bind(this), name, options),
+    );
+  }
+
   async trim(
     offset: number,
     options: IdempotentOptions & GenerationOptions = {},

@@ -7,11 +7,13 @@ import { LazyPart, type Part } from "./part.ts";
 export interface Parts {
   readonly management: Part<typeof import("./management.ts")>;
   readonly locks: Part<typeof import("../../services/kv/lock.ts")>;
+  readonly schedules: Part<typeof import("./schedules.ts")>;
   readonly workers: Part<typeof import("../../services/queue/worker.ts")>;
 }
 
 export const lazyParts: Parts = {
   management: new LazyPart("admin, place and locate", () => import("./management.ts")),
   locks: new LazyPart("lock", () => import("../../services/kv/lock.ts")),
+  schedules: new LazyPart("schedules", () => import("./schedules.ts")),
   workers: new LazyPart("consume", () => import("../../services/queue/worker.ts")),
 };

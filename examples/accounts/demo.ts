@@ -21,5 +21,5 @@ for (const [index, { name: region, nodes }] of (await demo.json() as Demo).regio
   const port = PORT === "0" ? 0 : Number(PORT) + index;
   const server = Bun.serve({ hostname: "127.0.0.1", port, idleTimeout: 60, fetch: app.fetch });
   console.log(`${region}: http://localhost:${server.port}`);
-  void mailer(carillon, region, ({ to, text }) => console.log(`${region}: mail to ${to}: ${text}`));
+  mailer(carillon, region, ({ to, text }) => console.log(`${region}: mail to ${to}: ${text}`));
 }

@@ -1,5 +1,5 @@
 /** The worker of a region's job queue. Any number of them may run; they share the jobs. */
-import type { Carillon } from "@carillon/carillon";
+import type { Jobs, Worker } from "@carillon/carillon";
 
 export interface Mail {
   readonly to: string;
@@ -7,19 +7,17 @@ export interface Mail {
 }
 
 /** Delivery is at-least-once, so `send` gets an id by which it can drop duplicates. */
-export async function mailer(
-  carillon: Carillon,
+export function mailer(
+  carillon: Jobs,
   region: string,
   send: (mail: Mail, id: string) => Promise<void> | void,
-): Promise<void> {
-  const onError = (error: unknown): void => console.error(`${region}: ${error}`);
-  for await (const job of carillon.log(`${region}/mails`).consume("mailer", { leaseMs: 30_000, onError })) {
-    try {
-      await send(job.json<Mail>(), `${region}/${job.offset}`);
-      await job.done();
-    } catch (error) {
-      // The job returns when its lease expires. After five attempts, it moves to the log REGION/mails-failed.
-      onError(error);
-    }
-  }
+): Worker {
+  // A mail that cannot be sent is retried with back-off. After five attempts, it moves to the log REGION/mails-failed.
+  return carillon.log(`${region}/mails`).work(
+    "mailer",
+    (job) => send(job.json<Mail>(), `${region}/${job.offset}`),
+    {
+      onError: (error) => console.error(`${region}: ${error}`),
+    },
+  );
 }

@@ -1,4 +1,5 @@
 /** Background jobs. They are apart from `Log`, so that programs' own implementations of that stay valid. */
+import type { CallOptions, ReadOptions, Value, Version } from "./common.ts";
 import type { Log } from "./log.ts";
 import type { ConsumeOptions, LeasedJob } from "./queue.ts";
 
@@ -15,6 +16,19 @@ export interface JobLog extends Log {
    * attempts. Delivery is at-least-once. The worker retries through outages.
    */
   work(consumer: string, handler: (job: RunningJob) => unknown, options?: WorkOptions): Worker;
+  /**
+   * Makes the cluster append `value` once for each slot of `timing`, with the slot as its `appendedAtMs`. It replaces the schedule
+   * of this name, and is safe to call at every start. After an outage, only the latest missed slot makes a job. It needs the
+   * rights `manage` and `append`.
+   */
+  schedule(name: string, timing: ScheduleTiming, value: Value, options?: CallOptions): Promise<Schedule>;
+  /** Lists the log's schedules, sorted by name. */
+  schedules(options?: ReadOptions): Promise<readonly Schedule[]>;
+  /** Deletes a schedule. The jobs that it has appended remain. */
+  unschedule(
+    name: string,
+    options?: CallOptions,
+  ): Promise<{ readonly existed: boolean; readonly position: Version }>;
 }
 
 export interface WorkOptions extends Pick<ConsumeOptions, "leaseMs" | "maxTries" | "failures"> {
@@ -47,6 +61,25 @@ export interface RunningJob extends Omit<LeasedJob, "extend"> {
   readonly signal: AbortSignal;
   /** Redelivers the job after `afterMs` (default 0). `reason` is kept for the dead letter. */
   retry(afterMs?: number, reason?: string): Promise<void>;
+}
+
+/** When a schedule makes jobs. It has either `everyMs` or `cron`. */
+export interface ScheduleTiming {
+  /** An interval from 1 second to 366 days. The slots are its multiples in Unix time, so an hourly one is on the hour. */
+  readonly everyMs?: number | undefined;
+  /** A cron expression of five fields, or six with seconds first. */
+  readonly cron?: string | undefined;
+  /** The IANA time zone of `cron`, such as "Europe/Zurich". Default UTC. */
+  readonly timeZone?: string | undefined;
+}
+
+export interface Schedule extends ScheduleTiming {
+  readonly name: string;
+  /** The next slot, in Unix milliseconds. It lies in the past while its job cannot be appended. */
+  readonly nextAtMs: number;
+  /** The slot of the latest job. Absent before the first. */
+  readonly lastAtMs?: number;
+  readonly position: Version;
 }
 
 export interface Worker extends AsyncDisposable {

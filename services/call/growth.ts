@@ -135,6 +135,8 @@ function hasTtl({ machine }: Store, key: string): boolean {
 function ofQueue(context: Context, group: GroupId, reader: Reader): Growths {
   const op = reader.u8();
   if (op === queue.opAppendDelayed || op === queue.opDelay) return ofNewEntry;
+  if (op === queue.opSchedule) return ofNewEntry;
+  if (op === queue.opSlot) return ofAppend;
   const isTake = op === queue.opTakeV2 || op === queue.opTakeBy;
   if (!isTake && op !== queue.opSeekV2 && op !== queue.opCreateConsumer) return [];
   const { machine } = context.replicas.queues.get(group)!;

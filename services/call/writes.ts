@@ -19,6 +19,7 @@ const unchanged: ReadonlySet<string> = new Set([
   "stale",
   "too-large",
   "too-many-delays",
+  "too-many-schedules",
   "unexpected",
   "unfit",
 ]);

@@ -13,6 +13,11 @@ export function parseConsumer(name: string): string {
   return parseName(name, "a consumer", consumerName, "");
 }
 
+/** Throws `bad-request`. In a URL, ".." would name the log. */
+export function parseScheduleName(name: string): string {
+  return parseName(name, "a schedule", /^(?!\.+$)[\w.-]{1,128}$/, ", and not only dots");
+}
+
 function parseName(name: string, what: string, rule: RegExp, more: string): string {
   if (typeof name === "string" && rule.test(name)) return name;
   throw new CarillonError(

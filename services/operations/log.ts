@@ -82,6 +82,22 @@ export const logOperations: Operations<LogCalls> = operationsOf<LogCalls>("log."
       waitMs: true,
     },
   },
+  schedule: {
+    ...manages,
+    effect: "repeatable",
+    leavesStrict: true,
+    parameters: ["other", "other", "value"],
+    options: call,
+    refusesKey: ["set a schedule", isIdempotent],
+  },
+  schedules: describes,
+  unschedule: {
+    ...manages,
+    deletes: true,
+    parameters: ["other"],
+    options: call,
+    refusesKey: ["delete a schedule", isIdempotent],
+  },
   tail: { ...reads, isStream: true, parameters: [], options: { from: true, generation: true, signal: true } },
   trim: { ...manages, deletes: true, parameters: ["other"], options: { ...idempotent, generation: true } },
   delay: {
@@ -190,6 +206,18 @@ export abstract class InvokedLog implements ServedLog {
 
   read(...args: ArgsOf<Log, "read">): ResultOf<Log, "read"> {
     return this.#invoker.invoke(logOperations.read, args);
+  }
+
+  schedule(...args: ArgsOf<Log, "schedule">): ResultOf<Log, "schedule"> {
+    return this.#invoker.invoke(logOperations.schedule, args);
+  }
+
+  schedules(...args: ArgsOf<Log, "schedules">): ResultOf<Log, "schedules"> {
+    return this.#invoker.invoke(logOperations.schedules, args);
+  }
+
+  unschedule(...args: ArgsOf<Log, "unschedule">): ResultOf<Log, "unschedule"> {
+    return this.#invoker.invoke(logOperations.unschedule, args);
   }
 
   tail(...args: ArgsOf<Log, "tail">): ResultOf<Log, "tail"> {

@@ -124,6 +124,9 @@ test("every method works, and stores nothing on the node that is called", async 
   expect(await log.create()).toMatchObject({ group: "us", created: false });
   await expect(log.create({ group: "ap" })).rejects.toMatchObject({ code: "exists-differently" });
   expect(await log.retain({ records: 50 })).toMatchObject({ retention: { records: 50 } });
+  const { nextAtMs } = await log.schedule("s", { everyMs: 366 * 86_400_000 }, "v");
+  expect(await log.schedules()).toMatchObject([{ name: "s", nextAtMs }]);
+  expect(await log.unschedule("s")).toMatchObject({ existed: true });
   await log.append("0");
   expect(await log.appendAll(["1", { json: 2 }, "3"], { expect: 1 })).toMatchObject({ first: 1, next: 4 });
   await log.delay([{ offset: 3, untilMs: Date.now() + 60_000 }]);

@@ -93,6 +93,10 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Parked multi-group commands": () => [services.parkedCommands, services.parkedBytes],
 
   "Consumers named": () => [constant("services/", "consumersMax")],
+  "Schedules per log": () => [constant("services/", "schedulesMax")],
+  "Value of a schedule": () => [constant("services/", "scheduledBytesMax")],
+  "Interval of a schedule":
+    () => [constant("services/queue", "everyMsMin"), constant("services/queue", "everyMsMax")],
   "Records per take": () => [constant("services/queue", "recordsMax")],
   "Lease": () => [constant("services/queue", "msMax"), constant("services/queue", "leaseMsDefault")],
   "Delay": () => [constant("services/queue", "msMax")],

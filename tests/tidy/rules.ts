@@ -118,6 +118,7 @@ const homes: readonly (readonly [name: string, homes: readonly string[]])[] = [
   ["hono", ["edge/protocols/http/", "examples/"]],
   ["@carillon/carillon", ["examples/"]],
   ["cbor-x", ["edge/codec/"]],
+  ["croner", ["services/queue/schedule/cron.ts"]],
   ["undici", ["edge/requests/"]],
   ["@std/cli", ["edge/cli/"]],
   ["smol-toml", ["edge/config"]],

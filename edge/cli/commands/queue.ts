@@ -4,6 +4,7 @@ import type { Command } from "../command.ts";
 import { onNode } from "../data/on_node.ts";
 import { parseFrom } from "../data/operands.ts";
 import { group, limits, log } from "./data_flags.ts";
+import { scheduleCommands } from "./schedules.ts";
 
 export const queueCommands: readonly Command[] = [
   {
@@ -106,6 +107,7 @@ export const queueCommands: readonly Command[] = [
       await output.result(sought, `${name} resumes at record ${sought.next}`);
     }),
   },
+  ...scheduleCommands,
   {
     words: ["queue", "forget"],
     summary: "delete a consumer, so that the log no longer retains records for it",

@@ -70,6 +70,12 @@ export function ofQueue(context: Context, group: GroupId, reader: Reader): reado
     case queue.opRestoreRows:
       // A row takes about three times its head in memory.
       return [{ group, name, bytes: reader.left, keyMemory: 3 * reader.left }];
+    case queue.opSchedule: {
+      const [bytes, key, ruleBytes] = [reader.left, reader.binary(reader.u8()), reader.u8()];
+      return [{ group, name, bytes, keyMemory: rowBytes + name.length + 2 * key.length + ruleBytes }];
+    }
+    case queue.opSlot:
+      return ofAppend(context, group, name, 1, reader.left);
     case queue.opCreateConsumer:
     case queue.opSeekV2:
     case queue.opSeekV3:

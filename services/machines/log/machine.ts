@@ -33,7 +33,7 @@ import { firstKept } from "./retention.ts";
 import { LogLoader, OldLogLoader } from "./restore.ts";
 import { logItems } from "./snapshot.ts";
 import { recordHeaderBytes, runBytes, type StoredRecord } from "./tail_run.ts";
-import { readDate } from "./time.ts";
+import { dateBytes, readDate, writeDate } from "./time.ts";
 import type { Items } from "../snapshot.ts";
 import { floorTag, logStateTag } from "../store/metadata.ts";
 import { lazyItems } from "./lazy_items.ts";
@@ -164,12 +164,13 @@ export class LogMachine implements Machine {
    * `refusal`, which can be checked beforehand. No further call is needed: this notifies the log's readers, and
    * the replica settles the data files after every command. `name`: see `Homed`.
    */
-  appendAt(position: Position, name: string, records: readonly Content[]): Offsets | null {
+  appendAt(position: Position, name: string, records: readonly Content[], atMs?: number): Offsets | null {
     if (this.refusal(name) !== null) return null;
     return this.#grow(name, (log) => {
       for (const { type, bytes } of records) {
-        const size = typeBytes(type) + bytes.byteLength;
+        const size = (atMs === undefined ? 0 : dateBytes) + typeBytes(type) + bytes.byteLength;
         const writer = new Writer(size);
+        if (atMs !== undefined) writeDate(writer, atMs);
         writeType(writer, type);
         log.append(position, new Reader().reset(writer.bytes(bytes).out), size, bytes.byteLength);
       }

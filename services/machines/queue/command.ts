@@ -66,6 +66,10 @@ export const opPostponeJobs = 18;
 export const opTrimKeeping = 19;
 export const opRestoreRows = 20;
 export const opSeekV3 = 21;
+/** See schedules.ts. */
+export const opSchedule = 28;
+export const opUnschedule = 29;
+export const opSlot = 30;
 
 /** A new job is due after `micros`, but not before the timestamp `due`. */
 export interface Timing {

@@ -7,6 +7,7 @@ import { badRequest } from "../machine.ts";
 import { readDues, readTiming, type Timing } from "./command.ts";
 import { encodeKept, isRecord } from "./kept.ts";
 import type { QueueResult, Target } from "./result.ts";
+import { restoreSchedule } from "./schedules.ts";
 import { consumerKey, consumersOf, type QueuesView } from "./state.ts";
 import { offsetOf, readRows, tableLayouts, tableOf, type WholeRow } from "./tables.ts";
 
@@ -151,6 +152,8 @@ function restoreRow({ state: { rows, consumers }, logs, log, jobs, position }: T
     case "offsets":
     case "reasons":
       return;
+    case "schedules":
+      return restoreSchedule(rows, row);
     case "cancelled":
       if (offset < first) return;
       rows.delete(tableOf(log, "delays"), row.key);

@@ -34,6 +34,7 @@ import {
 import { Jobs } from "./jobs.ts";
 import type { QueueResult, Running, Target } from "./result.ts";
 import type { QueueRows } from "./rows.ts";
+import { appendSlot, schedule, unschedule } from "./schedules.ts";
 import { settle } from "./settle.ts";
 import { tableOf } from "./tables.ts";
 import { ensureConsumer, roomOf, take } from "./take.ts";
@@ -61,6 +62,9 @@ export type { DispositionResult, LeasedRecord, QueueResult, Running, TooManyDela
 const handlers: Readonly<Record<number, (target: Target, reader: Reader) => QueueResult>> = {
   [command.opAppendJobs]: appendJobs,
   [command.opCancel]: cancelJob,
+  [command.opSchedule]: schedule,
+  [command.opUnschedule]: unschedule,
+  [command.opSlot]: appendSlot,
   [command.opDelayJobs]: delayJobs,
   [command.opPostponeJobs]: postponeJobs,
   [command.opTrimKeeping]: (target, reader) => trimFinished(target, reader, true),
@@ -73,6 +77,8 @@ export class QueueMachine implements Machine {
   readonly outcomes: Outcomes = outcomes;
   /** For quotas: a log or its queue has changed. Null: any may have. */
   onChange: ((log: string | null) => void) | null = null;
+  /** Called when a schedule may have been added. */
+  onSchedule: () => void = () => {};
   readonly #logs: LogMachine;
   #state: QueueState;
   readonly #watchers = new Map<string, Set<() => void>>();
@@ -97,6 +103,7 @@ export class QueueMachine implements Machine {
     if (!reader.ok || log === "") return badRequest;
     const result = this.#apply(op, position, reader, log);
     if (result.kind !== "bad-request") this.#changed(log);
+    if (op === command.opSchedule || op === command.opRestoreRows) this.onSchedule();
     return result;
   }
 
@@ -289,7 +296,9 @@ export class QueueMachine implements Machine {
   /** Returns false if the piece is malformed. */
   adopt(position: Position, log: string, piece: Reader): boolean {
     this.#state.lastLease = position.major;
-    return mergePiece(this.#state, log, piece);
+    const isValid = mergePiece(this.#state, log, piece);
+    this.onSchedule();
+    return isValid;
   }
 
   /** Totals over all consumers. */
@@ -358,6 +367,7 @@ export class QueueMachine implements Machine {
   #replace(state: QueueState): void {
     this.#state = state;
     this.onChange?.(null);
+    this.onSchedule();
     for (const watchers of [...this.#watchers.values()]) for (const changed of watchers) changed();
   }
 

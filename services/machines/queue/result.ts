@@ -45,7 +45,7 @@ export type QueueResult =
     /** It has done the work of one command, and the next take may find more. */
     readonly isPartial?: true;
   }
-  /** The take was ordered after its last timestamp. Nothing was changed. */
+  /** A take or a schedule was ordered too late, or another command has made the slot. Nothing was changed. */
   | { readonly kind: "late" }
   | { readonly kind: "settled"; readonly results: readonly DispositionResult[] }
   | { readonly kind: "forgotten"; readonly existed: boolean }
@@ -57,6 +57,9 @@ export type QueueResult =
   | { readonly kind: "applied" }
   /** A seek or a deletion has ended only some of the waiting jobs, and must be repeated. */
   | { readonly kind: "partial" }
+  /** The numbers of its row. */
+  | { readonly kind: "scheduled"; readonly numbers: readonly number[] }
+  | { readonly kind: "too-many-schedules" }
   | TooManyDelays
   /** The result of a delayed append, or of a cancellation. */
   | Extract<LogResult, { readonly kind: "appended" | "unexpected" | "deleted" }>

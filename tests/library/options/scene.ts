@@ -24,12 +24,16 @@ export interface Handle {
 // deno-lint-ignore no-explicit-any
 export type Result = any;
 
+const yearMs = 366 * 86_400_000;
+
 /** The arguments before the options, where the record's parameters do not tell them. */
 const operands: Readonly<Record<string, (scene: Scene) => unknown[]>> = {
   "kv.getMany": ({ key }) => [[key]],
   "kv.insert": ({ prefix }) => [`${prefix}new`, "9"],
   "kv.lock": ({ name }) => [name],
   "log.retain": () => [{ records: 9 }],
+  "log.schedule": () => ["s", { everyMs: yearMs }, String(Date.now())],
+  "log.unschedule": () => ["s"],
   "log.trim": () => [1],
   "log.delay": () => [[{ offset: 0, untilMs: Date.now() + 60_000 }]],
   "log.consume": () => ["w"],
@@ -75,6 +79,9 @@ export class Scene {
     if (label === "log.create") return;
     if (scope === "log" || scope === "logs" || scope === "catalog") {
       await this.log.create({ group: "near", consumers: ["w"] });
+      if (label.includes("schedule")) {
+        await this.cluster.at("acceptor").log(this.name).schedule("s", { everyMs: yearMs }, "1");
+      }
       this.version = (await this.log.appendAll(["1", "2", "3"])).position;
       if (label === "consumer.settle") this.job = (await this.consumer.take()).jobs[0]!;
     } else {

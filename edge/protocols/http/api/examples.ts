@@ -16,6 +16,7 @@ const audit = {
   position,
 };
 const shop = { name: "shop", grants: [{ kind: "keys", prefix: "shop/", rights: ["write"] }] };
+const schedule = { name: "report", everyMs: 3_600_000, nextAtMs: 1_769_860_800_000, position };
 const consumer = {
   log: "audit",
   name: "mailer",
@@ -113,6 +114,8 @@ export const examples: Readonly<Partial<Record<SchemaName, Readonly<Record<strin
   Record: record,
   RecordPage: { records: [record], next: 1, tail: 1, position: later },
   Appended: { log: "audit", first: 0, next: 1, position },
+  Schedule: schedule,
+  ScheduleList: { schedules: [schedule] },
   Deleted: { existed: true, position },
   Consumer: consumer,
   ConsumerList: { consumers: [consumer] },

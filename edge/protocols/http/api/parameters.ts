@@ -4,6 +4,7 @@ import type { From, Key } from "../../../../services/api.ts";
 import { parseDuration } from "../../../../services/call/duration.ts";
 import { fromBase64 } from "../../../../services/memory/text.ts";
 import { msMax } from "../../../../services/queue/times.ts";
+import { everyMsMax } from "../../../../services/queue/schedule/timing.ts";
 import { badRequest, quote } from "../../../formats/problems.ts";
 import { positionPattern } from "../../../util/schema.ts";
 import { warnOfMonths } from "../../../util/warnings.ts";
@@ -63,7 +64,12 @@ export function flag(description: string): Parsed<true> {
 const durationPattern = "^[0-9]+(\\.[0-9]+)?((ms|[smhdw])([0-9]+(\\.[0-9]+)?(ms|[smhdw]))*)?$";
 
 /** The upper bounds of durations, by their text. */
-const longest = { "60s": "waitMsMax", "10m": "timeoutMsMax", "7 days": msMax } as const;
+const longest = {
+  "60s": "waitMsMax",
+  "10m": "timeoutMsMax",
+  "7 days": msMax,
+  "366 days": everyMsMax,
+} as const;
 
 /** In whole milliseconds. */
 export function duration(
@@ -145,6 +151,7 @@ export const paths: Parameters = {
   consumer: plain("The consumer's name. Workers that use the same name share the records.", "mailer", {
     pattern: "^[A-Za-z0-9_.-]{1,128}$",
   }),
+  schedule: plain("The name of a schedule.", "report", { pattern: "^[A-Za-z0-9_.-]{1,128}$" }),
   offset: number("Offsets count the records of a log from 0.", 0, 0),
   code: plain("The `code` of an error.", "no-quorum"),
   node: plain("The name of a node.", "n1"),

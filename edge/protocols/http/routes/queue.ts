@@ -13,6 +13,7 @@ import type { Mutable } from "../params.ts";
 import { problemReply, type Reply } from "../reply.ts";
 import { route, type RouteCall, type Routes } from "../route.ts";
 import { pageReply } from "./pages.ts";
+import { scheduleRoutes } from "./schedules.ts";
 
 const verbs = ["done", "retry", "release", "extend", "fail"] as const;
 const jobsMax = 1_000;
@@ -41,6 +42,7 @@ const failures = parameter.text(
 );
 
 export const queueRoutes: Routes = {
+  ...scheduleRoutes,
   "GET /v1/logs/{log}/consumers": route({
     id: "listConsumers",
     summary: "List the consumers of a log",

@@ -115,7 +115,13 @@ async function expectAllowed(some: readonly Described[], token: string): Promise
 test.each(rights)("%s allows its routes, and no others", async (right) => {
   const token = tokenWith(everywhere(right));
   await expectRefused(routes.filter((route) => !suffices(right, route)), token);
-  await expectAllowed(routes.filter((route) => suffices(right, route)), token);
+  const allowed = routes.filter((route) => suffices(right, route));
+  // A schedule needs `append` as well.
+  const lacking = allowed.find(({ operation }) => right === "logs manage" && operation.id === "setSchedule");
+  if (lacking) {
+    expect(await send(lacking, token)).toMatchObject({ status: 403, problem: { right: "append" } });
+  }
+  await expectAllowed(allowed.filter((route) => route !== lacking), token);
 });
 
 test("all other rights together do not add up to admin", async () => {
