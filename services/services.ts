@@ -58,6 +58,7 @@ import { Sources, type StreamContext } from "./stream/shared.ts";
 import { OutcomeQueries } from "./replica/unvoted/outcome_queries.ts";
 import { type Hold, Upgraded } from "./call/upgraded.ts";
 import { postponeQueues } from "./queue/postponement.ts";
+import { Scheduler } from "./queue/schedule/scheduler.ts";
 import type { Anywhere } from "./call/anywhere.ts";
 import { anywhereFor } from "./dispatch/anywhere.ts";
 import { readSynced } from "./call/synced.ts";
@@ -172,6 +173,8 @@ export interface Services
   applyRetention(now: Micros, coordinatorOf: (group: GroupId) => NodeId): Promise<void>;
   /** Deletes expired entries. The edge drives it, because the services have no clock. */
   readonly expiry: Expiry;
+  /** Appends the jobs of schedules, once the edge has started it. */
+  readonly scheduler: Scheduler;
   /**
    * The furthest position that any replica of this node has applied. It goes into the header
    * `Carillon-Position` when a call has no position of its own.
@@ -374,6 +377,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     backup: (options) => takeBackup(applications, options),
     applyRetention: (now, coordinatorOf) => applyRetention(context, coordinatorOf, now),
     expiry,
+    scheduler: new Scheduler(applications),
     position: () => formatPosition(replicas.position()),
     commandLevel: () => upgraded.level,
     supports: (...args) => upgraded.supports(...args),

@@ -1,6 +1,5 @@
 /** Creates the services of a node in this process, and runs their timers for expiry, schedules and log retention. */
 import type { ServiceLimits } from "../../services/limits.ts";
-import { Scheduler } from "../../services/queue/schedule/scheduler.ts";
 import { createServices, type Services } from "../../services/services.ts";
 import { type Admission, admitPeer } from "../access/admission.ts";
 import { checkPassedToken, type Tokens } from "../access/tokens.ts";
@@ -62,11 +61,6 @@ export function servicesOf(
     if (!isClosed) cancel = runtime.clock.wakeAt(runtime.clock.now().mono + trimEveryMs, trim, graceMs);
   };
   const stopExpiry = startExpiryTimer(runtime.clock, services.expiry, node, log);
-  const scheduler = new Scheduler(
-    services.context,
-    services.restoreGate,
-    failureLog(log, "Cannot run a schedule"),
-  );
   const onTrimFailure = failureLog(log, "Cannot trim logs");
   const trim = (): void => {
     if (node.orderer.timekeeping.times().trust === "unknown") return wait();
@@ -79,14 +73,14 @@ export function servicesOf(
     ...services,
     start() {
       services.start();
-      scheduler.start();
+      services.scheduler.start(failureLog(log, "Cannot run a schedule"));
       wait();
     },
     close() {
       isClosed = true;
       cancel();
       stopExpiry();
-      scheduler.close();
+      services.scheduler.close();
       return services.close();
     },
   };

@@ -14,6 +14,7 @@ import { gateways } from "./gateways.ts";
 import { http } from "./http.ts";
 import { httpClosing } from "./http_closing.ts";
 import { httpHeads } from "./http_heads.ts";
+import { jobs } from "./jobs.ts";
 import { joins } from "./joins.ts";
 import { joinTokens } from "./join_tokens.ts";
 import { jwts } from "./jwts.ts";
@@ -54,6 +55,7 @@ export const suites: readonly Suite[] = [
   forwarding,
   carillon,
   once,
+  jobs,
   httpClients,
   http2Upgrade,
   gateways,

@@ -6,7 +6,6 @@ import type { GroupId, Millis } from "../../../core/ids.ts";
 import { groupById, hasGroup } from "../../../core/topology.ts";
 import type { Context } from "../../call/context.ts";
 import { order } from "../../call/order.ts";
-import type { RestoreGate } from "../../call/restore_gate.ts";
 import { nextTick } from "../../call/stepwise.ts";
 import { queueService } from "../../machines/command.ts";
 import { plainName } from "../../machines/log/command.ts";
@@ -45,21 +44,20 @@ interface Work {
 
 export class Scheduler {
   readonly #context: Context;
-  readonly #gate: RestoreGate;
-  readonly #onFailure: (error: unknown) => void;
+  #onFailure: (error: unknown) => void = () => {};
   readonly #work = new WeakMap<QueueMachine, Work>();
   /** Oldest first. */
   readonly #refused: Set<{ readonly work: Work; readonly id: string; readonly until: Millis }> = new Set();
   #timer: { readonly at: Millis; readonly cancel: () => void } | null = null;
   #isClosed = false;
 
-  constructor(context: Context, gate: RestoreGate, onFailure: (error: unknown) => void) {
+  /** `context`: that of applications, since quotas apply to slots. */
+  constructor(context: Context) {
     this.#context = context;
-    this.#gate = gate;
-    this.#onFailure = onFailure;
   }
 
-  start(): void {
+  start(onFailure: (error: unknown) => void): void {
+    this.#onFailure = onFailure;
     const adopt = (): void => {
       for (const { machine } of this.#context.replicas.queues.values()) {
         (machine.onSchedule = () => this.#plan(machine, 0))();
@@ -122,11 +120,11 @@ export class Scheduler {
   }
 
   #mayAppend(group: GroupId, machine: QueueMachine): boolean {
-    const { orderer, orderer: { topology }, replicas, times } = this.#context;
+    const { orderer, orderer: { topology }, replicas, restoreGate, times } = this.#context;
     const hosted = replicas.queues.get(group);
     return !this.#isClosed && hosted?.machine === machine && hosted.replica.withheld === null &&
       hasGroup(topology, group) && orderer.coordinatorOf(group) !== 0 && topology.order.merge === "ts" &&
-      times().trust !== "unknown" && this.#gate.refusal(group, () => "run schedules") === null;
+      times().trust !== "unknown" && restoreGate.refusal(group, () => "run schedules") === null;
   }
 
   /** It waits only for room, so a log that is blocked delays no other. */

@@ -213,7 +213,13 @@ describe("the program", () => {
     const [code] = blocksOf(page, "ts");
     const library = JSON.stringify(join(import.meta.dir, "../../../mod.ts"));
     await Bun.write(program, code!.replace('"@carillon/carillon"', library).replace("localhost:4100", url));
-    const ended = await runProgram([], { command: [process.execPath, program] });
-    expect(ended).toEqual({ code: 0, stdout: "sent to ada\n", stderr: "" });
+    await using child = Bun.spawn([process.execPath, program], { stderr: "pipe" });
+    const { value } = await child.stdout.getReader().read();
+    child.kill("SIGTERM");
+    expect([new TextDecoder().decode(value), await child.exited, await child.stderr.text()]).toEqual([
+      "sent to ada\n",
+      0,
+      "",
+    ]);
   });
 });

@@ -57,6 +57,7 @@ const gone: Readonly<Record<string, string>> = {
 const wholes: Readonly<
   Record<string, { readonly usual: Record<string, string>; readonly others: readonly string[] }>
 > = {
+  setSchedule: { usual: { cron: "0 0 29 2 *" }, others: ["every", "cron"] },
   addEntry: { usual: { prefix: "jobs/" }, others: ["prefix64"] },
   incrementEntry: { usual: { key: "hits/ada" }, others: ["key64"] },
   renewEntry: { usual: { key: "user/ada" }, others: ["key64"] },
