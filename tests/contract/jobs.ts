@@ -19,7 +19,7 @@ export function jobs(): void {
         });
         const carillon = through === "an embedded node"
           ? { ...node, close() {} }
-          : await open(node.url!, { token });
+          : await open(node.url!, { token: token! });
         const [mails, begun] = [node.log("mails"), [] as string[]];
         let [onSignal, onAll] = [async (): Promise<void> => {}, (): void => {}];
         const all = new Promise<void>((resolve) => onAll = resolve);

@@ -1,7 +1,7 @@
 /** Each slot of a schedule makes one job: through declarations, crashes, moves, restores and wrong clocks. */
 import { expect, test } from "bun:test";
 import { join } from "node:path";
-import { parseTopology } from "../../../core/topology.ts";
+import { parseTopology, type TopologyInput } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import type { JobLog, Log } from "../../../services/api.ts";
 import { order } from "../../../services/call/order.ts";
@@ -26,7 +26,7 @@ const three = {
 };
 const [second, dayMs] = [{ everyMs: 1_000 }, 86_400_000];
 
-async function start(input: object = { nodes: [{ name: "n1" }] }): Promise<Cluster> {
+async function start(input: TopologyInput = { nodes: [{ name: "n1" }] }): Promise<Cluster> {
   const cluster = await Cluster.start(withMeta(parseTopology(input)), { durability: "sync" });
   await cluster.settled();
   await logAt(cluster).create({ group: cluster.topology.groups[0]!.name });
