@@ -5,9 +5,11 @@ import { adminCalls } from "../../../edge/admin/calls.ts";
 import { connectWith } from "../../../edge/client/remote.ts";
 import * as management from "../../../edge/client/management.ts";
 import { LazyPart } from "../../../edge/client/part.ts";
+import * as schedules from "../../../edge/client/schedules.ts";
+import type { JobLog } from "../../../services/api.ts";
 import type { Pass } from "../../../edge/requests/send.ts";
 import * as locks from "../../../services/kv/lock.ts";
-import * as workers from "../../../services/queue/consume.ts";
+import * as workers from "../../../services/queue/worker.ts";
 import { failure } from "../../harness/failure.ts";
 import { elapse, until } from "../../harness/until.ts";
 
@@ -27,7 +29,12 @@ function page() {
     const headers = { "content-type": "application/problem+json", "carillon-position": "0".repeat(20) };
     return Promise.resolve(new Response('{"code":"forbidden","outcome":"none"}', { status: 403, headers }));
   };
-  const parts = { management: part(management), locks: part(locks), workers: part(workers) };
+  const parts = {
+    management: part(management),
+    locks: part(locks),
+    schedules: part(schedules),
+    workers: part(workers),
+  };
   return { client: connectWith(parts, "http://127.0.0.1", { batch: false }, pass), downloads, sent };
 }
 
@@ -36,6 +43,7 @@ const calls: Record<string, (client: ReturnType<typeof connectWith>, options: ob
   backup: (client, options) => client.admin.backup(options)[Symbol.asyncIterator]().next(),
   place: (client, options) => client.place("a/", "eu", options),
   lock: (client, options) => client.kv.lock("a", options),
+  schedules: (client, options) => (client.log("a") as JobLog).schedules(options),
   consume: (client, options) => client.log("a").consume("b", options).next(),
 };
 
@@ -103,7 +111,10 @@ test("a worker that is stopped during its download takes no job", async () => {
   const jobs = client.log("a").consume("b");
   const next = jobs.next();
   await jobs.return!();
+  const worker = (client.log("a") as JobLog).work("b", () => {});
+  await worker.stop();
   downloads[0]!.resolve();
+  await worker.stopped;
   expect([(await next).done, sent]).toEqual([true, []]);
   await client.close();
 });
