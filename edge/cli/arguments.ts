@@ -186,7 +186,11 @@ function asked(guess: string | null): string {
 
 /** The operands before `--`. The command is not known yet, so the flags of all commands apply. */
 function leadingWords(commands: readonly Command[], argv: readonly string[]): readonly string[] {
-  return splitArguments([...commands.flatMap(flagsOf), ...clientFlags], argv).words;
+  const flags = [...commands.flatMap(flagsOf), ...clientFlags];
+  // A name that is both, such as --wait, is a switch only after the command's words.
+  const valued = new Set(flags.filter(({ value }) => value !== undefined).map(({ name }) => name));
+  return splitArguments(flags.filter(({ name, value }) => value !== undefined || !valued.has(name)), argv)
+    .words;
 }
 
 interface Split {

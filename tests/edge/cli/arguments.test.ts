@@ -276,6 +276,11 @@ describe("a line becomes a command", () => {
     ]);
   });
 
+  test("--wait takes a value only in the commands that give it one", () => {
+    expect(understood("log purge --wait audit")).toEqual(["log purge", ["audit"], { wait: true }]);
+    expect(understood("--wait 1m nodes may-stop n1")).toEqual(["nodes may-stop", ["n1"], { wait: "1m" }]);
+  });
+
   test("nothing is no command", () => expect(understood("")).toEqual([undefined, [], {}]));
 });
 
@@ -283,6 +288,7 @@ describe("the table", () => {
   test("a flag is a switch everywhere or takes a value everywhere: words are found before the command is", () => {
     const kinds = new Map<string, boolean>();
     for (const flag of [...commands.flatMap(flagsOf), ...clientFlags, ...commonFlags]) {
+      if (flag.name === "wait") continue;
       expect([flag.name, kinds.get(flag.name) ?? flag.value !== undefined]).toEqual([
         flag.name,
         flag.value !== undefined,

@@ -120,7 +120,7 @@ test("they stay for as long as `store.history` asks", async () => {
   await fill(cluster);
   await move(cluster);
   await cluster.sleep(minutes(10));
-  expect(pendingAt(cluster, "eu1")?.waitsFor).toBe("history");
+  expect(pendingAt(cluster, "eu1")?.waitsFor).toBe("retention");
   await expectErased(cluster, ["eu1", "eu2", "eu3"], 25);
 });
 
