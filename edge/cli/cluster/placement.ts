@@ -43,6 +43,7 @@ export function place(call: Call): Promise<number> {
       () => carillon.place(prefix, region, options),
       ". A move that has begun continues in the background; repeat the command to wait for it",
     );
+    if (placed.endsHistory && !call.on("wait")) await reportErasure(call, carillon, placed.erasure);
     const route = `${quote(prefix)} from ${placed.from.map(homeText).join(" and ")} to ${homeText(placed)}`;
     if (output.format !== "text") await output.json(placed);
     else if (placed.from.length === 0) await output.line(`${quote(prefix)} is in ${homeText(placed)}`);
@@ -54,7 +55,7 @@ export function place(call: Call): Promise<number> {
         } --prefix ${quoted(prefix)}`,
       );
     }
-    if (!isDry && (placed.endsHistory || call.on("wait"))) {
+    if (!isDry && call.on("wait")) {
       await reportErasure(call, carillon, placed.erasure);
     }
     return exits.fine;

@@ -278,7 +278,7 @@ describe("a line becomes a command", () => {
 
   test("--wait takes a value only in the commands that give it one", () => {
     expect(understood("log purge --wait audit")).toEqual(["log purge", ["audit"], { wait: true }]);
-    expect(understood("--wait 1m nodes may-stop n1")).toEqual(["nodes may-stop", ["n1"], { wait: "1m" }]);
+    expect(understood("--wait 1m nodes drain n1")).toEqual(["nodes drain", ["n1"], { wait: "1m" }]);
   });
 
   test("nothing is no command", () => expect(understood("")).toEqual([undefined, [], {}]));
