@@ -5,11 +5,13 @@ import type {
   AppendOptions,
   AppendResult,
   CallOptions,
+  Cancelled,
   ConsumerInfo,
   Delay,
   GenerationOptions,
   IdempotentOptions,
   JobLog,
+  JobsRestored,
   Log,
   LogInfo,
   LogPage,
@@ -20,10 +22,11 @@ import type {
 import { replayed } from "./call/idempotency.ts";
 import { logClaim } from "./machines/parking/claims.ts";
 import { parseCount } from "./call/parse.ts";
-import { appendDelayed, delayRecords } from "./queue/delays.ts";
-import { infoOf } from "./queue/queue.ts";
-import { parseDelay } from "./queue/times.ts";
 import { declareSchedule, deleteSchedule, listSchedules } from "./queue/schedule/calls.ts";
+import { appendDelayed, cancelJob, delayRecords } from "./queue/delays.ts";
+import { restoreJobs } from "./queue/backup.ts";
+import { infoOf } from "./queue/info.ts";
+import { parseJobOptions } from "./queue/times.ts";
 import { within } from "./call/ready.ts";
 import { passedByAll } from "./call/strict.ts";
 import { encodeAppend, encodeTrim, generationOf, type Homed } from "./machines/log/command.ts";
@@ -66,11 +69,11 @@ export class OneLog implements Omit<Log, "create" | "retain" | "delete" | "tail"
     const what = () => `append to log "${this.name}"`;
     const times = parseTimes(options?.appendedAtMs, records.length);
     const encode = (log: Homed) => encodeAppend([log], records, expect, times);
-    const delayMs = parseDelay(options?.delayMs, "delayMs");
+    const job = parseJobOptions(options, records.length);
     const { log, reply } =
-      await (delayMs === 0
+      await (job === undefined
         ? orderFor(context, this.name, { encode, what, options })
-        : appendDelayed(context, this.name, { delayMs, records: records.length, encode, what, options }));
+        : appendDelayed(context, this.name, { job, records: records.length, encode, what, options }));
     const { result, position } = reply;
     if (result.kind === "unexpected") {
       return { ok: false, next: result.next, position: formatPosition(position), ...replayed(reply) };
@@ -182,6 +185,14 @@ export class OneLog implements Omit<Log, "create" | "retain" | "delete" | "tail"
       position: formatPosition(position),
       ...replayed(reply),
     };
+  }
+
+  async cancel(id: string, options?: IdempotentOptions): Promise<Cancelled> {
+    return await cancelJob(this.#logs.context, this.name, id, options);
+  }
+
+  async restoreJobs(page: Uint8Array, options?: CallOptions): Promise<JobsRestored> {
+    return await restoreJobs(this.#logs.context, this.name, page, options);
   }
 
   async delay(delays: readonly Delay[], options?: CallOptions): Promise<{ readonly position: string }> {

@@ -40,8 +40,8 @@ import { Tokens } from "./tokens.ts";
 export interface AccessOptions extends NodeFigures {
   readonly platform: Platform;
   readonly carillon:
-    & Pick<Services, "kv">
-    & Pick<Carillon, "log" | "logs" | "append" | "multicast" | "deliveries" | "status">
+    & Pick<Services, "kv" | "log">
+    & Pick<Carillon, "logs" | "append" | "multicast" | "deliveries" | "status">
     & Pick<Services, "commit" | "commands" | "linearizablePosition" | "snapshot" | "backup" | "inventory">
     & Partial<Pick<Services, "supports" | "rangeSizes" | "restoreGate" | "forRestore">>
     & Partial<Pick<Services, "context" | "clientOrder">>;

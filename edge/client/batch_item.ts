@@ -54,6 +54,8 @@ function encoded(kind: Field["kind"], given: unknown): unknown {
       return Number.isSafeInteger(given) ? given : null;
     case "duration":
       return typeof given === "number" ? `${Math.ceil(given)}ms` : null;
+    case "time":
+      return typeof given === "number" || given instanceof Date ? Math.ceil(+given) : null;
     case "texts":
       return Array.isArray(given) && given.every(isText) ? [...given] : null;
     default:

@@ -5,6 +5,7 @@ import type {
   AppendOptions,
   AppendResult,
   CallOptions,
+  Cancelled,
   ConsumeOptions,
   Consumer,
   ConsumerInfo,
@@ -12,6 +13,7 @@ import type {
   GenerationOptions,
   IdempotentOptions,
   JobLog,
+  JobsRestored,
   LeasedJob,
   LogDeleted,
   LogInfo,
@@ -27,7 +29,7 @@ import type {
   Worker,
 } from "../../services/api.ts";
 import { parseOffset } from "../../services/log/offsets.ts";
-import { parseDelay } from "../../services/queue/times.ts";
+import { parseId, parseJobOptions } from "../../services/queue/times.ts";
 import { type Batched, batchItem } from "./batch_item.ts";
 import { currentContext } from "./context.ts";
 import { follow } from "./follow.ts";
@@ -268,6 +270,27 @@ class RemoteLog implements JobLog {
     );
   }
 
+  async cancel(id: string, options: IdempotentOptions = {}): Promise<Cancelled> {
+    return await this.#send(logOperations.cancel, options, {
+      method: "DELETE",
+      path: `/jobs?id=${encodeURIComponent(parseId(id))}`,
+      result: (result) => ({
+        cancelled: result.cancelled === true,
+        position: textOf(result, "position"),
+        ...replayedOf(result),
+      }),
+    });
+  }
+
+  async restoreJobs(page: Uint8Array, options: CallOptions = {}): Promise<JobsRestored> {
+    return await this.#send(logOperations.restoreJobs, options, {
+      method: "POST",
+      path: "/jobs/restore",
+      content: () => ({ body: page, headers: { "content-type": "application/octet-stream" } }),
+      result: (result) => ({ missing: numberOf(result, "missing"), position: textOf(result, "position") }),
+    });
+  }
+
   async delay(delays: readonly Delay[], options: CallOptions = {}): Promise<{ readonly position: string }> {
     const content = jsonBody({ delays });
     return await this.#send(logOperations.delay, options, {
@@ -310,9 +333,8 @@ class RemoteLog implements JobLog {
   }
 
   #append(options: AppendOptions, batched: Batched | undefined, content: () => Body): Promise<AppendResult> {
-    const delayMs = parseDelay(options.delayMs, "delayMs") || undefined;
     return this.#send<AppendResult>(logOperations.append, options, {
-      fields: { ...options, delayMs },
+      fields: { ...options, delayMs: undefined, ...parseJobOptions(options) },
       method: "POST",
       path: "/records",
       content,

@@ -117,6 +117,8 @@ const inQuery: Readonly<Record<string, Place>> = {
   waitMs: ["wait", duration],
   leaseMs: ["lease", duration],
   delayMs: ["delay", duration],
+  dueAt: ["due-at", String],
+  id: ["id", String],
   afterMs: ["delay", duration],
 };
 

@@ -6,6 +6,7 @@ import type { ServiceLimits } from "../../services/limits.ts";
 import { parseOperandText } from "../../services/machines/txn/numbers.ts";
 import { fromBase64 } from "../../services/memory/text.ts";
 import { msMax, recordsMax } from "../../services/queue/times.ts";
+import { dueAtOf } from "./due_at.ts";
 import { DecodeError } from "../codec/bytes.ts";
 import { CborReader } from "../codec/cbor_reader.ts";
 import { didYouMean } from "../util/suggest.ts";
@@ -208,9 +209,11 @@ function parseField(verb: Verb, { name, fills, kind }: Field, value: unknown, li
     case "duration": {
       const ms = durationOf(name, value);
       if (name === "timeout") return checkDuration(ms, name, { minMs: 1, maxMs: limits.timeoutMsMax });
-      if (fills === "leaseMs" || fills === "afterMs") checkDuration(ms, name, { minMs: 0, maxMs: msMax });
+      if (fills === "leaseMs") checkDuration(ms, name, { minMs: 0, maxMs: msMax });
       return name === "ttl" ? ms : Math.round(ms);
     }
+    case "time":
+      return dueAtOf(value);
     case "count":
       if (name === "limit") return countOf(name, value, 1, verb.hasKey ? limits.pageItemsMax : recordsMax);
       return countOf(name, value, 0, name === "maxTries" ? 65_534 : Infinity);

@@ -11,6 +11,7 @@ export type Kind =
   | "flag"
   | "count"
   | "duration"
+  | "time"
   | "bound"
   | "bound64"
   | "condition"
@@ -53,6 +54,8 @@ const allFields: readonly (readonly [name: string, fills: string, kind: Kind])[]
   ["reason", "reason", "text"],
   ["delay", "delayMs", "duration"],
   ["delay", "afterMs", "duration"],
+  ["dueAt", "dueAt", "time"],
+  ["id", "id", "text"],
   ["lease", "leaseMs", "duration"],
   ["maxTries", "maxTries", "count"],
   ["failures", "failures", "text"],

@@ -5,7 +5,7 @@ import type { ConsumerInfo } from "../../services/api.ts";
 import type { Context } from "../../services/call/context.ts";
 import { plainName } from "../../services/machines/log/command.ts";
 import { logOfKey } from "../../services/machines/queue/state.ts";
-import { infoOf } from "../../services/queue/queue.ts";
+import { infoOf } from "../../services/queue/info.ts";
 import type { UnmetReason } from "../cluster/document/unmet.ts";
 import { overdueMs, queueGoals } from "../health/queue_goals.ts";
 import { currentGroups } from "./partitions.ts";

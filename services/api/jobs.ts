@@ -1,7 +1,7 @@
 /** Background jobs. They are apart from `Log`, so that programs' own implementations of that stay valid. */
-import type { CallOptions, ReadOptions, Value, Version } from "./common.ts";
+import type { CallOptions, IdempotentOptions, ReadOptions, Value, Version } from "./common.ts";
 import type { Log } from "./log.ts";
-import type { ConsumeOptions, LeasedJob } from "./queue.ts";
+import type { Cancelled, ConsumeOptions, JobsRestored, LeasedJob } from "./queue.ts";
 
 /** What the handle that `open` returns has besides `Carillon`. */
 export interface Jobs {
@@ -10,6 +10,13 @@ export interface Jobs {
 
 /** A log of the handle that `open` returns. */
 export interface JobLog extends Log {
+  /**
+   * Drops the job that was appended with this `id`, for each consumer at which it is delayed, queued or in back-off. A job that
+   * is running is not affected. Readers still see the record.
+   */
+  cancel(id: string, options?: IdempotentOptions): Promise<Cancelled>;
+  /** For programs that restore a backup: adds the `bytes` of a `J` block, after the log's records and consumers. */
+  restoreJobs(page: Uint8Array, options?: CallOptions): Promise<JobsRestored>;
   /**
    * Starts a worker that calls `handler` for each job of the consumer, and renews the job's lease meanwhile. If the handler
    * returns, the job is acknowledged. If it throws, the job is retried with back-off, and dead-lettered after `maxTries`

@@ -1,6 +1,6 @@
 /** The interface of logs. */
 import type { CallOptions, IdempotentOptions, ReadOptions, Value, Version } from "./common.ts";
-import type { ConsumeOptions, Consumer, ConsumerInfo, Delay, LeasedJob } from "./queue.ts";
+import type { ConsumeOptions, Consumer, ConsumerInfo, Delay, JobOptions, LeasedJob } from "./queue.ts";
 
 /**
  * The retention policy of a log. Records beyond any of these limits are deleted within seconds, oldest first,
@@ -77,11 +77,9 @@ export interface Appended {
   readonly replayed?: true;
 }
 
-export interface AppendOptions extends IdempotentOptions, GenerationOptions {
+export interface AppendOptions extends IdempotentOptions, GenerationOptions, JobOptions {
   /** Compare-and-append: appends only if the first record would get this offset. */
   readonly expect?: number;
-  /** Withholds the records from consumers for this long, at most 7 days. Readers see them immediately. */
-  readonly delayMs?: number;
   /** The original time of each record, when copying from another log. Retention ignores it. */
   readonly appendedAtMs?: readonly (number | undefined)[];
 }

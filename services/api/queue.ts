@@ -44,6 +44,20 @@ export interface JobOptions {
   readonly id?: string;
 }
 
+export interface Cancelled {
+  /** False if no job with this id was waiting. */
+  readonly cancelled: boolean;
+  readonly position: Version;
+  /** Set if this is the stored result of an earlier request with the same idempotency key. */
+  readonly replayed?: true;
+}
+
+export interface JobsRestored {
+  /** The number of jobs that were skipped, because their records have been trimmed. */
+  readonly missing: number;
+  readonly position: Version;
+}
+
 /** A record that is withheld from consumers until a given time. */
 export interface Delay {
   readonly offset: number;
@@ -126,7 +140,7 @@ export interface ConsumerInfo {
   readonly deadLetters?: number;
   /** For how long the oldest job that a worker could take has been due. Absent if there is none, and from older nodes. */
   readonly oldestDueMs?: number;
-  /** The offset of the oldest unfinished record. Retention deletes nothing from this offset on. */
+  /** The offset of the oldest unfinished record. It precedes the log's first one if retention has passed a waiting job. */
   readonly needed: number;
   readonly position: Version;
 }

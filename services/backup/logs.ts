@@ -10,7 +10,8 @@ import type { Catalog } from "../machines/log/catalog.ts";
 import { generationOf, plainName, storedName } from "../machines/log/command.ts";
 import type { Holding } from "../machines/log/moves.ts";
 import { OneRecord } from "../log/record.ts";
-import type { BackedUpQueue } from "../queue/backup.ts";
+import type { BackedUpQueue, JobPage } from "../queue/backup.ts";
+import type { StoredRecord } from "../machines/log/tail_run.ts";
 import type { GroupView } from "./view.ts";
 import { stepwise } from "../call/stepwise.ts";
 import { sortedUnion } from "../memory/sorted_union.ts";
@@ -22,6 +23,8 @@ export interface BackedUpLog
   readonly copy?: LogCopy;
   /** Yields all records in order, in batches. */
   records(): AsyncIterable<readonly LogRecord[]>;
+  /** With `hasJobs`. Call it after `records` has ended. */
+  jobs?(): AsyncIterable<JobPage>;
 }
 
 export interface LogCopy {
@@ -160,20 +163,33 @@ function logsOf(
   const logs = existing.filter(({ group }) => byGroup.has(group)).map((listed) => (): BackedUpLog => {
     const { name, group, generation } = listed;
     const { log, queue, retention = listed.retention, holding } = summaryOf(listed) ?? {};
+    const saved = queue?.() ?? { consumers: [] };
+    let batches: AsyncIterator<readonly StoredRecord[]>;
+    let pages: readonly StoredRecord[] | undefined;
     return {
       name,
       group,
       ...retention && { retention },
       first: log?.first ?? 0,
       next: log?.next ?? 0,
-      ...queue?.() ?? { consumers: [] },
+      ...saved,
       ...isPart && { copy: { generation, moves: holding?.moves ?? 0 } },
       async *records() {
         if (log === undefined) return;
-        for await (const records of byGroup.get(group)!.records(storedName(name, generation))) {
+        batches = byGroup.get(group)!.records(storedName(name, generation))[Symbol.asyncIterator]();
+        for (let batch; pages === undefined && !(batch = await batches.next()).done;) {
+          const records = batch.value.filter(({ offset }) => offset < log.next);
+          if (records.length < batch.value.length) pages = batch.value.slice(records.length);
           // The times are not corrected for clocks that were set back: a state machine must replay the ones that it applied.
           yield records.map((record) => new OneRecord(record, cbor));
         }
+      },
+      ...saved.hasJobs && {
+        async *jobs() {
+          for (; pages !== undefined; pages = (await batches.next()).value) {
+            for (const { type, bytes } of pages) yield { ...type !== "" && { consumer: type }, bytes };
+          }
+        },
       },
     };
   });

@@ -2,6 +2,7 @@
  * One replica's share of a backup: a view of its state at one position, readable while the replica advances.
  */
 import type { GroupId, Micros } from "../../core/ids.ts";
+import { start } from "../../core/position.ts";
 import { groupById } from "../../core/topology.ts";
 import type { Retention } from "../api.ts";
 import type { Context } from "../call/context.ts";
@@ -11,7 +12,7 @@ import type { StoredRecord } from "../machines/log/tail_run.ts";
 import { type LogsView, type LogView, recordsOf } from "../machines/log/view.ts";
 import type { Retentions } from "../machines/log/retentions.ts";
 import { type Claim, keysOf, logOf } from "../machines/parking/claims.ts";
-import { type BackedUpQueue, queueOf } from "../queue/backup.ts";
+import { type BackedUpQueue, jobPagesOf, queueOf } from "../queue/backup.ts";
 import type { QueueMachine } from "../machines/queue/machine.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Hosted } from "../replica/replicas.ts";
@@ -55,7 +56,10 @@ export interface GroupView {
   readonly keys: Pick<KeysView, "moving" | "unassigned" | "size" | "entries">;
   /** Null if the group's logs are unavailable. */
   readonly logs: LogSummaries | null;
-  /** Yields all records of a log that has been written, in batches. */
+  /**
+   * Yields all records of a log that has been written, in batches. Each `JobPage` follows as a record after the log's end, with its
+   * consumer as the type, so that it shares their read-ahead and fail-over.
+   */
   records(name: string): AsyncIterable<readonly StoredRecord[]>;
   close(): void;
 }
@@ -76,7 +80,7 @@ export class ReplicaView {
   /** The logs that have been captured again. */
   readonly #updated = new Map<
     string,
-    Pick<CapturedLogs, "logs" | "files"> & { readonly summary: LogSummary }
+    Pick<CapturedLogs, "logs" | "queues" | "files"> & { readonly summary: LogSummary }
   >();
   readonly #now: Micros;
   readonly #times: Times;
@@ -116,8 +120,10 @@ export class ReplicaView {
     if (this.logs === null) return;
     for (const name of claims.flatMap((claim) => logOf(claim) ?? [])) {
       const now = this.#capture(this.#machines!.queues.current, name);
+      const summary = this.#summary(now, name);
+      const queues = summary.queue.hasJobs ? this.#machines!.queues.view() : this.logs.queues;
       this.#updated.get(name)?.files.close();
-      this.#updated.set(name, { logs: now.logs, files: now.files, summary: this.#summary(now, name) });
+      this.#updated.set(name, { logs: now.logs, queues, files: now.files, summary });
     }
   }
 
@@ -131,9 +137,19 @@ export class ReplicaView {
     }
   }
 
-  records(name: string): AsyncIterable<readonly StoredRecord[]> {
-    const { logs, files } = this.#updated.get(name) ?? this.logs!;
-    return recordsOf(logs.get(name)!, files);
+  /** See `GroupView.records`. */
+  async *records(name: string): AsyncIterable<readonly StoredRecord[]> {
+    const updated = this.#updated.get(name);
+    const { logs, queues, files } = updated ?? this.logs!;
+    const log = logs.get(name);
+    if (log !== undefined) yield* recordsOf(log, files);
+    if (!(updated === undefined ? queues.rows.has(name) : updated.summary.queue.hasJobs)) return;
+    let offset = log?.next ?? 0;
+    for await (
+      const { consumer = "", bytes } of jobPagesOf(queues, name, log?.first ?? 0, files, this.#times)
+    ) {
+      yield [{ offset: offset++, position: start, type: consumer, bytes }];
+    }
   }
 
   close(): void {
@@ -150,7 +166,10 @@ export class ReplicaView {
 
   #summary({ logs, queues, retentions, moves }: CapturedLogs, name: string): LogSummary {
     const holding = moves?.holding(name);
-    const log = holding?.data === "none" ? undefined : logs.get(name);
+    const unwritten = queues.rows.has(name)
+      ? { first: 0, next: 0, isDeleted: false, roughBytes: 0 }
+      : undefined;
+    const log = holding?.data === "none" ? undefined : logs.get(name) ?? unwritten;
     return {
       log: log && { first: log.first, next: log.next, isDeleted: log.isDeleted },
       queue: queueOf(queues, name, log?.first ?? 0, this.#now, this.#times),

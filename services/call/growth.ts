@@ -134,6 +134,8 @@ function hasTtl({ machine }: Store, key: string): boolean {
 
 function ofQueue(context: Context, group: GroupId, reader: Reader): Growths {
   const op = reader.u8();
+  if (op === queue.opAppendJobs || op === queue.opDelayJobs || op === queue.opRestoreRows) return ofNewEntry;
+  if (op === queue.opSeekV3) return ["entries"];
   if (op === queue.opAppendDelayed || op === queue.opDelay) return ofNewEntry;
   if (op === queue.opSchedule) return ofNewEntry;
   if (op === queue.opSlot) return ofAppend;
@@ -142,7 +144,8 @@ function ofQueue(context: Context, group: GroupId, reader: Reader): Growths {
   const { machine } = context.replicas.queues.get(group)!;
   const name = reader.binary(reader.u8());
   if (context.replicas.logs.get(group)!.machine.refusal(name) !== null) return [];
-  const consumer = machine.consumer(name, reader.binary(reader.u8()));
+  const consumerName = reader.binary(reader.u8());
+  const consumer = machine.consumer(name, consumerName);
   if (consumer === undefined) return ["entries"];
   if (op === queue.opSeekV2) {
     reader.skip(8);
@@ -150,6 +153,9 @@ function ofQueue(context: Context, group: GroupId, reader: Reader): Growths {
   }
   if (!isTake || context.keySpace.fullIndexOf(group, "leases") === null) return [];
   // The take is for one job then.
+  const soonest = machine.jobs(name).soonest(consumerName);
+  // With jobs in back-off, each new one might join them.
+  if (soonest < Infinity && consumer.open.size === 0) return soonest <= context.now() ? [] : ["leases"];
   return leasesMore(context, group, name, consumer) ? ["leases"] : [];
 }
 

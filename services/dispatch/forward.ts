@@ -1,7 +1,7 @@
 /** Runs a call at a replica of its groups. That node does not pass it on, because nodes may disagree about the topology. */
 import type { GroupId } from "../../core/ids.ts";
 import { errorFrom } from "../../core/reasons.ts";
-import type { CallOptions, IdempotentOptions, Value, WriteOptions } from "../api.ts";
+import type { CallOptions, IdempotentOptions, JobOptions, Value, WriteOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { tracked } from "../call/effects.ts";
 import { parseGroups } from "../call/parse.ts";
@@ -17,6 +17,7 @@ import { carillonOperations } from "../operations/carillon.ts";
 import { kvOperations } from "../operations/kv.ts";
 import { consumerOperations, logOperations } from "../operations/log.ts";
 import { type Operation, optionsIn, runOn } from "../operations/operation.ts";
+import { parseJobOptions } from "../queue/times.ts";
 import { requireRenewalChecks } from "../txn/renewals.ts";
 import { reads, type Step, writes } from "../txn/steps.ts";
 import { Transaction } from "./txn/txn.ts";
@@ -66,7 +67,14 @@ export function forward(context: Context, call: Call, groups: readonly GroupId[]
     }
     default: {
       const method = operation.scope === "catalog" ? listMethod : operation.method;
-      return send(methodCall, { subject, method, args: [...args, portableOptions(operation, options)] });
+      const plain: JobOptions = portableOptions(operation, options);
+      const run = (): Promise<unknown> => send(methodCall, { subject, method, args: [...args, plain] });
+      if (plain.dueAt === undefined && plain.id === undefined || !("dueAt" in operation.options)) {
+        return run();
+      }
+      // A date cannot be sent, and a replica of an earlier release would ignore both options.
+      Object.assign(plain, parseJobOptions(plain));
+      return context.upgraded.check(what, options, 5)?.then(run) ?? run();
     }
   }
 }

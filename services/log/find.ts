@@ -200,6 +200,8 @@ export interface LogCommand {
   readonly isAdmitted?: boolean | undefined;
   readonly trims?: TrimEnd;
   readonly encode: (log: Homed) => Uint8Array;
+  /** For the fingerprint of a request whose command depends on the node or the time. Default: `encode`. */
+  readonly identify?: (log: Homed) => Uint8Array;
   readonly what: () => string;
   readonly options: (IdempotentOptions & GenerationOptions) | undefined;
 }
@@ -240,12 +242,12 @@ export async function orderAnywhere<R extends { readonly kind: string } = LogRes
 export function orderIn<R extends { readonly kind: string } = LogResult>(
   context: Context,
   log: Homed,
-  { service = logService, encode, isAdmitted, trims, what, options }: LogCommand,
+  { service = logService, encode, identify = encode, isAdmitted, trims, what, options }: LogCommand,
 ): Promise<Reply<Exclude<R, BadRequest>>> {
   const bytes = encode(log);
-  const identity = log.moved === undefined || options?.idempotencyKey === undefined
+  const identity = log.moved === undefined && identify === encode || options?.idempotencyKey === undefined
     ? bytes
-    : encode(asCreated(log));
+    : identify(asCreated(log));
   const command = { service, group: log.home, bytes, identity, isAdmitted, what, options };
   if (trims === undefined || firstStep(context, log, trims) === null) {
     return context.anywhere.orderForLog<R>(command);

@@ -14,6 +14,9 @@ import { piecesPerTrim } from "../machines/log/retention.ts";
 import { Reader } from "../memory/bytes.ts";
 import type { Replica } from "../replica/replica.ts";
 
+/** A deletion frees the rows of a queue in bulk, up to this much of their memory. */
+const clearedBytesMax = 64 << 20;
+
 /** The offset below which a command deletes the records. */
 export type TrimEnd = number | "all";
 
@@ -23,9 +26,16 @@ export function firstStep({ replicas }: Context, { name, home }: Homed, end: Tri
   if (machine === undefined) return null;
   const { first, next } = machine.extent(name);
   const offset = end === "all" ? next : end;
-  if (offset > next || offset - first <= piecesPerTrim) return null;
-  const kept = machine.firstKept(name, { records: next - offset }, 0);
-  return kept > first && kept < offset ? kept : null;
+  if (offset > next) return null;
+  const kept = offset - first <= piecesPerTrim
+    ? offset
+    : machine.firstKept(name, { records: next - offset }, 0);
+  let step = kept > first ? Math.min(kept, offset) : offset;
+  const queues = replicas.queue(home).machine;
+  if (end !== "all" || queues.rows.footprint(name).heldBytes > clearedBytesMax) {
+    step = queues.jobs(name).trimStep(0, step);
+  }
+  return step < offset ? step : null;
 }
 
 /** Leaves the last step to `command`, which also reports a log that has moved or been deleted. */

@@ -5,7 +5,7 @@ import { groupById, groupsReaching, metaId } from "../../core/topology.ts";
 import type { CallOptions, ReadOptions, Retention } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { order } from "../call/order.ts";
-import { trimFinished } from "./consumers.ts";
+import { nextTrim, orderTrim } from "./keep_aside.ts";
 import { ready } from "../call/ready.ts";
 import { stampBefore } from "../call/time.ts";
 import { catalogService, retentionService } from "../machines/command.ts";
@@ -17,6 +17,7 @@ import { type Found, orderAnywhere } from "./find.ts";
 import type { LogMachine } from "../machines/log/machine.ts";
 import { piecesPerTrim, sameRetention } from "../machines/log/retention.ts";
 import { encodeSetRetention, type SetResult } from "../machines/log/retentions.ts";
+import { rowsPerStep } from "../machines/queue/jobs.ts";
 import { pause } from "../call/move_steps.ts";
 import { logsPerStep } from "../call/stepwise.ts";
 import { logsToCheck } from "./retention_pass.ts";
@@ -155,21 +156,24 @@ export async function applyRetention(
     try {
       const retention = retentionOf(context, limited);
       if (retention === null) continue;
-      // Records that a consumer has not finished are kept.
-      const needed = replicas.queue(home).machine.needed(stored);
       const age = (retention.ageMs ?? 0) * 1_000;
       const asOf = stampBefore(now, age, context.times()) + age;
-      const offset = Math.min(await firstKept(hosted.machine, stored, retention, asOf), needed);
+      const wanted = await firstKept(hosted.machine, stored, retention, asOf);
+      // Records that a consumer has not finished are kept.
+      const step = nextTrim(context, limited, wanted, now);
       // The first offset of a deleted log is greater than any other.
-      if (offset <= hosted.machine.extent(stored).first) continue;
+      if (step.to <= hosted.machine.extent(stored).first) continue;
       // The policy may have changed without this node knowing yet.
       const options = { timeoutMs: trimWithinMs };
       const what = () => `trim log "${name}"`;
       await listedRetentions(context, options, what);
       if (hasLeftFirstGroup(context)) await ready(context, hosted.replica, options, what);
       if (!sameRetention(retentionOf(context, limited), retention)) continue;
-      const isLarge = offset - hosted.machine.extent(stored).first >= piecesPerTrim;
-      await trimFinished(context, limited, offset, options);
+      const { first } = hosted.machine.extent(stored);
+      const hasRows = replicas.queue(home).machine.rows.has(stored);
+      await orderTrim(context, limited, step, options);
+      const isLarge = step.to - first >= piecesPerTrim ||
+        hasRows && (step.to - first >= rowsPerStep || hosted.machine.extent(stored).first < step.to);
       if (isLarge && again.length < repeatsMax) again.push(limited);
     } catch (error) {
       if (error instanceof CarillonError && ["timeout", "no-quorum"].includes(error.code)) stuck.add(home);

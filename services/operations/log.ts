@@ -16,6 +16,8 @@ const append: Known<api.AppendOptions> = {
   appendedAtMs: true,
   generation: true,
   delayMs: true,
+  dueAt: true,
+  id: true,
   expect: defined(
     "expect: undefined, so the append is unconditional; pass an offset, or leave the option out",
   ),
@@ -100,6 +102,15 @@ export const logOperations: Operations<LogCalls> = operationsOf<LogCalls>("log."
   },
   tail: { ...reads, isStream: true, parameters: [], options: { from: true, generation: true, signal: true } },
   trim: { ...manages, deletes: true, parameters: ["other"], options: { ...idempotent, generation: true } },
+  // An append with the same id would drop the job too.
+  cancel: { ...appends, parameters: ["other"], options: idempotent },
+  restoreJobs: {
+    ...manages,
+    leavesStrict: true,
+    parameters: ["other"],
+    options: call,
+    refusesKey: ["restore jobs", isIdempotent],
+  },
   delay: {
     ...manages,
     leavesStrict: true,
@@ -226,6 +237,14 @@ export abstract class InvokedLog implements ServedLog {
 
   trim(...args: ArgsOf<Log, "trim">): ResultOf<Log, "trim"> {
     return this.#invoker.invoke(logOperations.trim, args);
+  }
+
+  cancel(...args: ArgsOf<Log, "cancel">): ResultOf<Log, "cancel"> {
+    return this.#invoker.invoke(logOperations.cancel, args);
+  }
+
+  restoreJobs(...args: ArgsOf<Log, "restoreJobs">): ResultOf<Log, "restoreJobs"> {
+    return this.#invoker.invoke(logOperations.restoreJobs, args);
   }
 
   delay(...args: ArgsOf<Log, "delay">): ResultOf<Log, "delay"> {

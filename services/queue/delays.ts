@@ -3,7 +3,7 @@ import { CarillonError } from "../../core/errors.ts";
 import { type Micros, wallBeginsAtMs } from "../../core/ids.ts";
 import { formatPosition } from "../../core/position.ts";
 import { errorFrom } from "../../core/reasons.ts";
-import type { CallOptions, Delay, IdempotentOptions, Version } from "../api.ts";
+import type { CallOptions, Cancelled, Delay, IdempotentOptions, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { durationMsMax } from "../call/duration.ts";
 import type { Homed } from "../machines/log/command.ts";
@@ -12,14 +12,24 @@ import { parseOffset, pastTail } from "../log/offsets.ts";
 import type { LogResult } from "../machines/log/outcome.ts";
 import { parseCount } from "../call/parse.ts";
 import { queueService } from "../machines/command.ts";
-import { type Due, encodeAppendDelayed, encodeDelay, type Timing } from "../machines/queue/command.ts";
+import {
+  type Due,
+  encodeAppendDelayed,
+  encodeAppendJobs,
+  encodeCancel,
+  encodeDelay,
+  opDelay,
+  opDelayJobs,
+  type Timing,
+} from "../machines/queue/command.ts";
 import { delayedMax } from "../machines/queue/consumer.ts";
 import type { QueueResult, TooManyDelays } from "../machines/queue/machine.ts";
 import { checkTimed, unixMs } from "../call/time.ts";
 import type { Reply } from "../machines/machine.ts";
 import type { Times } from "../../core/timekeeper.ts";
-import { binaryString } from "../memory/bytes.ts";
-import type { ParsedJobOptions } from "./times.ts";
+import { textBinary } from "../memory/text.ts";
+import { replayed } from "../call/idempotency.ts";
+import { msMax, type ParsedJobOptions, parseId } from "./times.ts";
 
 /** Without `times`, the result is the same at every node and time, as the fingerprint of a request must be. */
 export function timingOf({ delayMs = 0, dueAt, id = "" }: ParsedJobOptions, times?: Times): Timing {
@@ -27,8 +37,7 @@ export function timingOf({ delayMs = 0, dueAt, id = "" }: ParsedJobOptions, time
 }
 
 export function storedId(id: string): string {
-  const bytes = new TextEncoder().encode(id);
-  return binaryString(bytes, 0, bytes.length);
+  return textBinary(id);
 }
 
 export function stampAt(unixMs: number, times?: Times): Micros {
@@ -39,8 +48,8 @@ export function stampAt(unixMs: number, times?: Times): Micros {
 export async function appendDelayed(
   context: Context,
   name: string,
-  { delayMs, records, encode, what, options }: {
-    readonly delayMs: number;
+  { job, records, encode, what, options }: {
+    readonly job: ParsedJobOptions;
     readonly records: number;
     readonly encode: (log: Homed) => Uint8Array;
     readonly what: () => string;
@@ -48,15 +57,50 @@ export async function appendDelayed(
   },
 ): Promise<{ readonly log: Found; readonly reply: Reply<LogResult> }> {
   checkTimed(context, "delay records");
+  const { delayMs = 0, dueAt, id } = job;
+  // Earlier releases have such appends too. A retry has their fingerprint, in case the level has risen meanwhile.
+  const isReleased = dueAt === undefined && id === undefined && delayMs <= msMax;
+  const identify = (log: Homed): Uint8Array =>
+    isReleased
+      ? encodeAppendDelayed(log.name, delayMs * 1_000, records, encode(log))
+      : encodeAppendJobs(log.name, timingOf(job), encode(log));
+  // A needless pause would let later appends overtake this one.
+  const supports = !isReleased || context.upgraded.supports(5, options);
+  const hasTables = typeof supports === "boolean" ? supports : await supports;
   const { log, reply } = await orderFor<LogResult | TooManyDelays>(context, name, {
     service: queueService,
-    encode: (log) => encodeAppendDelayed(log.name, delayMs * 1_000, records, encode(log)),
+    encode: hasTables
+      ? (log) => encodeAppendJobs(log.name, timingOf(job, context.times()), encode(log))
+      : identify,
+    identify,
     what,
     options,
   });
   const { result } = reply;
   if (result.kind === "too-many-delays") throw tooManyDelays(name, what());
   return { log, reply: { ...reply, result } };
+}
+
+/** See `JobLog.cancel`. */
+export async function cancelJob(
+  context: Context,
+  name: string,
+  id: string,
+  options: IdempotentOptions | undefined,
+): Promise<Cancelled> {
+  const stored = storedId(parseId(id));
+  const { reply } = await orderFor<QueueResult>(context, name, {
+    service: queueService,
+    encode: (log) => encodeCancel(log.name, stored),
+    what: () => `cancel a job of log "${name}"`,
+    options,
+  });
+  const { result, position } = reply;
+  return {
+    cancelled: result.kind === "deleted" && result.existed,
+    position: formatPosition(position),
+    ...replayed(reply),
+  };
 }
 
 /** See `Log.delay`. */
@@ -69,9 +113,10 @@ export async function delayRecords(
   checkTimed(context, "delay records");
   const dues = parseDelays(delays, delayedMax, context.times());
   const what = (): string => `delay records of log "${name}"`;
+  const op = await context.upgraded.supports(5, options) ? opDelayJobs : opDelay;
   const { reply: { result, position } } = await orderFor<QueueResult>(context, name, {
     service: queueService,
-    encode: (log) => encodeDelay(log.name, dues),
+    encode: (log) => encodeDelay(log.name, dues, op),
     what,
     options: withoutConsistency(options),
   });
@@ -102,7 +147,7 @@ export function delayOf([offset, due]: readonly [number, Micros], times: Times):
 function tooManyDelays(log: string, what: string): CarillonError {
   return errorFrom("too-large", {
     action: what,
-    text: `a log can have at most ${delayedMax} delayed records`,
+    text: `a log can have at most ${delayedMax} delayed records until all nodes are upgraded`,
     remark: ". Nothing was written; wait until some are due, or spread them over several logs",
   }, { facts: { log, limit: delayedMax } });
 }

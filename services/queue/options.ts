@@ -74,6 +74,7 @@ export function parseSettlement(
   if (count === 0) throw new CarillonError("bad-request", "Cannot settle records: no job is named");
   parseCount(count, 1, recordsMax, "number of jobs");
   const againMicros = parseDelay(afterMs) * 1_000;
+  const lastError = reason === "" ? {} : { reason: shortened(String(reason)) };
   const leaseMicros = parseLease(leaseMs) * 1_000;
   const each = (ids: readonly string[], dispositionOf: (job: Leased) => Disposition) =>
     ids.map((id) => {
@@ -83,7 +84,7 @@ export function parseSettlement(
   return {
     dispositions: [
       ...each(done, (job) => ({ kind: "done", ...job })),
-      ...each(retry, (job) => ({ kind: "retry", ...job, micros: againMicros })),
+      ...each(retry, (job) => ({ kind: "retry", ...job, micros: againMicros, ...lastError })),
       ...each(release, (job) => ({ kind: "release", ...job })),
       ...each(extend, (job) => ({ kind: "extend", ...job, micros: leaseMicros })),
     ],
@@ -97,6 +98,14 @@ export function parseSettlement(
 export function parseUnfinished(offsets: readonly number[] = []): readonly number[] {
   if (offsets.length > 0) parseCount(offsets.length, 0, openMax + delayedMax, "number of unfinished records");
   return offsets.map((offset) => parseOffset(offset, "unfinished"));
+}
+
+/** A command has the reason once for each retried job. */
+const reasonBytesMax = 1_000;
+
+function shortened(reason: string): Uint8Array {
+  const bytes = new Uint8Array(reasonBytesMax);
+  return bytes.subarray(0, new TextEncoder().encodeInto(reason, bytes).written);
 }
 
 type Leased = Pick<Disposition, "offset" | "lease">;

@@ -16,11 +16,14 @@ import { lastBefore } from "../call/time.ts";
 import { queueService } from "../machines/command.ts";
 import { type Homed, plainName } from "../machines/log/command.ts";
 import type { LogMachine } from "../machines/log/machine.ts";
-import { encodePostpone } from "../machines/queue/command.ts";
+import { type Due, encodePostpone, opPostponeJobs } from "../machines/queue/command.ts";
 import type { QueueMachine, Running } from "../machines/queue/machine.ts";
 import type { Hosted } from "../replica/replicas.ts";
 import { logsPerStep } from "../call/stepwise.ts";
 import { queueNames } from "../machines/queue/state.ts";
+import { pause } from "../call/move_steps.ts";
+import type { RowsView } from "../machines/queue/rows.ts";
+import { offsetOf, tableLayouts } from "../machines/queue/tables.ts";
 
 const concurrentLogs = 256;
 const duesMax = 2_000;
@@ -33,6 +36,14 @@ interface Owed {
   readonly until: Stamp;
   readonly micros: Micros;
   readonly running: ReadonlyMap<string, readonly Running[]>;
+  /** The same for the log's tables, which may be large. Concurrent senders share the pages, and the one that is being sent. */
+  readonly pages: Iterator<Page, undefined>;
+  page?: Page | undefined;
+}
+
+interface Page {
+  readonly consumer: string;
+  readonly dues: readonly Due[];
 }
 
 const postponements: WeakMap<QueueMachine, QueuePostponement> = new WeakMap();
@@ -107,8 +118,13 @@ export class QueuePostponement {
       const owed = this.#owed.get(log) ?? [];
       const running = machine.running(log, from, view);
       for (const { length } of running.values()) work += length / 10;
-      if (running.size === 0) continue;
-      owed.push({ since, until, micros: to - from, running });
+      if (running.size === 0 && !view.rows.has(log)) continue;
+      const pages = pagesOf(
+        view.rows,
+        log,
+        (due, begun) => due > from && (since === 0 || begun >= since && begun < until),
+      );
+      owed.push({ since, until, micros: to - from, running, pages });
       this.#owed.set(log, owed);
       owing.push(log);
     }
@@ -131,23 +147,44 @@ export class QueuePostponement {
       );
     }
     const all = this.#owed.get(log) ?? [];
+    const what = (): string =>
+      `extend the leases and delays of log "${plainName(log)}" after a leap of the clock`;
+    const postpone = (bytes: Uint8Array): Promise<unknown> =>
+      order(this.#context, { service: queueService, group, bytes, what, options });
     for (let owed = all[0]; owed !== undefined; owed = all[0]) {
       const isShortened = await shortenedIn(this.#context.replicas.log(group).machine, log, owed);
       for (const [consumer, running] of owed.running) {
         const dues = running.filter(isShortened).map(({ offset, due }) => [offset, due] as const);
         while (dues.length > 0 && all[0] === owed) {
-          await order(this.#context, {
-            service: queueService,
-            group,
-            bytes: encodePostpone(log, consumer, owed.micros, dues.splice(0, duesMax)),
-            what: () => `extend the leases and delays of log "${plainName(log)}" after a leap of the clock`,
-            options,
-          });
+          await postpone(encodePostpone(log, consumer, owed.micros, dues.splice(0, duesMax)));
         }
+      }
+      for (let page; (page = owed.page ??= owed.pages.next().value) !== undefined;) {
+        if (page.dues.length === 0) await pause(this.#context);
+        else await postpone(encodePostpone(log, page.consumer, owed.micros, page.dues, opPostponeJobs));
+        if (owed.page === page) owed.page = undefined;
       }
       if (all[0] === owed) all.shift();
     }
     if (this.#owed.get(log) === all) this.#owed.delete(log);
+  }
+}
+
+/** Those of the consumers come first, since the takes of other replicas wait only briefly. A page may be empty. */
+function* pagesOf(
+  rows: RowsView,
+  log: string,
+  isShortened: (due: Micros, begun: Micros) => boolean,
+): Generator<Page, undefined> {
+  for (const table of [...rows.tables(log)].reverse()) {
+    if (!tableLayouts[table.kind].isTimed) continue;
+    const dues: Due[] = [];
+    let visited = 0;
+    for (const { key, numbers } of rows.entries(table)) {
+      if (isShortened(numbers[0]!, numbers[1]!)) dues.push([offsetOf(key), numbers[0]!]);
+      if (++visited % duesMax === 0) yield { consumer: table.consumer, dues: dues.splice(0) };
+    }
+    if (dues.length > 0) yield { consumer: table.consumer, dues };
   }
 }
 

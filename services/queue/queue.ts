@@ -15,16 +15,24 @@ import type {
   Taken,
   TakeOptions,
 } from "../api.ts";
-import type { Context } from "../call/context.ts";
 import { isRedirect } from "../call/peers/redirects.ts";
 import { generationOf, type Homed } from "../machines/log/command.ts";
-import { findToRead, type Found, orderFor, withoutConsistency } from "../log/find.ts";
+import {
+  findToRead,
+  type Found,
+  type LogCommand,
+  orderAnywhere,
+  orderFor,
+  withoutConsistency,
+} from "../log/find.ts";
 import type { Logs } from "../log/logs.ts";
 import { parseConsumer } from "../log/names.ts";
 import { parseFrom, pastTail } from "../log/offsets.ts";
+import type { Reply } from "../machines/machine.ts";
 import { queueService } from "../machines/command.ts";
-import { encodeForget, encodeSeek, encodeTake } from "../machines/queue/command.ts";
-import { type Consumer as State, delayedMax, openMax } from "../machines/queue/consumer.ts";
+import { encodeForget, encodeSeek, encodeTake, opSeekV2, opSeekV3 } from "../machines/queue/command.ts";
+import { delayedMax, openMax } from "../machines/queue/consumer.ts";
+import { infoOf } from "./info.ts";
 import { parseDelays } from "./delays.ts";
 import { leasesWithinQuotas } from "../call/quotas/log_demands.ts";
 import { awaitsDeadLetterLog, OneJob, parseJobId } from "./job.ts";
@@ -131,9 +139,10 @@ export class OneConsumer implements Consumer {
     const delays = parseDelays(options.delays ?? [], openMax + delayedMax, context.times());
     const dues = [...new Map([...unfinished.map((offset) => [offset, 0] as const), ...delays])];
     parseUnfinished(dues.map(([offset]) => offset));
-    const { reply: { result, position } } = await orderFor<QueueResult>(context, name, {
+    const op = delays.length > 0 && await context.upgraded.supports(5, options) ? opSeekV3 : opSeekV2;
+    const { result, position } = await this.#orderWhole({
       service: queueService,
-      encode: (log) => encodeSeek(log.name, this.name, wanted, dues),
+      encode: (log) => encodeSeek(log.name, this.name, wanted, dues, op),
       what,
       options: withoutConsistency(options),
     });
@@ -142,15 +151,26 @@ export class OneConsumer implements Consumer {
   }
 
   async forget(options?: CallOptions): Promise<{ readonly existed: boolean; readonly position: string }> {
-    const { logs: { context }, log: name } = this.#ref;
+    const { log: name } = this.#ref;
     const what = () => `forget consumer "${this.name}" of log "${name}"`;
-    const { reply: { result, position } } = await orderFor<QueueResult>(context, name, {
+    const { result, position } = await this.#orderWhole({
       service: queueService,
       encode: (log) => encodeForget(log.name, this.name),
       what,
       options,
     });
     return { existed: result.kind === "forgotten" && result.existed, position: formatPosition(position) };
+  }
+
+  /** Repeats a command that ends only some of the waiting jobs at a time. */
+  async #orderWhole(command: LogCommand): Promise<Reply<QueueResult>> {
+    const { logs: { context }, log: name } = this.#ref;
+    let { log, reply } = await orderFor<QueueResult>(context, name, command);
+    const options = { ...command.options, generation: generationOf(log.name) };
+    while (reply.result.kind === "partial") {
+      reply = await orderAnywhere<QueueResult>(context, name, { ...command, options });
+    }
+    return reply;
   }
 
   /**
@@ -194,7 +214,15 @@ export class OneConsumer implements Consumer {
     const { lease, records, spent, isolated = false } = result;
     let jobs: readonly Job[] = [];
     try {
-      const reason = ({ tries }: LeasedRecord) => `handed out ${tries} times, and never finished`;
+      const reason = async ({ offset, tries }: LeasedRecord): Promise<string> => {
+        // An error that cannot be read must not keep its job in the queue.
+        const last = await context.replicas.queues.get(log.home)?.machine.lastError(
+          log.name,
+          this.name,
+          offset,
+        ).catch(() => undefined);
+        return `handed out ${tries} times, and never finished${last ? `; the last error was: ${last}` : ""}`;
+      };
       const dead = spent.map((handed) => ({ ...handed, lease }));
       await deadLetter(this.#ref, log, dead, { reason, failures: taking.failures }, options).catch(
         (error) => {
@@ -215,7 +243,13 @@ export class OneConsumer implements Consumer {
       if (!isCorrupt) await Promise.allSettled([this.#release(records, lease, options)]);
       throw error;
     }
-    return { log, jobs, isolated, hasSkipped: spent.length + records.length > 0, position };
+    return {
+      log,
+      jobs,
+      isolated,
+      hasSkipped: spent.length + records.length > 0 || result.isPartial === true,
+      position,
+    };
   }
 
   async #release(records: readonly LeasedRecord[], lease: number, options: CallOptions): Promise<void> {
@@ -239,7 +273,9 @@ export class OneConsumer implements Consumer {
       while (records[at + count]?.offset === offset + count) count++;
       // Records may have been trimmed, or the log deleted or moved, in the meantime.
       const { first, next } = log.machine.extent(log.name);
-      const read = offset < first || offset >= next
+      const read = offset < first
+        ? [await context.replicas.queues.get(log.home)?.machine.kept(log.name, offset) ?? []].flat()
+        : offset >= next
         ? []
         : await log.machine.read(log.name, offset, count, left);
       for (const record of read) {
@@ -255,43 +291,4 @@ export class OneConsumer implements Consumer {
     }
     return jobs;
   }
-}
-
-/** `log`: the name as users see it. */
-export function infoOf(
-  context: Context,
-  found: Found,
-  log: string,
-  name: string,
-  state: State,
-): ConsumerInfo {
-  const { name: stored, home, machine, replica } = found;
-  const { first, next } = machine.extent(stored);
-  // In an idle group the last timestamp does not advance, but leases still expire.
-  const now = Math.max(replica.applied.major, context.now());
-  let waiting = next - Math.max(state.next, first);
-  let delayed = context.replicas.queue(home).machine.delayed(stored, now)
-    .filter(([offset]) => offset >= state.next).length;
-  let leased = 0;
-  for (const [offset, { isBack, due }] of state.open) {
-    if (!isBack && due > now) leased++;
-    else if (offset >= first) {
-      waiting++;
-      if (due > now) delayed++;
-    }
-  }
-  const { done, retried, failed } = state;
-  const needed = state.neededFrom(first);
-  return {
-    log,
-    name,
-    waiting,
-    delayed,
-    leased,
-    done,
-    retried,
-    failed,
-    needed,
-    position: formatPosition(replica.applied),
-  };
 }

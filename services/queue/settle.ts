@@ -17,7 +17,13 @@ import { Hash } from "../memory/hash.ts";
 import { toBase64Url } from "../memory/text.ts";
 import { queueService } from "../machines/command.ts";
 import { encodeAppend, generationOf, type Homed, plainName } from "../machines/log/command.ts";
-import { deadLettersOf, type Disposition, encodeSettle } from "../machines/queue/command.ts";
+import {
+  deadLettersOf,
+  type Disposition,
+  encodeSettle,
+  opSettleV2,
+  opSettleV3,
+} from "../machines/queue/command.ts";
 import { failureOf, type JobId } from "./job.ts";
 import type { DeadLetterLog } from "./options.ts";
 import type { DispositionResult, QueueResult } from "../machines/queue/machine.ts";
@@ -52,6 +58,7 @@ export async function orderSettlement(
         consumer,
         failures?.name ?? "",
         home === (failures?.home ?? home) ? dispositions : [],
+        logs.context.upgraded.reached(5) ? opSettleV3 : opSettleV2,
       ),
     what: () => `settle records of log "${log}"`,
     options: withoutConsistency(options),
@@ -64,7 +71,10 @@ export async function deadLetter(
   ref: ConsumerRef,
   from: Found,
   jobs: readonly JobId[],
-  { reason, failures }: { readonly reason: (job: JobId) => string; readonly failures: DeadLetterLog },
+  { reason, failures }: {
+    readonly reason: (job: JobId) => string | Promise<string>;
+    readonly failures: DeadLetterLog;
+  },
   options: CallOptions | undefined,
 ): Promise<SettleResult> {
   const { logs: { context }, log, consumer } = ref;
@@ -73,11 +83,11 @@ export async function deadLetter(
   const results: DispositionResult[] = [];
   let position = "";
   for (const job of jobs) {
-    let content = await contentOf(from, job.offset);
+    let content = await contentOf(context, from, job.offset);
     if (content === null && from.machine.isElsewhere(from.name)) {
       ({ content } = await inspect(ref, from, job, rest));
     }
-    const letter = failureOf(job, { log, consumer, reason: reason(job), content, bytesMax });
+    const letter = failureOf(job, { log, consumer, reason: await reason(job), content, bytesMax });
     const settled = await fail(
       ref,
       from,
@@ -228,8 +238,10 @@ const inspectCall: PeerCall<{ stored: string; consumer: string; job: JobId }, In
     const { stored, consumer, job: { offset, lease } } = args;
     const wanted = { ...options, generation: generationOf(stored) };
     const log = await findToRead(context, plainName(stored), wanted, reading(stored));
-    const open = context.replicas.queue(log.home).machine.consumer(stored, consumer)?.open.get(offset);
-    const content = await contentOf(log, offset);
+    const queues = context.replicas.queue(log.home).machine;
+    const state = queues.consumer(stored, consumer);
+    const open = state && (state.open.get(offset) ?? queues.jobs(stored).waiting(consumer, state, offset));
+    const content = await contentOf(context, log, offset);
     if (log.machine.isElsewhere(stored)) return await inspectCall.run(context, args, options);
     return {
       content: content && { type: content.type, bytes: content.bytes },
@@ -260,13 +272,18 @@ function reading(stored: string): () => string {
  * Null if the record is trimmed, has moved or is corrupt. Other errors are thrown, so that the record stays in the queue
  * intact.
  */
-async function contentOf({ name, machine }: Found, offset: number): Promise<Content | null> {
+async function contentOf(
+  { replicas }: Context,
+  { name, home, machine }: Found,
+  offset: number,
+): Promise<Content | null> {
   const { first, next } = machine.extent(name);
-  if (offset < first || offset >= next) return null;
+  if (offset >= next) return null;
   try {
+    if (offset < first) return await replicas.queues.get(home)?.machine.kept(name, offset) ?? null;
     return (await machine.read(name, offset, 1, Infinity))[0] ?? null;
   } catch (error) {
-    const isTrimmed = offset < machine.extent(name).first || machine.isElsewhere(name);
+    const isTrimmed = offset >= first && offset < machine.extent(name).first || machine.isElsewhere(name);
     if (isTrimmed || error instanceof CarillonError && error.code === "corrupt") return null;
     throw error;
   }

@@ -111,7 +111,7 @@ class WaitQueue {
     const [first] = this.#waiting;
     // A running take finds whatever is due, and this check runs again afterwards.
     if (first === undefined || this.#woken.size > 0) return;
-    const due = this.#queue.consumer(this.#log.name, this.#consumer)?.soonest ?? Infinity;
+    const due = this.#queue.soonest(this.#log.name, this.#consumer);
     const now = Math.max(this.#log.replica.applied.major, this.#elapsed);
     if (due <= now) return this.#wake(first);
     if (due >= (this.#timer?.due ?? Infinity)) return;

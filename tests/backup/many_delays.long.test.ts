@@ -1,15 +1,16 @@
-/** A queue at its limit of delayed records survives a backup. */
+/** A queue with many delayed records survives a backup. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../core/topology.ts";
 import { delayedMax } from "../../services/machines/queue/consumer.ts";
 import { Cluster } from "../harness/cluster.ts";
 
-test("the most delays that a log and its consumer can have are saved and restored", async () => {
+// The first number is the most that a backup lists, and more are in pages.
+test.each([delayedMax, delayedMax + 1_000])("%d delays are saved and restored", async (count) => {
   await using cluster = await Cluster.start(parseTopology({ nodes: [{ name: "n1" }] }));
   await cluster.ready();
   const log = cluster.node("n1").log("jobs");
   await log.create();
-  for (let n = 0; n < delayedMax; n += 1_000) {
+  for (let n = 0; n < count; n += 1_000) {
     await log.appendAll(Array(1_000).fill(""), { delayMs: 3_600_000 });
   }
   await log.consumer("early").take();
@@ -19,6 +20,6 @@ test("the most delays that a log and its consumer can have are saved and restore
   expect(await cluster.carillon("n1", ["backup", "restore", file])).toMatchObject({ code: 0 });
   for (const name of ["early", "late"]) {
     await log.consumer(name).take();
-    expect(await log.consumer(name).info()).toMatchObject({ delayed: delayedMax, leased: 0 });
+    expect(await log.consumer(name).info()).toMatchObject({ delayed: count, leased: 0 });
   }
 });

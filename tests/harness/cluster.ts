@@ -15,7 +15,14 @@ import { isRemoval } from "../../edge/node/resolve.ts";
 import type { RunningNode } from "../../edge/node/start_node.ts";
 import type { Runtime } from "../../edge/runtime.ts";
 import { sleep } from "../../edge/util/timer.ts";
-import { type CarillonWithAdmin, type Extensions, type NodeOptions, open, type Purging } from "../../mod.ts";
+import {
+  type CarillonWithAdmin,
+  type Extensions,
+  type Jobs,
+  type NodeOptions,
+  open,
+  type Purging,
+} from "../../mod.ts";
 import { currentLevel } from "../../services/call/command_levels.ts";
 import type { PeerTransport } from "../../services/call/peers/transport.ts";
 import type { Services } from "../../services/services.ts";
@@ -140,7 +147,7 @@ export class Cluster implements AsyncDisposable {
   }
 
   /** An HTTP client of this node alone. It is closed with the cluster. */
-  async client(node: Node, token?: string): Promise<CarillonWithAdmin & Extensions & Purging> {
+  async client(node: Node, token?: string): Promise<Jobs & CarillonWithAdmin & Extensions & Purging> {
     const client = await open(this.url(node), token === undefined ? {} : { token });
     this.#clients.push(client);
     return client;

@@ -15,7 +15,7 @@ import { joined } from "../../util/text.ts";
 import { runtime } from "#runtime";
 
 /** Block kinds are letters, so that block boundaries are visible in a hex dump. */
-const letters = { head: "H", keys: "K", log: "L", records: "R", consumer: "C", end: "E" } as const;
+const letters = { head: "H", keys: "K", log: "L", records: "R", consumer: "C", jobs: "J", end: "E" } as const;
 export type BlockKind = keyof typeof letters;
 
 export interface Block {

@@ -6,7 +6,7 @@ import type { Backup, Part } from "../../../services/backup/backup.ts";
 import type { LogCopy } from "../../../services/backup/logs.ts";
 import type { Missing } from "../../../services/backup/missing.ts";
 import { timeOfMajor } from "../../../services/machines/log/time.ts";
-import type { BackedUpConsumer } from "../../../services/queue/backup.ts";
+import type { BackedUpConsumer, JobPage } from "../../../services/queue/backup.ts";
 import { BlockWriter, readBlocks, tooShort } from "./blocks.ts";
 import type { Settings } from "./layout.ts";
 
@@ -63,6 +63,8 @@ export interface SavedLog {
   readonly retention?: Retention;
   /** Records whose delivery is delayed; see `Log.delay`. */
   readonly delays?: readonly Delay[];
+  /** Pages of jobs follow its consumers. */
+  readonly hasJobs?: true;
   /** See `BackedUpLog`. */
   readonly copy?: LogCopy;
 }
@@ -94,6 +96,7 @@ export type BackupSection =
   | { readonly kind: "log"; readonly content: SavedLog }
   | { readonly kind: "records"; readonly content: readonly SavedRecord[] }
   | { readonly kind: "consumer"; readonly content: SavedConsumer }
+  | { readonly kind: "jobs"; readonly content: JobPage }
   | { readonly kind: "end"; readonly content: Totals };
 
 /** A block is full with this many bytes of values, or with this many items. */
@@ -146,7 +149,7 @@ export async function* writeBackup(
       yield writer.block("keys", content);
     }
     for await (const log of logs) {
-      const { records: read, consumers, ...rest } = log;
+      const { records: read, consumers, jobs, ...rest } = log;
       yield writer.block("log", [rest satisfies SavedLog]);
       for await (const some of pieces(read.call(log))) {
         const content = some.map((record): SavedRecord => {
@@ -158,6 +161,7 @@ export async function* writeBackup(
         yield writer.block("records", content);
       }
       for (const consumer of consumers) yield writer.block("consumer", [consumer satisfies SavedConsumer]);
+      for await (const page of jobs?.call(log) ?? []) yield writer.block("jobs", [page]);
     }
     yield writer.block("end", [{ keys, logs: backup.logCount, records, bytes } satisfies Totals]);
   } finally {

@@ -120,7 +120,7 @@ async function* selected(
     }
     const { kind, content } = section;
     if (kind === "log") hasLog = only.hasLog(content);
-    if (!hasLog && ["log", "records", "consumer"].includes(kind)) continue;
+    if (!hasLog && ["log", "records", "consumer", "jobs"].includes(kind)) continue;
     if (kind === "log") totals.logs++;
     if (kind === "keys" || kind === "records") {
       if (content.length === 0) continue;

@@ -113,8 +113,9 @@ export class Restore {
           this.#finishLog();
           await this.#until(() => this.#openLogs < concurrentLogs);
           await this.#openLog(content);
-        } else if (kind === "records") this.#writeRecords(content);
+        } else if (kind === "records") this.#enqueue(content, (log) => log.write(content));
         else if (kind === "consumer") this.#withLog((log) => log.place(content));
+        else if (kind === "jobs") this.#enqueue([content], (log) => log.writeJobs(content));
         else {
           // The sender of a joined file omits what is not selected.
           if (this.#options.only !== undefined) keys = content.keys;
@@ -185,11 +186,11 @@ export class Restore {
     if (home === undefined) await lane.last;
   }
 
-  #writeRecords(records: readonly SavedRecord[]): void {
+  #enqueue(items: readonly Pick<SavedRecord, "bytes">[], write: (log: LogRestore) => Promise<void>): void {
     if (this.#lane === null) return;
-    const size = records.reduce((sum, { bytes }) => sum + bytes.byteLength + recordBytes, 0);
+    const size = items.reduce((sum, { bytes }) => sum + bytes.byteLength + recordBytes, 0);
     this.#queuedBytes += size;
-    this.#withLog((log) => log.write(records), () => this.#queuedBytes -= size);
+    this.#withLog(write, () => this.#queuedBytes -= size);
   }
 
   #finishLog(): void {

@@ -6,8 +6,9 @@
  * records between an interrupted restore and the next one.
  */
 import { CarillonError } from "../../../core/errors.ts";
-import type { ConsumerInfo, Log, LogInfo, LogSettings, Retention } from "../../../services/api.ts";
+import type { ConsumerInfo, JobLog, Log, LogInfo, LogSettings, Retention } from "../../../services/api.ts";
 import { sameRetention } from "../../../services/machines/log/retention.ts";
+import type { JobPage } from "../../../services/queue/backup.ts";
 import type { SavedConsumer, SavedLog, SavedRecord } from "../file/content.ts";
 import { LogWriter, type WriterOptions } from "./write_log.ts";
 
@@ -27,6 +28,9 @@ export class LogRestore {
   #writer: LogWriter | null = null;
   #generation: number | undefined;
   #isHeld = false;
+  /** An earlier restore has left its hold, so its consumers may lack jobs. */
+  #isResumed = false;
+  #missingJobs = 0;
   readonly #consumers: { readonly saved: SavedConsumer; readonly isPlaced: boolean }[] = [];
   /** What could not be restored, although the rest of the log was. */
   readonly problems: string[] = [];
@@ -48,7 +52,10 @@ export class LogRestore {
     const info = await this.#create(group);
     this.#generation = info.generation;
     this.#writer = new LogWriter(this.#log, info, this.#options);
-    if (info.retention !== undefined && this.#saved.first < this.#saved.next) {
+    const { hasJobs = false } = this.#saved;
+    this.#isResumed = hasJobs &&
+      await withRetries(() => this.#log.consumer(holdName).info(call).catch(ifAbsent)) !== null;
+    if (hasJobs || info.retention !== undefined && this.#saved.first < this.#saved.next) {
       await withRetries(() => this.#log.consumer(holdName).seek(0, call));
       this.#isHeld = true;
     }
@@ -83,6 +90,15 @@ export class LogRestore {
     this.#consumers.push({ saved, isPlaced });
   }
 
+  /** A consumer that is kept unchanged gets no jobs back. If all are, neither does the log. */
+  async writeJobs({ consumer, bytes }: JobPage): Promise<void> {
+    const { call, withRetries } = this.#options;
+    const owners = this.#consumers.filter(({ saved }) => saved.name === (consumer ?? saved.name));
+    if (!this.#isResumed && owners.length > 0 && owners.every(({ isPlaced }) => !isPlaced)) return;
+    const { missing } = await withRetries(() => (this.#log as JobLog).restoreJobs(bytes, call));
+    this.#missingJobs += missing;
+  }
+
   /** Call this after the log's last record and consumer. Reports anything missing in `problems`. */
   async finish(): Promise<void> {
     const { keep, call, withRetries } = this.#options;
@@ -94,6 +110,11 @@ export class LogRestore {
     }
     const consumers = this.#consumers.length === 0 ? [] : await withRetries(() => log.consumers(call));
     this.#verify(info, consumers);
+    if (this.#missingJobs > 0) {
+      this.problems.push(
+        `Cannot restore ${this.#missingJobs} waiting jobs of log "${this.name}": their records are trimmed; delete the log, and restore again`,
+      );
+    }
     // Only after verification: the backup's retention must not trim a log that turns out to hold other records.
     if (!keep && !sameRetention(info.retention ?? null, this.#retention ?? null)) {
       await withRetries(() => log.retain(this.#retention ?? null, call));

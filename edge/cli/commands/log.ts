@@ -88,8 +88,10 @@ export const logCommands: readonly Command[] = [
       {
         name: "delay",
         value: "TIME",
-        help: "deliver the records to queue workers only after this time (at most 7d)",
+        help: "deliver the records to queue workers only after this time",
       },
+      { name: "due-at", value: "DATE", help: "deliver them at this time, such as 2030-01-31T09:30:00Z" },
+      { name: "id", value: "ID", help: "name the job; it replaces a waiting job with this id" },
       type,
       idempotencyKey,
     ],

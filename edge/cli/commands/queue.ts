@@ -1,4 +1,5 @@
 /** Commands that use logs as work queues. */
+import type { JobLog } from "../../../services/api.ts";
 import { retentionText } from "../../../services/log/amounts.ts";
 import type { Command } from "../command.ts";
 import { onNode } from "../data/on_node.ts";
@@ -91,6 +92,16 @@ export const queueCommands: readonly Command[] = [
     client: true,
     examples: ["queue ls", "queue ls jobs"],
     run: async (call) => (await import("../data/inventory.ts")).listQueues(call),
+  },
+  {
+    words: ["queue", "cancel"],
+    summary: "drop a waiting job",
+    operands: [log, { name: "ID", help: "the id with which the job was appended" }],
+    examples: ["queue cancel jobs order-7"],
+    ...onNode(async ({ carillon, operands: [log, id], options, output }) => {
+      const result = await (carillon.log(log) as JobLog).cancel(id, options);
+      await output.result(result, result.cancelled ? `cancelled ${id}` : `no job ${id} was waiting`);
+    }),
   },
   {
     words: ["queue", "seek"],

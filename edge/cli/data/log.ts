@@ -13,13 +13,17 @@ import { printStream } from "./stream.ts";
 
 export async function append(call: Call): Promise<number> {
   const [name, ...operands] = call.operands as [string, ...string[]];
-  const { expect, delayMs, idempotencyKey } = optionsOf(call);
+  const { expect, id, idempotencyKey } = optionsOf(call);
   const also = call.all("also");
   if (also.length > 0 && expect !== undefined) {
     call.fail("--expect applies to a single log and cannot be combined with --also");
   }
-  if (delayMs !== undefined && also.length > 0) {
-    call.fail("--delay applies to a single log and cannot be combined with --also");
+  const ofJob = ["delay", "due-at", "id"].find((flag) => call.text(flag) !== undefined);
+  if (ofJob !== undefined && also.length > 0) {
+    call.fail(`--${ofJob} applies to a single log and cannot be combined with --also`);
+  }
+  if (id !== undefined && operands.length !== 1) {
+    call.fail("--id names one job, so give one RECORD (or - for standard input)");
   }
   if (operands.filter((operand) => operand === "-").length > 1) {
     call.fail("only one RECORD can be -, since standard input can be read only once");

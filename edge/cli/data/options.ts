@@ -9,7 +9,7 @@ import type {
   WriteOptions,
 } from "../../../services/api.ts";
 import { limitNames, limits } from "../../../services/log/amounts.ts";
-import { msMax } from "../../../services/queue/times.ts";
+import { dueAtOf } from "../../formats/due_at.ts";
 import type { Call } from "../command.ts";
 import { timeoutOf } from "../connect.ts";
 import { parseFrom } from "./operands.ts";
@@ -24,7 +24,7 @@ export type DataOptions =
 
 /** Only those whose flags are given. */
 export function optionsOf(call: Call): DataOptions {
-  const [version, from] = [call.text("if-version"), call.text("from")];
+  const [version, from, dueAt] = [call.text("if-version"), call.text("from"), call.text("due-at")];
   const options: { [Name in keyof DataOptions]: DataOptions[Name] | undefined } = {
     ...timeoutOf(call),
     idempotencyKey: call.text("idempotency-key"),
@@ -44,7 +44,9 @@ export function optionsOf(call: Call): DataOptions {
     retention: retentionOf(call),
     generation: call.number("generation"),
     expect: call.number("expect"),
-    delayMs: call.duration("delay", { maxMs: msMax }),
+    delayMs: call.duration("delay"),
+    dueAt: dueAt === undefined ? dueAt : dueAtOf(dueAt, "--due-at"),
+    id: call.text("id"),
     from: from === undefined
       ? from
       : parseFrom(from) ?? call.fail(`--from must be an offset or tail-N, not "${from}"`),

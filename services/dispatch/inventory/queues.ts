@@ -9,7 +9,7 @@ import { logsPerStep, stepwise } from "../../call/stepwise.ts";
 import { readCatalog } from "../../log/catalog_calls.ts";
 import { type Homed, plainName } from "../../machines/log/command.ts";
 import { groupedBy } from "../../memory/grouped.ts";
-import { infoOf } from "../../queue/queue.ts";
+import { infoOf } from "../../queue/info.ts";
 import { relocated } from "../logs/relocation.ts";
 import { checkWanted, ignoreOutage, listedLogs, Survey } from "./survey.ts";
 

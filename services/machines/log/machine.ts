@@ -302,6 +302,11 @@ export class LogMachine implements Machine {
     return this.#logs.get(name)?.begin ?? null;
   }
 
+  /** See `Records.appendedBy`. */
+  appendedBy(name: string, offset: number): number {
+    return this.#logs.get(name)!.appendedBy(offset);
+  }
+
   /** The first offset that the retention keeps; see `firstKept`. */
   firstKept(name: string, retention: Retention, now: Micros): number {
     const log = this.#logs.get(name);

@@ -156,6 +156,12 @@ export class Records {
     return this.#trimmed === null ? null : this.#begin;
   }
 
+  /** The major of a retained record. Inside a run, which would have to be read, it is that of the run's last record. */
+  appendedBy(offset: number): number {
+    const run = this.#runAt(offset);
+    return run === undefined ? this.#tail.major(offset) : offset === run.first ? run.begin : run.major;
+  }
+
   /** All runs, then the in-memory records one by one, with their total payload size. */
   get pieces(): { readonly pieces: Iterable<Piece>; readonly bytes: number; readonly next: number } {
     const bytes = this.#first >= this.#tail.first ? this.roughBytes : this.#payload;

@@ -169,9 +169,10 @@ export class Jobs {
 
   /** Ends a job of one consumer. */
   end(name: string, consumer: Consumer, offset: number): void {
-    consumer.delete(offset);
-    if (!this.#rows.has(this.#log)) return;
-    this.#leave(name, offset);
+    if (consumer.open.has(offset)) consumer.delete(offset);
+    else this.#delete("waiting", offset, name);
+    if (this.#rows.isEmpty) return;
+    this.#delete("reasons", offset, name);
     this.collect(offset);
   }
 
@@ -186,16 +187,23 @@ export class Jobs {
 
   /**
    * For a seek, after `next` is set: ends the open jobs, and the waiting ones before `from`. Kept records from there on stay jobs,
-   * since the consumer will not reach them again. Returns false if it has to be repeated.
+   * since the consumer will not reach them again, and so do the `spared` ones. Returns false if it has to be repeated.
    */
-  restart(name: string, consumer: Consumer, from: number, now: Micros): boolean {
+  restart(
+    name: string,
+    consumer: Consumer,
+    from: number,
+    now: Micros,
+    spared?: ReadonlySet<number>,
+  ): boolean {
     for (const offset of [...consumer.open.keys()].sort((a, b) => a - b)) {
-      if (offset >= from && offset < this.#extent.first && !this.isGone(offset)) {
+      if (spared?.has(offset) || offset >= from && offset < this.#extent.first && !this.isGone(offset)) {
         consumer.set(offset, { lease: now, due: now, tries: 0, isBack: true });
       } else this.end(name, consumer, offset);
     }
     let steps = rowsPerStep;
     for (const { key } of this.#rows.entries(this.#table("waiting", name), "", orderedKey(from))) {
+      if (spared?.has(offsetOf(key))) continue;
       if (steps-- === 0) return false;
       this.end(name, consumer, offsetOf(key));
     }
@@ -265,11 +273,13 @@ export class Jobs {
   }
 
   #get(kind: TableKind, offset: number, consumer = ""): QueueRow | undefined {
-    return this.#rows.get(this.#table(kind, consumer), orderedKey(offset));
+    const table = this.#table(kind, consumer);
+    return this.#rows.size(table) === 0 ? undefined : this.#rows.get(table, orderedKey(offset));
   }
 
   #delete(kind: TableKind, offset: number, consumer = ""): QueueRow | undefined {
-    return this.#rows.delete(this.#table(kind, consumer), orderedKey(offset));
+    const table = this.#table(kind, consumer);
+    return this.#rows.size(table) === 0 ? undefined : this.#rows.delete(table, orderedKey(offset));
   }
 
   #table(kind: TableKind, consumer = ""): Table {

@@ -185,6 +185,12 @@ export class QueueMachine implements Machine {
     return row === undefined ? null : readRecord(await this.rows.body(row), 0, offset, true);
   }
 
+  /** The reason of the last retry of an unfinished job that had one. */
+  async lastError(log: string, name: string, offset: number): Promise<string | undefined> {
+    const row = this.rows.get(tableOf(log, "reasons", name), orderedKey(offset));
+    return row && new TextDecoder().decode(await this.rows.body(row));
+  }
+
   /** Valid until the next command. */
   get current(): QueuesView {
     return this.#state;
@@ -288,7 +294,7 @@ export class QueueMachine implements Machine {
     return itemsOf(this.#state, log);
   }
 
-  /** The rest of the queue, also for `adopt`. These pieces depend on the state alone, and not on each other. */
+  /** The rest of the queue, also for `adopt`. These pieces do not depend on each other. */
   rowPieces(log: string): AsyncIterable<Uint8Array> {
     return rowPiecesOf(this.#state, log);
   }
@@ -400,12 +406,17 @@ export class QueueMachine implements Machine {
     const wanted = Math.max(0, isTail ? next - from : from);
     this.#state.lastLease = now;
     consumer.next = Math.max(first, wanted);
+    const kept = new Map(
+      unfinished.filter(([offset]) =>
+        offset < consumer.next && !jobs.isGone(offset) && jobs.dueOf(offset) < Infinity
+      ),
+    );
     if (!this.rows.has(log)) consumer.clear();
-    else if (!jobs.restart(name, consumer, wanted, now)) return { kind: "partial" };
-    for (const [offset, until] of unfinished) {
-      const delayed = jobs.dueOf(offset);
-      if (offset < first || offset >= consumer.next || delayed === Infinity) continue;
-      const due = Math.max(now, until, delayed, delays?.keyOf(offset) ?? 0);
+    else if (!jobs.restart(name, consumer, wanted, now, new Set(kept.keys()))) return { kind: "partial" };
+    for (const [offset, until] of kept) {
+      consumer.delete(offset);
+      this.rows.delete(tableOf(log, "waiting", name), orderedKey(offset));
+      const due = Math.max(now, until, jobs.dueOf(offset), delays?.keyOf(offset) ?? 0);
       const open = { lease: now, due, tries: 0, isBack: true };
       if (due > now && op === command.opSeekV3) jobs.wait(name, offset, open, now);
       else consumer.set(offset, open);

@@ -11,6 +11,7 @@ import {
   rowHeadBytes,
   type Table,
   tableKey,
+  type TableKind,
   tableLayouts,
   tableOfKey,
   type WholeRow,
@@ -34,7 +35,7 @@ const noBytes = new Uint8Array(0);
 const writer = new Writer(0);
 
 export class RowsView {
-  /** By `tableKey`: a number that stands for the table in memory, and the count, memory and stored bytes of its rows. None is empty. */
+  /** By `tableKey`: a number that stands for the table in memory, and the count, memory, stored bytes and checksum of its rows. None is empty. */
   readonly #tables: PackedView;
   /** By the table's number and the key: the address, the count of numbers, the numbers and the text. */
   readonly #rows: PackedView;
@@ -98,13 +99,24 @@ export class RowsView {
     return sum;
   }
 
+  /** Equal for equal tables, at no cost. Of a body, it covers only the size. */
+  fingerprint(table: Table): Uint8Array {
+    const [key, [, count = 0, , bytes = 0, checksum = 0]] = [tableKey(table), this.summary(table) ?? []];
+    return new Writer(key.length + 18).binary(key).u53(count).u53(bytes).u32(checksum).out;
+  }
+
   *addresses(): Generator<number, void> {
     for (const entry of this.#rows.entries()) yield entry[1][0]!;
   }
 
   /** All rows of a log with their bodies. The pages fit into a command, and depend on the rows alone. */
-  async *pages(log: string, source: ItemSource): AsyncGenerator<readonly WholeRow[], void> {
+  async *pages(
+    log: string,
+    source: ItemSource,
+    isWanted: (table: Table) => boolean = () => true,
+  ): AsyncGenerator<readonly WholeRow[], void> {
     for (const table of this.tables(log)) {
+      if (!isWanted(table)) continue;
       for (let from = "", page; (page = await Promise.all(this.#page(table, from, source))).length > 0;) {
         from = `${page.at(-1)!.key}\0`;
         yield page;
@@ -139,6 +151,8 @@ export class QueueRows extends RowsView {
   readonly #rows: PackedMap;
   /** Derived; see `indexKey`. */
   readonly #byDue = new PackedMap();
+  /** The table of each kind that was last used. A command asks for the same ones for each job, and most are empty. */
+  readonly #recent = new Map<TableKind, { readonly table: Table; readonly summary: Row | undefined }>();
   #lastId = 0;
 
   constructor(files: DataFiles) {
@@ -184,8 +198,7 @@ export class QueueRows extends RowsView {
     if (packed === undefined) return undefined;
     const row = unpack(key, packed);
     const rest = this.#without(table, summary!, row);
-    if (rest[1] === 0) this.#tables.delete(tableKey(table));
-    else this.#tables.set(tableKey(table), rest);
+    this.#store(table, rest[1] === 0 ? undefined : rest);
     return row;
   }
 
@@ -196,7 +209,7 @@ export class QueueRows extends RowsView {
       if (table.kind === "schedules") {
         for (const row of this.entries(table)) this.#byDue.delete(indexKey(table, id, row)!);
       }
-      this.#tables.delete(tableKey(table));
+      this.#store(table, undefined);
       this.#rows.deleteRange(...rangeOf(id), (row) => this.#files.free(row[0]!));
       this.#byDue.deleteRange(...rangeOf(id), () => {});
     }
@@ -248,26 +261,58 @@ export class QueueRows extends RowsView {
     return true;
   }
 
+  protected override summary(table: Table): Row | undefined {
+    const recent = this.#recent.get(table.kind);
+    if (recent?.table.log === table.log && recent.table.consumer === table.consumer) return recent.summary;
+    const summary = super.summary(table);
+    this.#recent.set(table.kind, { table, summary });
+    return summary;
+  }
+
+  #store(table: Table, summary: Row | undefined): void {
+    if (summary === undefined) this.#tables.delete(tableKey(table));
+    else this.#tables.set(tableKey(table), summary);
+    this.#recent.set(table.kind, { table, summary });
+  }
+
   #put(table: Table, row: QueueRow, address: number): void {
-    const name = tableKey(table);
-    let summary = this.#tables.get(name) ?? [++this.#lastId, 0, 0, 0];
+    let summary = this.summary(table) ?? [++this.#lastId, 0, 0, 0, 0];
     const id = summary[0]!;
     const before = this.#rows.set(orderedKey(id) + row.key, pack(row, address));
     if (before !== undefined) summary = this.#without(table, summary, unpack(row.key, before));
     const indexed = indexKey(table, id, row);
     if (indexed !== null) this.#byDue.set(indexed, []);
-    const bytes = summary[3]! + this.#files.size(address);
-    this.#tables.set(name, [id, summary[1]! + 1, summary[2]! + heldBytesOfRow(table, row), bytes]);
+    this.#store(table, summed(summary, 1, table, row, this.#files.size(address)));
   }
 
   /** Frees a row that has left `#rows`, and returns the new summary of its table. */
   #without(table: Table, summary: Row, row: StoredRow): Row {
     const indexed = indexKey(table, summary[0]!, row);
     if (indexed !== null) this.#byDue.delete(indexed);
-    const bytes = summary[3]! - this.#files.size(row.address);
+    const size = this.#files.size(row.address);
     this.#files.free(row.address);
-    return [summary[0]!, summary[1]! - 1, summary[2]! - heldBytesOfRow(table, row), bytes];
+    return summed(summary, -1, table, row, size);
   }
+}
+
+/** The summary of a table with or without a row, whose item has this size. */
+function summed(summary: Row, sign: 1 | -1, table: Table, row: QueueRow, size: number): Row {
+  let hash = size;
+  for (const number of row.numbers) hash = mixed(mixed(hash, number), number / 2 ** 32);
+  for (let at = 0; at < row.key.length; at++) hash = mixed(hash, row.key.charCodeAt(at));
+  for (let at = 0; at < row.text.length; at++) hash = mixed(hash, row.text.charCodeAt(at));
+  return [
+    summary[0]!,
+    summary[1]! + sign,
+    summary[2]! + sign * heldBytesOfRow(table, row),
+    summary[3]! + sign * size,
+    summary[4]! + sign * hash >>> 0,
+  ];
+}
+
+function mixed(hash: number, value: number): number {
+  const product = Math.imul(hash ^ value, 0x2c1b3c6d);
+  return product ^ product >>> 15;
 }
 
 /** An estimate that is the same at every replica. */

@@ -32,11 +32,12 @@ export function* piecesOf(state: QueueState, log: string): Generator<Uint8Array,
   }
 }
 
-/** The checkpoint items of one queue. Unlike its pieces, they depend on the state alone. */
+/** The checkpoint items of one queue, and the fingerprints of its tables. Unlike its pieces, they depend on the state alone. */
 export function* itemsOf(state: QueueState, log: string): Generator<Uint8Array, void> {
   for (const [name, consumer] of consumersOf(state, log)) yield* consumerItems(log, name, consumer);
   const delays = state.delays.get(log);
   if (delays !== undefined) yield delaysItem(log, delays.entries());
+  for (const table of state.rows.tables(log)) yield state.rows.fingerprint(table);
 }
 
 export async function* rowPiecesOf({ rows }: QueueState, log: string): AsyncGenerator<Uint8Array, void> {

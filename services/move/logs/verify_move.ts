@@ -207,13 +207,10 @@ class Hasher {
     const all: Rest[] = [];
     for (const name of names) {
       const queue = new Hash();
-      const { machine } = replicas.queue(this.#group);
-      for (const items of [machine.items(name), machine.rowPieces(name)]) {
-        for await (const item of items) {
-          queue.bytes(item);
-          this.bytes += item.byteLength;
-          await this.#pauseIfDue();
-        }
+      for (const item of replicas.queue(this.#group).machine.items(name)) {
+        queue.bytes(item);
+        this.bytes += item.byteLength;
+        await this.#pauseIfDue();
       }
       const retention = JSON.stringify(replicas.retentions.get(this.#group)!.machine.all.get(name)) ?? "";
       all.push({ ...replicas.log(this.#group).machine.extent(name), retention, queue: queue.digest() });

@@ -99,7 +99,10 @@ test("so does a record, a consumer, a delay or a retention limit", async () => {
     ],
     [adopting((item) => item.with(-1, 0)), 'records 0 to 2 of log "jobs" differ'],
     [withoutPiece(0), 'consumers and delays of log "jobs" differ'],
-    [withoutPiece(1), 'consumers and delays of log "jobs" differ'],
+    [
+      () => spyOn(QueueMachine.prototype, "rowPieces").mockImplementationOnce(async function* () {}),
+      'consumers and delays of log "jobs" differ',
+    ],
     [() => spyOn(Retentions.prototype, "adopt").mockReturnValue(), 'retention limits of log "jobs" differ'],
   ];
   for (const [plant, reason] of bugs) {

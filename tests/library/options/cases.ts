@@ -87,6 +87,11 @@ const shared: Record<string, Case> = {
     expect((await s.log.read({ from: 3 })).records[0]!.appendedAtMs).toBe(1_700_000_000_000);
   },
   delayMs: leaves(() => ({ delayMs: minuteMs }), { delayed: 1 }),
+  dueAt: leaves(() => ({ dueAt: new Date(Date.now() + minuteMs) }), { delayed: 1 }),
+  async id(s) {
+    await s.log.append("replaced", { id: "ü /&" });
+    await leaves(() => ({ id: "ü /&" }), { waiting: 4 })(s);
+  },
   async leaseMs(s) {
     await s.call({ leaseMs: 100 });
     await s.cluster.sleep(laterMs);

@@ -36,6 +36,8 @@ const operands: Readonly<Record<string, (scene: Scene) => unknown[]>> = {
   "log.unschedule": () => ["s"],
   "log.trim": () => [1],
   "log.delay": () => [[{ offset: 0, untilMs: Date.now() + 60_000 }]],
+  "log.cancel": () => ["id"],
+  "log.restoreJobs": () => [new Uint8Array(0)],
   "log.consume": () => ["w"],
   "consumer.seek": () => [2],
   append: ({ name }) => [[name], ["9"]],

@@ -306,17 +306,33 @@ test("a delayed record is delivered to every consumer after its delay, and block
   expect(a!.digest()).toEqual(b!.digest());
 });
 
-test("a log takes 50 000 delayed records, which do not block the jobs behind them", async () => {
+test("over 50 000 delayed records do not block the jobs behind them", async () => {
   const { log, pass } = await cluster(0);
-  for (let left = 50; left > 0; left--) await log.appendAll(Array(1_000).fill("later"), { delayMs: 60_000 });
-  const options = { delayMs: 1_000, idempotencyKey: "one more" };
-  expect(await failure(log.append("more", options)))
-    .toMatchObject({ code: "too-large", outcome: "none", facts: { limit: 50_000 } });
+  for (let left = 51; left > 0; left--) await log.appendAll(Array(1_000).fill("later"), { delayMs: 60_000 });
   await log.append("now");
   expect(texts((await log.consumer("c").take()).jobs)).toEqual(["now (1)"]);
   await pass(60_000);
-  expect(await log.append("more", options)).toMatchObject({ ok: true, first: 50_001 });
   expect((await log.consumer("c").take({ limit: 1_000 })).jobs).toHaveLength(1_000);
+});
+
+test("jobs in back-off block no new one, and take turns with new ones when many are due", async () => {
+  const { log, pass } = await cluster(0);
+  const consumer = log.consumer("c");
+  for (let left = 10; left > 0; left--) {
+    await log.appendAll(Array(1_000).fill("down"));
+    await consumer.settle({ retry: ids((await consumer.take({ limit: 1_000 })).jobs), afterMs: 10_000 });
+  }
+  await log.appendAll(["a", "b", "c"]);
+  const next = async () => texts((await consumer.take()).jobs)[0];
+  expect(await next()).toBe("a (1)");
+  expect(await consumer.info()).toMatchObject({ waiting: 10_002, delayed: 10_000, leased: 1 });
+  await pass(11_000);
+  expect([await next(), await next(), await next(), await next()]).toEqual([
+    "down (2)",
+    "b (1)",
+    "down (2)",
+    "c (1)",
+  ]);
 });
 
 test("invalid delays are rejected", async () => {
@@ -324,7 +340,7 @@ test("invalid delays are rejected", async () => {
   const codes = await Promise.all([
     log.append("x", { delayMs: -1 }),
     log.append("x", { delayMs: NaN }),
-    log.append("x", { delayMs: 8 * 86_400_000 }),
+    log.append("x", { delayMs: 40_000 * 86_400_000 }),
     log.delay([{ offset: 0, untilMs: NaN }]),
     log.delay([{ offset: 1, untilMs: wallBeginsAtMs + 1_000 }]),
   ].map(async (call) => (await failure(call) as { code: string }).code));

@@ -76,6 +76,11 @@ const call = object({
   "expect?": count(`With ${having("expect")}: the expected offset.`),
   "generation?": count(`With ${having("generation")}: the expected generation of the log.`),
   "delay?": duration(`With ${having("delay")}: how long consumers wait for the records.`),
+  "dueAt?": {
+    type: ["integer", "string"],
+    description: `With ${having("dueAt")}: until when they wait, in Unix milliseconds or RFC 3339.`,
+  },
+  "id?": text(`With ${having("id")}: names the job, and replaces a waiting one with this id.`),
   "idempotencyKey?": text(`With any write but ${names(unkeyed)}.`),
   "timeout?": duration("Default: that of the request."),
   "strict?": { type: "boolean", description: "Default: the header `Carillon-Strict`." },

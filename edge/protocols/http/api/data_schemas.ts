@@ -263,6 +263,8 @@ export const dataSchemas = {
     generation: count("The number of times that a log with this name has been deleted."),
     position,
   }),
+  Cancelled: object({ cancelled: boolean, position }),
+  JobsRestored: object({ missing: count("Jobs whose records have been trimmed."), position }),
   Delayed: object({ position }),
   Settled: object({ lost: nameList, position }, "`lost`: the jobs that were not settled."),
   Sought: object({ next: count("The first offset not yet delivered to the consumer."), position }),

@@ -120,6 +120,8 @@ export const examples: Readonly<Partial<Record<SchemaName, Readonly<Record<strin
   Consumer: consumer,
   ConsumerList: { consumers: [consumer] },
   Jobs: { jobs: [{ id: "0-14q0z2k1w1-1", tries: 1, ...record }], generation: 0, position },
+  Cancelled: { cancelled: true, position },
+  JobsRestored: { missing: 0, position },
   Delayed: { position },
   Settled: { lost: [], position },
   Sought: { next: 7, position },

@@ -1,7 +1,7 @@
 /** The kinds of parameters with their parsers, and the parameters and headers that several routes have. */
 import { CarillonError } from "../../../../core/errors.ts";
 import type { From, Key } from "../../../../services/api.ts";
-import { parseDuration } from "../../../../services/call/duration.ts";
+import { durationMsMax, parseDuration } from "../../../../services/call/duration.ts";
 import { fromBase64 } from "../../../../services/memory/text.ts";
 import { msMax } from "../../../../services/queue/times.ts";
 import { everyMsMax } from "../../../../services/queue/schedule/timing.ts";
@@ -69,6 +69,7 @@ const longest = {
   "10m": "timeoutMsMax",
   "7 days": msMax,
   "366 days": everyMsMax,
+  "100 years": durationMsMax,
 } as const;
 
 /** In whole milliseconds. */

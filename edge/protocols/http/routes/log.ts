@@ -18,6 +18,7 @@ import { badRequest, quote } from "../../../formats/problems.ts";
 import { recordsField, recordsType, type Typed } from "../../../formats/records.ts";
 import { warnOfMonths } from "../../../util/warnings.ts";
 import type { Operation, Parameter, Parsed } from "../api/operation.ts";
+import { dueAtOf } from "../../../formats/due_at.ts";
 import * as parameter from "../api/parameters.ts";
 import { rawBody } from "../api/raw_body.ts";
 import { object, ref } from "../api/schema_fields.ts";
@@ -181,7 +182,21 @@ export const logRoutes: Routes = {
     query: {
       delay: parameter.filling(
         "delayMs",
-        parameter.duration("Delays delivery of the records to consumers.", "10s", 0, "7 days"),
+        parameter.duration("Delays delivery of the records to consumers.", "10s", 0, "100 years"),
+      ),
+      "due-at": parameter.filling(
+        "dueAt",
+        parameter.parsed(
+          parameter.plain(
+            "Delays it until this time instead: RFC 3339, or Unix milliseconds.",
+            "2030-01-31T09:30:00Z",
+          ),
+          dueAtOf,
+        ),
+      ),
+      id: parameter.text(
+        "Names the job of a single record. It replaces a waiting job with this id.",
+        "order-7",
       ),
     },
     headers: {

@@ -2,13 +2,14 @@
 import { CarillonError } from "../../../../core/errors.ts";
 import type { Delay, Job, Settlement, TakeOptions } from "../../../../services/api.ts";
 import { consumerOperations, logOperations } from "../../../../services/operations/log.ts";
+import { jobPageBytesMax } from "../../../../services/queue/backup.ts";
 import { whyLost } from "../../../../services/queue/times.ts";
 import { recordData } from "../../../formats/documents.ts";
 import { isArray, spansOf } from "../../../formats/json.ts";
 import { JsonObject, refuseField } from "../../../formats/json_object.ts";
 import * as parameter from "../api/parameters.ts";
 import { count, nameList, object, text } from "../api/schema_fields.ts";
-import { readObject } from "../body.ts";
+import { readBody, readObject } from "../body.ts";
 import type { Mutable } from "../params.ts";
 import { problemReply, type Reply } from "../reply.ts";
 import { route, type RouteCall, type Routes } from "../route.ts";
@@ -103,7 +104,12 @@ export const queueRoutes: Routes = {
       retry: parameter.commaSeparated("Jobs to redeliver.", id),
       delay: parameter.filling(
         "afterMs",
-        parameter.duration("With `retry`: the delay before redelivery; none by default.", "10s", 0, "7 days"),
+        parameter.duration(
+          "With `retry`: the delay before redelivery; none by default.",
+          "10s",
+          0,
+          "100 years",
+        ),
       ),
       release: parameter.commaSeparated("Jobs to redeliver immediately, without counting the attempt.", id),
       extend: parameter.commaSeparated("Jobs whose lease to extend.", id),
@@ -169,6 +175,52 @@ export const queueRoutes: Routes = {
       const body = await readObject(call.request, ["unfinished", "delays"], offsetsBytesMax);
       const open = { unfinished: body.wholeNumbers("unfinished"), delays: delaysIn(body) };
       return call.answer(await call.consumer.seek(call.given.from, { ...open, ...call.options }));
+    },
+  }),
+  "DELETE /v1/logs/{log}/jobs": route({
+    id: "cancelJob",
+    summary: "Cancel a waiting job",
+    runs: logOperations.cancel,
+    details: "A job that is running is not affected. Readers still see the record.",
+    query: {
+      id: {
+        ...parameter.text("The id with which the job was appended.", "order-7"),
+        required: true,
+        missing: "Cannot cancel a job without its id: specify ?id=ID",
+      },
+    },
+    refuses: parameter.noConditions("there is no version"),
+    answers: {
+      200: {
+        description: "`cancelled` reports whether such a job was waiting.",
+        body: { json: "Cancelled" },
+      },
+    },
+    errors: ["not-found"],
+    curl: "curl -X DELETE 'localhost:4100/v1/logs/audit/jobs?id=order-7'",
+    serve: async (call) => call.answer(await call.log.cancel(call.given.id, call.options)),
+  }),
+  "POST /v1/logs/{log}/jobs/restore": route({
+    id: "restoreJobs",
+    summary: "Restore waiting jobs from a backup",
+    runs: logOperations.restoreJobs,
+    details:
+      "The body is the `bytes` of a `J` block. Send these in order, after the log's records and consumers.",
+    refuses: refuses(harmless),
+    body: { "application/octet-stream": { schema: { type: "string", format: "binary" }, example: "" } },
+    answers: {
+      200: {
+        description: "The jobs are restored, except for `missing` ones.",
+        body: { json: "JobsRestored" },
+      },
+    },
+    errors: ["not-found"],
+    curl: "curl -X POST localhost:4100/v1/logs/audit/jobs/restore",
+    async serve(call) {
+      call.authorize();
+      return call.answer(
+        await call.log.restoreJobs(await readBody(call.request, jobPageBytesMax), call.options),
+      );
     },
   }),
   "POST /v1/logs/{log}/delays": route({

@@ -141,7 +141,7 @@ test("logs, groups and names that are not there", async () => {
   await askAll(node, called("trimLog"), { query: { before: "9" } });
   await askAll(node, called("moveConsumer"), { query: { from: "9" } });
   await askAll(node, called("delayRecords"), { body: '{"delays":[{"offset":9,"untilMs":1}]}' });
-  await askAll(node, called("moveConsumer", "delayRecords"), { body: "x".repeat(5 << 20) });
+  await askAll(node, called("moveConsumer", "delayRecords", "restoreJobs"), { body: "x".repeat(5 << 20) });
   await askAll(node, called("getRecord"), { path: { offset: "9" } });
   await askAll(node, called("getRecord"), { headers: { "if-none-match": "*" } });
   await askAll(node, called("getRecord"), { headers: { "if-match": '"7"' } });

@@ -21,6 +21,7 @@ const table: readonly (readonly [RegExp, string])[] = [
   [/^POST \/v1\/erase$/, "keys erase"],
   [/^GET \/v1\/logs/, "logs read"],
   [/^POST \/v1\/(append|logs\/\{log\}\/records)$/, "logs append"],
+  [/\/jobs$/, "logs append"],
   [/\/consumers\//, "logs consume"],
   [/^\w+ \/v1\/logs\/\{log\}/, "logs manage"],
   [/^POST \/v1\/multicast$/, "groups send"],

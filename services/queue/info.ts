@@ -1,0 +1,102 @@
+/** Describes a consumer, without a walk over its waiting jobs. */
+import type { Micros } from "../../core/ids.ts";
+import { formatPosition } from "../../core/position.ts";
+import type { ConsumerInfo } from "../api.ts";
+import type { Context } from "../call/context.ts";
+import type { Found } from "../log/find.ts";
+import type { Consumer } from "../machines/queue/consumer.ts";
+import type { QueueMachine } from "../machines/queue/machine.ts";
+import { offsetOf, tableOf } from "../machines/queue/tables.ts";
+import { orderedKey } from "../memory/packed_map.ts";
+
+/** Of the delays that have ended but have not been dropped. There are more only while no worker takes jobs. */
+const visitedMax = 2_000;
+
+/** `log`: the name as users see it. */
+export function infoOf(
+  context: Context,
+  found: Found,
+  log: string,
+  name: string,
+  state: Consumer,
+): ConsumerInfo {
+  const { name: stored, home, machine, replica } = found;
+  const queues = context.replicas.queue(home).machine;
+  const [{ rows }, jobs, table] = [queues, queues.jobs(stored), tableOf(stored, "waiting", name)];
+  // In an idle group the last timestamp does not advance, but leases still expire.
+  const now = Math.max(replica.applied.major, context.now());
+  const from = Math.max(state.next, machine.extent(stored).first);
+  let { waiting, delayed, oldest } = unreached(queues, found, from, now);
+  const reached = rows.size(table) - rows.count(table, orderedKey(from));
+  waiting += reached;
+  delayed += Math.max(0, reached - rows.countDue(table, now));
+  oldest = Math.min(oldest, jobs.soonest(name));
+  let [leased, needed] = [0, Math.min(from, jobs.firstIn("waiting", 0, name))];
+  for (const [offset, { isBack, due }] of state.open) {
+    const isLeased = !isBack && due > now;
+    if (isLeased) leased++;
+    if (jobs.isGone(offset)) continue;
+    needed = Math.min(needed, offset);
+    if (isLeased) continue;
+    waiting++;
+    if (due > now) delayed++;
+    oldest = Math.min(oldest, due);
+  }
+  const { done, retried, failed } = state;
+  return {
+    log,
+    name,
+    waiting,
+    delayed,
+    leased,
+    done,
+    retried,
+    failed,
+    needed,
+    ...oldest <= now && context.orderer.topology.order.merge === "ts" &&
+      { oldestDueMs: Math.floor((now - oldest) / 1_000) },
+    position: formatPosition(replica.applied),
+  };
+}
+
+/** The jobs from this offset on, and when the oldest of those that are due became so. */
+function unreached(
+  queues: QueueMachine,
+  { name, machine }: Found,
+  from: number,
+  now: Micros,
+): { readonly waiting: number; readonly delayed: number; readonly oldest: Micros } {
+  const [{ rows }, { next }] = [queues, machine.extent(name)];
+  if (from >= next) return { waiting: 0, delayed: 0, oldest: Infinity };
+  const count = (kind: "delays" | "cancelled", to: number): number =>
+    rows.count(tableOf(name, kind), orderedKey(from), orderedKey(to));
+  const delays = tableOf(name, "delays");
+  let [delayed, oldest, visited] = [count("delays", next), Infinity, 0];
+  for (const { key, numbers: [due = 0] } of rows.byDue(delays)) {
+    if (due > now || delayed === 0 || visited++ === visitedMax) break;
+    if (offsetOf(key) < from) continue;
+    delayed--;
+    oldest = Math.min(oldest, due);
+  }
+  const bounded = queues.delayed(name, now).filter(([offset]) => offset >= from);
+  const isWithheldUpTo = (to: number): boolean =>
+    count("delays", to) + count("cancelled", to) + bounded.findLastIndex(([offset]) => offset < to) + 1 >=
+      to - from;
+  let plain = from;
+  for (let high = isWithheldUpTo(from + 1) ? next : from; plain < high;) {
+    const middle = Math.ceil((plain + high) / 2);
+    if (isWithheldUpTo(middle)) plain = middle;
+    else high = middle - 1;
+  }
+  if (plain < next) {
+    oldest = Math.min(
+      oldest,
+      queues.current.delays.get(name)?.keyOf(plain) ?? machine.appendedBy(name, plain),
+    );
+  }
+  return {
+    waiting: next - from - count("cancelled", next),
+    delayed: Math.min(delayed, rows.size(delays) - rows.countDue(delays, now)) + bounded.length,
+    oldest,
+  };
+}

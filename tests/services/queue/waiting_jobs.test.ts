@@ -1,0 +1,124 @@
+/** Jobs that wait for long: through retention, restarts, moves and backups, and with their ids. */
+import { expect, test } from "bun:test";
+import type { Consumer, Job, Log } from "../../../services/api.ts";
+import { fra, iad, twoSites } from "../../edge/cluster/two_sites.ts";
+import type { Cluster } from "../../harness/cluster.ts";
+import { until } from "../../harness/until.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
+
+const yearMs = 365 * 86_400_000;
+const queue = { group: "fra", consumers: ["w"], retention: { records: 1 } };
+const ids = (jobs: readonly Job[]): string[] => jobs.map(({ id }) => id);
+
+/** Finishes the jobs that are due. */
+async function drain(consumer: Consumer, waitMs = 0): Promise<string[]> {
+  const { jobs } = await consumer.take({ limit: 1_000, waitMs });
+  if (jobs.length > 0) await consumer.settle({ done: ids(jobs) });
+  return jobs.map((job) => job.text());
+}
+
+/** Appends and finishes a job, and waits until retention has left only that. */
+async function passAll(log: Log): Promise<void> {
+  const { next } = await log.append("now");
+  expect(await drain(log.consumer("w"))).toEqual(["now"]);
+  await until("retention has passed the waiting jobs", async () => (await log.info()).first === next - 1);
+}
+
+async function run(cluster: Cluster, ...args: string[]): Promise<string> {
+  const { code, stdout, stderr } = await cluster.carillon(fra, args);
+  expect(code, stderr).toBe(0);
+  return stdout;
+}
+
+test("jobs that retention has passed survive a restart, a move, a restore and a seek", async () => {
+  await using cluster = await twoSites({ durability: "sync" });
+  const log = (await cluster.client(iad)).log("jobs");
+  const [consumer, large, dueAt] = [log.consumer("w"), "x".repeat(1 << 20), Date.now() + 40_000];
+  await log.create(queue);
+  await log.append("retried");
+  await consumer.settle({ retry: ids((await consumer.take()).jobs), afterMs: 39_000 });
+  await log.append("replaced", { delayMs: yearMs, id: "a" });
+  await log.append("cancelled", { delayMs: yearMs, id: "b" });
+  await log.append(large, { dueAt });
+  await passAll(log);
+  await cluster.restart([fra]);
+  await cluster.ready();
+  await run(cluster, "log", "move", "iad", "jobs");
+  const file = `${cluster.directory(fra)}.backup`;
+  await run(cluster, "backup", "save", file);
+  await log.delete();
+  await run(cluster, "backup", "restore", file);
+  await run(cluster, "backup", "restore", file, "--existing", "replace");
+  expect(await consumer.info()).toMatchObject({ waiting: 4, delayed: 4, needed: 0 });
+  await consumer.seek(0);
+  expect(await drain(consumer)).toEqual(["now"]);
+
+  await run(cluster, "log", "append", "jobs", "new", "--id", "a", "--due-at", new Date(dueAt).toISOString());
+  expect(await run(cluster, "queue", "cancel", "jobs", "b")).toBe("cancelled b\n");
+  expect(await drain(consumer, 50_000)).toEqual(["retried"]);
+  expect((await drain(consumer, 50_000)).map((text) => text === large || text)).toEqual([true, "new"]);
+  expect(Date.now() - dueAt).toBeWithin(-50, 1_000);
+  await run(cluster, "backup", "restore", file, "--existing", "keep");
+  expect(await consumer.info()).toMatchObject({ waiting: 0 });
+});
+
+test("a kept job is backed up while it runs, and is dead-lettered with its record and last error", async () => {
+  await using cluster = await twoSites();
+  const log = cluster.node(fra).log("jobs");
+  const consumer = log.consumer("w");
+  await log.create(queue);
+  await log.append("mail");
+  await consumer.settle({ retry: ids((await consumer.take()).jobs), afterMs: 16_000, reason: "no route" });
+  await passAll(log);
+  expect((await consumer.take({ waitMs: 20_000, leaseMs: 2_000 })).jobs).toMatchObject([{
+    offset: 0,
+    tries: 2,
+  }]);
+  const file = `${cluster.directory(fra)}.backup`;
+  await run(cluster, "backup", "save", file);
+  await consumer.take({ waitMs: 3_000, maxTries: 2 });
+  const failed = cluster.node(fra).log("jobs-failed");
+  expect((await failed.read()).records[0]!.json()).toMatchObject({
+    text: "mail",
+    reason: "handed out 2 times, and never finished; the last error was: no route",
+  });
+  await Promise.all([log.delete(), failed.delete()]);
+  await run(cluster, "backup", "restore", file);
+  expect(await drain(consumer)).toEqual(["mail"]);
+});
+
+test("a trim, a seek and the deletion of a consumer end more jobs than one command does", async () => {
+  await using cluster = await twoSites();
+  const log = cluster.node(fra).log("jobs");
+  const consumer = log.consumer("w");
+  await log.create(queue);
+  for (let left = 4; left > 0; left--) await log.appendAll(Array(1_000).fill(""), { delayMs: yearMs });
+  await passAll(log);
+  await log.trim(1_300);
+  expect(await consumer.info()).toMatchObject({ delayed: 2_700, needed: 1_300 });
+  await consumer.seek(2_600);
+  expect(await consumer.info()).toMatchObject({ delayed: 1_400, needed: 2_600 });
+  expect(await consumer.forget()).toMatchObject({ existed: true });
+  expect(await log.consumers()).toEqual([]);
+});
+
+test("the oldest due job is neither a delayed nor a cancelled one", async () => {
+  await using cluster = await twoSites();
+  const log = (await cluster.client(fra)).log("jobs");
+  const age = async () => (await log.consumer("w").info()).oldestDueMs;
+  await log.create(queue);
+  await log.append("", { delayMs: yearMs });
+  await log.append("", { id: "a" });
+  await log.cancel("a");
+  await cluster.sleep(2_000);
+  expect(await age()).toBeUndefined();
+  await log.append("", { delayMs: 1_000 });
+  await cluster.sleep(2_000);
+  expect(await age()).toBeWithin(900, 1_200);
+  await log.append("");
+  await log.consumer("w").take();
+  await cluster.sleep(500);
+  expect(await age()).toBeWithin(400, 700);
+});
