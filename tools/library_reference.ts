@@ -59,6 +59,7 @@ const subjects: readonly Subject[] = [
   subjectOf("Tenants", "tenants", [
     "services/api/placement.ts",
     "services/api/erasure.ts",
+    "services/api/inventory.ts",
     "services/api/erase.ts",
   ]),
   subjectOf("State machines", "state-machines", [

@@ -3,7 +3,7 @@ import type { Millis } from "../../core/ids.ts";
 import type { ConsumerInfo } from "../../services/api.ts";
 import { quoted } from "../cluster/document/refusals.ts";
 import type { UnmetReason } from "../cluster/document/unmet.ts";
-import { count } from "../util/units.ts";
+import { count, span } from "../util/units.ts";
 
 /** Longer than a restart of the workers. */
 export const overdueMs: Millis = 5 * 60_000;
@@ -28,12 +28,12 @@ export function queueGoals(
       kind: "jobs-overdue",
       text: `consumer ${name} of queue ${log} has ${
         count(waiting - delayed, "due job")
-      }, and no worker has taken the oldest`,
+      }, and the oldest has waited ${span(oldestDueMs)}`,
       outlook: leased === 0
         ? "no job is in progress, so start a worker or delete the consumer"
         : "its workers do not keep up",
       next: `carillon queue ls ${operands(log)}`,
-      ageMs: oldestDueMs,
+      ageMs: oldestDueMs - overdueMs,
     });
   }
   if (deadLetters > 0) {

@@ -65,3 +65,13 @@ inChromium("the consumers of all logs are listed with their progress", async () 
   await page.shows(".tail", "three");
   expect([await page.value("globalThis.ran"), page.errors]).toEqual([undefined, []]);
 });
+
+inChromium("usage lists the largest prefixes, and those below one", async () => {
+  for (const key of ["tenant/42/a", "tenant/42/b"]) await node.kv.put(key, "");
+  await page.click("Activity");
+  await page.shows(".tabs", "Usage");
+  await page.click("Usage");
+  await page.shows(".facts", "tenant/");
+  await page.click("tenant/");
+  await page.shows(".facts", /tenant\/42\/\s+\S+\s+2\s/);
+});

@@ -21,6 +21,8 @@ test("place, locate and purge tell that the node needs an upgrade", async () => 
   const calls = {
     'place "t/" in "sin"': () => carillon.place("t/", "sin"),
     'locate "t/"': () => carillon.locate("t/"),
+    "measure this prefix": () => carillon.usage("t/"),
+    "list the queues": () => carillon.queues(),
     "purge these keys": () => carillon.kv.purge({ prefix: "t/" }),
   };
   for (const [what, call] of Object.entries(calls)) {

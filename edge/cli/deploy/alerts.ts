@@ -268,9 +268,9 @@ export function alertsOf(job: string): readonly Alert[] {
     ),
     warning(
       "JobsOverdue",
-      unmet("jobs-overdue", 900),
+      unmet("jobs-overdue", 600),
       "1m",
-      "A job has been due for 15 minutes",
+      "Due jobs of a queue wait for over 5 minutes",
       "Run carillon doctor, which names the queue. Start or add workers.",
     ),
     warning(

@@ -79,6 +79,9 @@ const rows: [name: string, call: (service: Service) => unknown, ...needs: string
   ["consumer.forget", (s) => consumer(s).forget(), "consume log l"],
   ["consumer.info", (s) => consumer(s).info(), "read log l"],
 
+  ["usage", (s) => s.usage("p/"), "read p/..p0"],
+  ["largest", (s) => s.largest("p/*/q/"), "read p/..p0"],
+  ["queues", (s) => s.queues(), "read catalog"],
   ["logs", (s) => s.logs(), "read catalog"],
   ["append", (s) => s.append(["l", "m"], ["v"]), "append log l", "append log m"],
   ["multicast", (s) => s.multicast(["main", "other"], "v"), "send group main", "send group other"],

@@ -8,7 +8,7 @@ import { route, type RouteCall, type Routes } from "../route.ts";
 const timeout = parameter.timeout("How long to wait for the groups.");
 const common = {
   headers: parameter.timeoutHeader,
-  errors: [...guarded, "closed", "timeout", "disk-full", "too-large"],
+  errors: [...guarded, "closed"],
 } as const;
 
 export const usageRoutes: Routes = {
@@ -23,6 +23,7 @@ export const usageRoutes: Routes = {
       timeout,
     },
     answers: { 200: { description: "Its usage and its quota.", body: { json: "MeasuredPrefix" } } },
+    errors: [...common.errors, "timeout", "disk-full", "too-large"],
     curl: 'curl "localhost:4100/v1/usage/prefix?prefix=tenant/42/"',
     async serve(call) {
       const { prefix = "", local } = call.given;

@@ -57,7 +57,7 @@ const stories: Readonly<Record<string, Story>> = {
   PartitionStalled: unmet("partition-stalled", 60),
   PartitionDiverged: unmet("partition-diverged", 0),
   SnapshotsFailing: unmet("snapshots-failing", 600),
-  JobsOverdue: unmet("jobs-overdue", 900),
+  JobsOverdue: unmet("jobs-overdue", 600),
   DeadLetters: unmet("dead-letters", 0),
   GroupBlocked: [['carillon_blocked_seconds{group="fra",by="sin"}', "2x60", "0+60x60"]],
   MergeWaiting: [['carillon_merge_wait_seconds{group="fra"}', "1x60", "0+60x60"]],

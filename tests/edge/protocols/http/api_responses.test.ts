@@ -305,7 +305,9 @@ test("changes of the cluster that cannot be made now", async () => {
 
 test("a prefix that is too long, or whose move is cancelled", async () => {
   await using cluster = await start();
-  await askAll(cluster.node, called("place", "locate", "erase"), { query: { prefix: "k".repeat(2_177) } });
+  await askAll(cluster.node, called("place", "locate", "measurePrefix", "erase"), {
+    query: { prefix: "k".repeat(2_177) },
+  });
   const placer = { place: () => Promise.reject(new CarillonError("exists-differently", "Cannot place it")) };
   await using cancelling = await start({ cluster: { placer } as unknown as ClusterControl });
   await askAll(cancelling.node, called("place"));

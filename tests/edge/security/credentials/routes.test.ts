@@ -13,13 +13,13 @@ import { grants, root } from "./callers.ts";
 /** The right that a route needs, by the first pattern that matches. It is independent of the product's own tables. */
 const table: readonly (readonly [RegExp, string])[] = [
   [/^GET \/v1\/whoami$/, ""],
-  [/^GET \/v1\/(kv|count|watch|placement|erasure)/, "keys read"],
+  [/^GET \/v1\/(kv|count|watch|placement|erasure|usage\/)/, "keys read"],
   [/^POST \/v1\/snapshot$/, "keys read"],
   [/^\w+ \/v1\/(kv|add|increment|renew|revert|txn|batch)/, "keys write"],
   [/^POST \/v1\/purge$/, "keys purge"],
   [/^PUT \/v1\/placement$/, "keys place"],
   [/^POST \/v1\/erase$/, "keys erase"],
-  [/^GET \/v1\/logs/, "logs read"],
+  [/^GET \/v1\/(logs|queues)/, "logs read"],
   [/^POST \/v1\/(append|logs\/\{log\}\/records)$/, "logs append"],
   [/\/jobs$/, "logs append"],
   [/\/consumers\//, "logs consume"],
@@ -44,7 +44,7 @@ function suffices(held: string, route: Described): boolean {
   return needed === "" || held === needed || held === "cluster admin" ||
     held === "keys write" && needed === "keys read" || held === "logs consume" && needed === "logs read" ||
     held.startsWith("keys ") && ["locate", "checkErasure"].includes(route.operation.id) ||
-    held === "logs manage" && route.method === "GET" && route.path === "/v1/logs";
+    held === "logs manage" && route.method === "GET" && ["/v1/logs", "/v1/queues"].includes(route.path);
 }
 
 const everywhere = (right: string): string => right.replace(/^(keys|logs|groups) /, "$1 *=");
