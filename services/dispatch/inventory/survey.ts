@@ -5,7 +5,6 @@ import { groupName } from "../../../core/topology.ts";
 import type { CallOptions, InventoryOptions } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
 import type { PeerCall } from "../../call/peers/operations.ts";
-import { homedOf } from "../../machines/log/catalog_items.ts";
 import type { Homed } from "../../machines/log/command.ts";
 
 /** `joining` is also the response of an earlier release, and of a group that is closed for a restore. */
@@ -19,6 +18,7 @@ export class Survey {
   readonly options: CallOptions;
 
   constructor(context: Context, what: () => string, options: InventoryOptions) {
+    checkWanted(context, options, what);
     this.#context = context;
     this.#what = what;
     // A group that hangs must leave time to report the others.
@@ -61,16 +61,7 @@ export function checkWanted({ requests }: Context, { signal }: InventoryOptions,
 
 /** The logs with this prefix in this node's catalog, which may change during the walk. */
 export function* listedLogs({ replicas }: Context, prefix: string, after = ""): Generator<Homed, void> {
-  const first = after < prefix ? replicas.catalog().machine.find(prefix) : undefined;
-  if (first !== undefined) yield first;
-  // Most prefixes have few logs.
-  for (let cursor = after < prefix ? prefix : after, limit = 2;; limit = Math.min(4 * limit, 512)) {
-    const entries = replicas.catalog().machine.entries(cursor, limit);
-    for (const entry of entries) {
-      if (!entry.name.startsWith(prefix)) return;
-      if (entry.home > 0) yield homedOf(entry);
-    }
-    if (entries.length < limit) return;
-    cursor = entries.at(-1)!.name;
+  for (const log of replicas.catalog().machine.under(prefix, after < prefix ? prefix : `${after}\0`)) {
+    if (log.home > 0) yield log;
   }
 }

@@ -31,6 +31,14 @@ interface Part extends Measured {
   readonly group: GroupId;
 }
 
+interface Asked extends Measuring {
+  readonly prefix: string;
+  readonly shares: readonly Share[];
+  /** `logMoves` at the caller. Null if it does not matter. */
+  readonly moves: number | null;
+  readonly isLocal: boolean;
+}
+
 /** Each group names this many more than are wanted, since a prefix in several groups may be the largest in none. */
 const extraCandidates = 50;
 
@@ -47,8 +55,9 @@ export async function usageOf(
   const [prefix, options, isLocal] = [range.from, callOptionsOf(given), given.local === true];
   return await followingRedirects(context, measuring, options, async () => {
     partitionsOf(context.orderer.topology).checkSettled(range.from, range.to);
+    const moves = withLogs && !isLocal ? await logMoves(context, prefix) : null;
     const parts = Array.from(await groupsOf(context, prefix, withLogs), async ([group, shares]) => {
-      const asked = { group, prefix, shares, withLogs, isLocal };
+      const asked = { group, prefix, shares, moves, withLogs, isLocal };
       return {
         group,
         prefix,
@@ -115,6 +124,21 @@ async function groupsOf(context: Context, prefix: string, withLogs: boolean): Pr
   return groups;
 }
 
+/**
+ * How often the prefix's logs have moved, including the moves that `source` is finishing. Nodes that differ in this would
+ * count a log twice, or not at all.
+ */
+async function logMoves(context: Context, prefix: string, source?: GroupId): Promise<number> {
+  let moves = 0;
+  for await (const logs of stepwise(context, listedLogs(context, prefix))) {
+    for (const { name, home, moved } of logs) {
+      moves += (moved?.count ?? 0) +
+        Number(home === source && context.replicas.log(home).machine.isElsewhere(name));
+    }
+  }
+  return moves;
+}
+
 function storedBy(
   { orderer: { topology } }: Context,
   groups: GroupId[],
@@ -166,11 +190,7 @@ const prefixCall = peerCall(
   "usage.prefix",
   async (
     context,
-    { group, prefix, shares, withLogs, isLocal }: Measuring & {
-      prefix: string;
-      shares: Share[];
-      isLocal: boolean;
-    },
+    { group, prefix, shares, moves, withLogs, isLocal }: Asked,
     options,
   ) => {
     const consistency = isLocal ? "local" : "linearizable";
@@ -181,6 +201,7 @@ const prefixCall = peerCall(
     }
     const amounts = await measureUsage(context, group, prefix, withLogs);
     if (!owns(context, group, shares) || haveLeft(context, group, shares)) throw keysMoving(measuring());
+    if (moves !== null && moves !== await logMoves(context, prefix, group)) throw keysMoving(measuring());
     return amounts;
   },
 );

@@ -476,8 +476,8 @@ export class Catalog implements Machine {
   }
 
   /** The logs with this prefix, by name. A deleted one has home 0, so that callers can bound their work. */
-  *under(prefix: string): Generator<Homed, void> {
-    for (const [, entry] of this.#state.entries.entries(prefix, `${prefix}\xff`)) yield homedOf(entry);
+  *under(prefix: string, from: string = prefix): Generator<Homed, void> {
+    for (const [, entry] of this.#state.entries.entries(from, `${prefix}\xff`)) yield homedOf(entry);
   }
 
   /** The first `limit` logs whose names come after `cursor`, sorted by name. */

@@ -4,6 +4,7 @@ import type { AdvisoryOn } from "../../../core/advisory.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { Admission } from "../../../edge/access/admission.ts";
 import { memoryFindings } from "../../../edge/cli/doctor/memory.ts";
+import { tenantFindings } from "../../../edge/cli/doctor/tenants.ts";
 import { budgetOf } from "../../../edge/node/budget.ts";
 import { FullIndexes } from "../../../edge/node/full_indexes.ts";
 import { MemoryGuard } from "../../../edge/node/memory_guard.ts";
@@ -266,6 +267,12 @@ test("a full key index refuses new keys, and nothing else", async () => {
     level: "wrong",
     remedy: "delete keys, or raise node.memoryMb of n1 and restart it",
   });
+  const [largest] = await tenantFindings(
+    node,
+    [{ name: "local", memory: await memory(), diskFull: false }],
+    "",
+  );
+  expect(largest?.text).toMatch(/take the most memory at local: "long\/" \(\d\d[.\d]* Mi?B/);
 
   await kv.deleteRange({ prefix: "long/" });
   expect((await kv.put("new", "")).ok).toBe(true);

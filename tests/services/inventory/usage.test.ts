@@ -116,3 +116,19 @@ test("a tenant learns nothing of a neighbour, or of logs without a grant", async
   const calls = [tenant.usage("t/4"), tenant.usage(""), tenant.largest("t/*/"), tenant.largest("*/4/")];
   expect(await Promise.all(calls.map(codeOf))).toEqual(calls.map(() => "forbidden"));
 });
+
+test("doctor names the tenant that has filled a disk, without any rule", async () => {
+  await using cluster = await Cluster.start(one, { durability: "sync" });
+  await cluster.settled();
+  for (const [prefix, length] of Object.entries({ "app/": 12, "eu/tenant/42/": 9, "eu/tenant/7/": 1 })) {
+    await fill(cluster.node(1), prefix, length, "x".repeat(1_000));
+  }
+  const { disks, orderer } = cluster.running(1);
+  orderer.full = true;
+  disks.setFull(true);
+  const { stdout } = await cluster.carillon(1, ["doctor"]);
+  const named = /most disk space at n1: "eu\/tenant\/42\/" .*, "eu\/tenant\/7\/" .* carillon (usage .*)/;
+  expect(stdout).toMatch(named);
+  const listed = await cluster.carillon(1, named.exec(stdout)![1]!.replaceAll("'", "").split(" "));
+  expect(listed.stdout).toStartWith("eu/tenant/42/\tlocal\t9\t");
+});
