@@ -5,6 +5,9 @@ import { AdminOptions } from "../admin/arguments.ts";
 import { flag, integer, nonEmpty, object, one, optional, type Schema, text } from "../util/schema.ts";
 import { checkArgument } from "./validated_admin.ts";
 
+/** A group with 50 000 tenants needs seconds. */
+const listingMs = 60_000;
+
 const call = AdminOptions.entries;
 const usageOptions = object({ ...call, local: optional(flag) });
 const largestOptions = object({
@@ -28,7 +31,8 @@ export function checkedInventory(inventory: () => Inventory): Inventory {
     },
     async largest(pattern, options = {}) {
       checkArgument(nonEmpty, pattern, "pattern");
-      return await inventory().largest(pattern, checked(largestOptions, options));
+      const { timeoutMs = listingMs, ...rest } = checked(largestOptions, options);
+      return await inventory().largest(pattern, { ...rest, timeoutMs });
     },
     queues: async (options = {}) => await inventory().queues(checked(queuesOptions, options)),
   };

@@ -20,7 +20,7 @@ export interface Inventory {
 
 export interface InventoryOptions {
   readonly signal?: AbortSignal | undefined;
-  /** For each request to a group. Default 10 000. */
+  /** Default 10 000, and 60 000 for `largest`. A list waits half as long for each group. */
   readonly timeoutMs?: number | undefined;
 }
 
@@ -37,7 +37,7 @@ export interface Amounts {
   /** The estimated memory of keys, logs and queues in one replica, in bytes. */
   readonly keyMemory: number;
   readonly logs: number;
-  /** The key ranges that are placed inside the prefix. */
+  /** The separate parts into which placement has divided the prefix. */
   readonly ranges: number;
 }
 

@@ -23,7 +23,9 @@ export function UsageTable({ filter }: { readonly filter: string }): JSX.Element
   const rows = prefixes.flatMap(({ prefix, regions, quota }) =>
     regions.map((one) => ({
       id: JSON.stringify([prefix, one.region]),
-      isBroken: amountNames.some((name) => one[name] > 0 && one[name] >= (quota?.[name] ?? Infinity)),
+      isBroken: amountNames.some((name) =>
+        name !== "ranges" && one[name] > 0 && one[name] >= (quota?.[name] ?? Infinity)
+      ),
       cells: [
         <a key="prefix" href={addressOf("activity", { show: "usage", filter: `${prefix}*/` })}>{prefix}</a>,
         one.region,

@@ -7,9 +7,10 @@ import type { Context } from "../../call/context.ts";
 import { partitionsOf } from "../../call/partitions.ts";
 import { peerCall } from "../../call/peers/operations.ts";
 import { followingRedirects, keysMoving } from "../../call/peers/redirects.ts";
-import { measureUsage, ownedRanges, regionOfUsage } from "../../call/quotas/measure.ts";
+import { measureUsage, regionOfUsage } from "../../call/quotas/measure.ts";
 import { parsePattern } from "../../call/quotas/rules.ts";
 import { ready } from "../../call/ready.ts";
+import { areShards } from "../../call/residency.ts";
 import { stepwise } from "../../call/stepwise.ts";
 import { haveLeft, owns } from "../../kv/owner.ts";
 import { type Share, sharesOf } from "../../kv/shares.ts";
@@ -158,12 +159,18 @@ function summed(
   parts: readonly Part[],
   withLogs: boolean,
 ): Usage {
-  const placed = parts.map(({ group }) => ({ group, ranges: ownedRanges(topology, group, prefix).length }));
-  const all = [...parts, ...placed].filter(({ group }) => hasGroup(topology, group));
-  const regions = Array.from(
-    groupedBy(all, ({ group }) => regionOfUsage(topology, group)),
-    ([region, parts]) => ({ region, ...sumOf(parts) }),
-  );
+  const regionOf = ({ group }: { readonly group: GroupId }): string => regionOfUsage(topology, group);
+  const stored = groupedBy(parts.filter(({ group }) => hasGroup(topology, group)), regionOf);
+  const owned = groupedBy(partitionsOf(topology).within(prefix, prefixEnd(prefix), false), regionOf);
+  const regions = Array.from(new Set([...stored.keys(), ...owned.keys()]), (region) => ({
+    region,
+    ...sumOf(stored.get(region) ?? []),
+    // As for the quota, a boundary between two shards divides nothing.
+    ranges: (owned.get(region) ?? []).filter((range, at, all) => {
+      const before = all[at - 1];
+      return before?.to !== range.from || !areShards(topology, before.group, range.group);
+    }).length,
+  }));
   const limits = quotas.rules.of(prefix)?.limits;
   return {
     prefix: binaryText(prefix),
