@@ -67,6 +67,7 @@ const layers: readonly (readonly [from: string, to: readonly string[]])[] = [
     "edge/security/credentials/record.ts",
     "edge/health/backup_age.ts",
     "edge/health/blocked_text.ts",
+    "edge/health/usage_text.ts",
     "edge/health/event.ts",
     "edge/util/places.ts",
     "edge/util/text.ts",

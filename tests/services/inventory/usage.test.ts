@@ -86,6 +86,7 @@ test("a listing finds matches among keys and logs, and adds up their groups", as
     "eu/t/7/ 2",
   ]);
   for (const handle of [node, await cluster.client(1)]) {
+    expect(await handle.usage("")).toMatchObject({ keys: 528, logs: 3 });
     const calls = [
       handle.largest("t*/"),
       handle.largest("*/", { limit: 0 }),

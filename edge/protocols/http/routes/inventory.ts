@@ -18,7 +18,11 @@ export const usageRoutes: Routes = {
     summary: "Measure the keys and logs of a prefix",
     details: "It needs the right `read` on the keys with the prefix.",
     query: {
-      prefix: parameter.text("The prefix of the keys and logs. By default, all are measured.", "tenant/42/"),
+      prefix: {
+        ...parameter.text("The prefix of the keys and logs. It may be empty.", "tenant/42/"),
+        required: true,
+        missing: "Cannot measure without a prefix: specify ?prefix=",
+      },
       local: parameter.flag("Reads the nearest replicas, which needs no quorum and may be stale."),
       timeout,
     },
@@ -26,7 +30,7 @@ export const usageRoutes: Routes = {
     errors: [...common.errors, "timeout", "disk-full", "too-large"],
     curl: 'curl "localhost:4100/v1/usage/prefix?prefix=tenant/42/"',
     async serve(call) {
-      const { prefix = "", local } = call.given;
+      const { prefix, local } = call.given;
       return call.answer(await call.service.usage(prefix, { local, ...limitsOf(call) }));
     },
   }),
@@ -36,7 +40,11 @@ export const usageRoutes: Routes = {
     summary: "List the largest matches of a pattern",
     details: "It needs the right `read` on the keys before the first `*`. The figures may be stale.",
     query: {
-      pattern: parameter.text("A prefix in which `*` stands for one segment; `*/` by default.", "tenant/*/"),
+      pattern: {
+        ...parameter.text("A prefix in which `*` stands for one segment.", "user/*/"),
+        required: true,
+        missing: "Cannot list prefixes without a pattern: specify one, such as ?pattern=tenant/*/",
+      },
       by: parameter.parsed(
         parameter.plain("What to sort by; `bytes` by default.", "keys", {
           enum: ["keys", "bytes", "keyMemory", "logs"],
@@ -53,7 +61,7 @@ export const usageRoutes: Routes = {
     answers: { 200: { description: "The largest first.", body: { json: "LargestPrefixes" } } },
     curl: 'curl "localhost:4100/v1/usage/largest?pattern=tenant/*/"',
     async serve(call) {
-      const { pattern = "*/", ...given } = call.given;
+      const { pattern, ...given } = call.given;
       return call.answer(await call.service.largest(pattern, { ...given, ...limitsOf(call) }));
     },
   }),

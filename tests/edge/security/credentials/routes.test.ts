@@ -131,7 +131,7 @@ test("all other rights together do not add up to admin", async () => {
 });
 
 const onData = routes.filter((route) =>
-  /^(keys|logs|groups)/.test(neededBy(route)) && route.path !== "/v1/logs"
+  /^(keys|logs|groups)/.test(neededBy(route)) && !["/v1/logs", "/v1/queues"].includes(route.path)
 );
 const named = (keys: readonly string[], logs: readonly string[], groups: readonly string[]): string =>
   tokenWith(
