@@ -123,7 +123,7 @@ export async function restoreJobs(
   ) {
     throw refusal("these are not the bytes of a backup's J block");
   }
-  const dueOf = (ms: number): Micros => Math.min(stampAt(ms, context.times()), Number.MAX_SAFE_INTEGER);
+  const dueOf = (ms: number): Micros => stampAt(ms, context.times());
   const { log, reply: { result, position } } = await orderFor<QueueResult>(context, name, {
     service: queueService,
     encode: (log) => encodeRestoreRows(log.name, encodeRows(converted(rows, log.name, dueOf))),

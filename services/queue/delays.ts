@@ -5,7 +5,6 @@ import { formatPosition } from "../../core/position.ts";
 import { errorFrom } from "../../core/reasons.ts";
 import type { CallOptions, Cancelled, Delay, IdempotentOptions, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
-import { durationMsMax } from "../call/duration.ts";
 import type { Homed } from "../machines/log/command.ts";
 import { type Found, orderFor, withoutConsistency } from "../log/find.ts";
 import { parseOffset, pastTail } from "../log/offsets.ts";
@@ -40,8 +39,9 @@ export function storedId(id: string): string {
   return textBinary(id);
 }
 
-export function stampAt(unixMs: number, times?: Times): Micros {
-  return Math.max(0, (unixMs - wallBeginsAtMs) * 1_000 + Math.round(times?.shift ?? 0));
+export function stampAt(ms: number, times?: Times): Micros {
+  const stamp = (ms - wallBeginsAtMs) * 1_000 + Math.round(times?.shift ?? 0);
+  return Math.max(0, Math.min(stamp, Number.MAX_SAFE_INTEGER));
 }
 
 /** Orders the append built by `encode` and the delay of its records as one command. */
@@ -135,7 +135,7 @@ export function parseDelays(delays: readonly Delay[], max: number, times: Times)
   if (delays.length > 0) parseCount(delays.length, 0, max, "number of delayed records");
   return delays.map((delay: Delay | null) => {
     const offset = parseOffset(delay?.offset ?? NaN, "offset");
-    const untilMs = parseCount(delay?.untilMs ?? NaN, 0, wallBeginsAtMs + durationMsMax, "untilMs");
+    const untilMs = parseCount(delay?.untilMs ?? NaN, 0, unixMs(Number.MAX_SAFE_INTEGER), "untilMs");
     return [offset, stampAt(untilMs, times)];
   });
 }
