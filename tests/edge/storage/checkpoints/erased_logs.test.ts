@@ -1,16 +1,22 @@
 /** The erasure of log records, and the call that tells when one erasure is complete. */
-import { expect, test } from "bun:test";
-import { rmSync, writeFileSync } from "node:fs";
+import { expect, spyOn, test } from "bun:test";
+import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { runtime } from "#runtime";
 import { parseTopology } from "../../../../core/topology.ts";
 import { withMeta } from "../../../../edge/cluster/document/document.ts";
+import { checkedText } from "../../../../edge/formats/checked_text.ts";
+import { Leftovers } from "../../../../edge/storage/checkpoints/leftovers.ts";
 import { formatErasureId, parseErasureId } from "../../../../services/call/erasure_id.ts";
 import { opHandOver } from "../../../../services/machines/kv/moves.ts";
+import { opHandOver as opHandOverLogs } from "../../../../services/machines/log/move_command.ts";
+import { LogMoves } from "../../../../services/machines/log/moves.ts";
 import { namedIn } from "../../../../services/machines/log/named_in.ts";
 import { Cluster } from "../../../harness/cluster.ts";
 import { failure } from "../../../harness/failure.ts";
 import { startRegional } from "../../../harness/regional_cluster.ts";
 import { stallMovesAt } from "../../../harness/stalled_moves.ts";
+import { until } from "../../../harness/until.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 import { hurried, kindsWith, pendingAt } from "./erasure_kit.ts";
 
@@ -155,6 +161,52 @@ test("an erasure that waits for store.history says so", async () => {
     expect.stringContaining("store.history"),
     "retention",
   ]);
+});
+
+test("a purge waits for a move that has copied records before their trim", async () => {
+  await using cluster = await start({ eu: 1 });
+  const log = await written(cluster, "t/chat");
+  const { apply } = LogMoves.prototype;
+  let isStalled = false;
+  using stall = spyOn(LogMoves.prototype, "apply").mockImplementation(
+    function (this: LogMoves, position, reader) {
+      if (reader.bytes[reader.at] !== opHandOverLogs) return apply.call(this, position, reader);
+      isStalled = true;
+      return { kind: "early" };
+    },
+  );
+  const moving = cluster.carillon("eu1", ["log", "move", "side", "t/chat", "--wait"]);
+  await until("the records are copied", () => isStalled);
+  await seal(cluster, "side");
+  await log.trim(1);
+  const { erasure } = await cluster.node("eu1").kv.purge({ prefix: "t/" });
+  const { remaining } = await cluster.node("eu1").erasure(erasure!, { waitMs: 15_000 });
+  expect(remaining[0]?.text).toContain("the moves of these keys have ended");
+  stall.mockRestore();
+  await expectErased(cluster, erasure, "eu1");
+  expect(await moving).toMatchObject({ code: 0, stderr: expect.stringContaining("complete on every node") });
+});
+
+test("an upgraded node erases the records that its earlier purges have left", async () => {
+  await using cluster = await startRegional({
+    regions: { eu: 1 },
+    durability: "async",
+    serviceLimits: { dataFileBytes: 4_000 },
+    options: hurried(),
+  });
+  await (await written(cluster, "t/chat")).delete();
+  using older = spyOn(Leftovers.prototype, "areIn").mockResolvedValue(false);
+  const { erasure } = await cluster.node("eu1").kv.purge({ prefix: "t/" });
+  await cluster.node("eu1").erasure(erasure!, wait);
+  older.mockRestore();
+  await cluster.kill("eu1");
+  const file = join(cluster.directory("eu1"), "erasure");
+  const { logs: _, ...facts } = JSON.parse(readFileSync(file, "utf8").split("\n")[0]!);
+  writeFileSync(file, checkedText(facts, runtime.crc32));
+  expect([facts.isDue, kindsWith(cluster, secret, "eu1")]).toEqual([false, ["data"]]);
+  await cluster.restart(["eu1"]);
+  await cluster.ready();
+  await expectErased(cluster, erasure, "eu1");
 });
 
 test("a log that moves leaves no earlier generation behind", async () => {
