@@ -161,7 +161,12 @@ const impure = [
 ];
 
 /** These may parse and print a caller's time with `Date`, but not read the clock. */
-const convertDates = ["services/api/common.ts", "services/call/moment.ts"];
+const convertDates = [
+  "services/api/common.ts",
+  "services/api/queue.ts",
+  "services/call/moment.ts",
+  "services/queue/times.ts",
+];
 
 /** Services may let a caller wait, the core may not: the order of everything is the order of `step` calls. */
 const asynchronous = ["async", "await", "Promise"];

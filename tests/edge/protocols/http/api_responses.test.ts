@@ -244,6 +244,7 @@ function besideOlderNode(): Disposable & { isOlder: boolean } {
   const refusal = new CarillonError("joining", "Cannot write yet: n2 must be upgraded first");
   const spies = [
     spyOn(Upgraded.prototype, "reached").mockImplementation((level) => level === 2 || !state.isOlder),
+    spyOn(Upgraded.prototype, "supports").mockImplementation((level) => level === 2 || !state.isOlder),
     spyOn(Upgraded.prototype, "check").mockImplementation(() =>
       state.isOlder ? Promise.reject(refusal) : undefined
     ),
