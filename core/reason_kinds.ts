@@ -4,6 +4,7 @@ export type ErrorKind =
   | "invalid-value"
   | "bad-encoding"
   | "history-ended"
+  | "lease-lost"
   | "lost-data"
   | "unconfirmed"
   | "not-placed-yet"

@@ -26,6 +26,7 @@ export type * from "./api/placement.ts";
 export type * from "./api/purge.ts";
 export type * from "./api/erasure.ts";
 export type * from "./api/queue.ts";
+export type * from "./api/replay.ts";
 export type * from "./api/revert.ts";
 export type * from "./api/status.ts";
 export type * from "./api/txn.ts";

@@ -17,6 +17,8 @@ import type {
   LogPage,
   LogReadOptions,
   ReadOptions,
+  Replayed,
+  ReplayOptions,
   Value,
 } from "./api.ts";
 import { replayed } from "./call/idempotency.ts";
@@ -25,6 +27,7 @@ import { parseCount } from "./call/parse.ts";
 import { declareSchedule, deleteSchedule, listSchedules } from "./queue/schedule/calls.ts";
 import { appendDelayed, cancelJob, delayRecords } from "./queue/delays.ts";
 import { restoreJobs } from "./queue/backup.ts";
+import { replay } from "./queue/replay.ts";
 import { infoOf } from "./queue/info.ts";
 import { parseJobOptions } from "./queue/times.ts";
 import { within } from "./call/ready.ts";
@@ -197,6 +200,10 @@ export class OneLog implements Omit<Log, "create" | "retain" | "delete" | "tail"
 
   async delay(delays: readonly Delay[], options?: CallOptions): Promise<{ readonly position: string }> {
     return await delayRecords(this.#logs.context, this.name, delays, options);
+  }
+
+  replay(consumer: string, options?: ReplayOptions): Promise<Replayed> {
+    return replay(this.#logs.context, this.name, consumer, options);
   }
 
   async consumers(options?: ReadOptions): Promise<readonly ConsumerInfo[]> {

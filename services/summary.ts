@@ -21,6 +21,7 @@ import { type MessageSummary, summarizeMessage } from "./machines/multicast/comm
 import * as queue from "./machines/queue/command.ts";
 import * as header from "./machines/command.ts";
 import { type Operation, readTxn } from "./machines/txn/command.ts";
+import { isOnLog } from "./machines/txn/kinds.ts";
 
 /** From `start` up to, but not including, `end`. Without `end`, up to the last key. */
 export interface RangeSummary {
@@ -56,7 +57,7 @@ export const summaryKinds = {
     "slot",
     "move-logs",
   ],
-  consumer: ["take", "settle", "seek", "forget", "create-consumer"],
+  consumer: ["take", "settle", "replay", "seek", "forget", "create-consumer"],
 } as const;
 
 export type SummaryShape = keyof typeof summaryKinds;
@@ -210,6 +211,7 @@ const queues = byOp(queue, {
   opPostpone: (reader) => ({ kind: "delay", logs: [logName(reader)] }),
   opDelay: (reader) => ({ kind: "delay", logs: [logName(reader)] }),
   opSettleV3: (reader) => ({ kind: "settle", ...consumerOf(reader) }),
+  opReplay: (reader) => ({ kind: "replay", ...consumerOf(reader) }),
   opSeekV3: (reader) => ({ kind: "seek", ...consumerOf(reader) }),
   opTrimKeeping: (reader) => ({ kind: "trim", logs: [logName(reader)] }),
   opCancel: (reader) => ({ kind: "delay", logs: [logName(reader)] }),
@@ -351,7 +353,12 @@ export function joinSummaries<S extends Summary>(one: S, other: Summary): S {
 }
 
 function operationOf(operation: Operation): OperationSummary {
-  if (operation.kind === "append") return { op: "append", log: log.plainName(operation.key) };
+  if (isOnLog(operation)) {
+    return {
+      op: operation.kind === "enqueue" ? "append" : operation.kind,
+      log: log.plainName(operation.key),
+    };
+  }
   const names: Readonly<Record<string, string>> = {
     unchanged: "check-range",
     erase: "delete-range",
@@ -376,6 +383,7 @@ const usesReserve: Readonly<Record<Summary["kind"], boolean>> = {
   "unschedule": true,
   "create": false,
   "begin": false,
+  "replay": false,
   "move-catalog": false,
   "fence-group": false,
   "sweep-logs": true,
@@ -419,6 +427,8 @@ const storesNothing: ReadonlySet<string> = new Set([
   "erase",
   "get",
   "list",
+  "done",
+  "cancel",
 ]);
 
 /** Whether the command may use the reserve of a full disk. `command` includes its header. */

@@ -158,7 +158,11 @@ function stepNeed(step: Step): Need {
     case "erase":
       return keysNeed(rangeOf(step), true);
     case "append":
+    case "enqueue":
+    case "cancel":
       return logNeed(key, "append");
+    case "done":
+      return logNeed(key, "consume");
   }
 }
 

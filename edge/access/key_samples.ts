@@ -155,5 +155,5 @@ function refusedKeys(
   if (ok !== false) return null;
   if (scope !== "steps") return keys;
   const checks = (args[0] as Step[]).filter(isCheck);
-  return failed.flatMap(({ check }) => checks[check]?.key ?? []);
+  return failed.flatMap(({ check }) => checks[check]?.kind === "done" ? [] : checks[check]?.key ?? []);
 }

@@ -23,6 +23,8 @@ import type {
   LogSettings,
   LogsOptions,
   ReadOptions,
+  Replayed,
+  ReplayOptions,
   Retention,
   TailOptions,
   Value,
@@ -57,7 +59,7 @@ import { parseRetention, parseTimes } from "../../services/log/arguments.ts";
 import { carillonOperations } from "../../services/operations/carillon.ts";
 import { InvokedConsumer, InvokedLog, logOperations } from "../../services/operations/log.ts";
 import { Runner } from "../../services/operations/operation.ts";
-import { parseConsumers } from "../../services/log/names.ts";
+import { parseConsumer, parseConsumers } from "../../services/log/names.ts";
 
 /** The content type of a batch in JSON. */
 const recordsType = "application/vnd.carillon.records+json";
@@ -306,6 +308,18 @@ class RemoteLog implements JobLog {
       name,
       new Runner(new RemoteConsumer(this.#transport, this.name, this.#path, name)),
     );
+  }
+
+  async replay(consumer: string, options: ReplayOptions = {}): Promise<Replayed> {
+    return await this.#send(logOperations.replay, options, {
+      method: "POST",
+      path: `/consumers/${parseConsumer(consumer)}/replay`,
+      result: (result) => ({
+        count: numberOf(result, "count"),
+        skipped: numberOf(result, "skipped"),
+        position: textOf(result, "position"),
+      }),
+    });
   }
 
   async consumers(options: ReadOptions = {}): Promise<readonly ConsumerInfo[]> {

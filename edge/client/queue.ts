@@ -69,7 +69,7 @@ export class RemoteConsumer implements Consumer {
         // A long poll would hold a batch open.
         batched: waitMs === 0 && !options.waitOnly ? this.#item(consumerOperations.take, fields) : undefined,
         result: (taken) => ({
-          jobs: documentsOf(taken, "jobs").map(jobOf),
+          jobs: documentsOf(taken, "jobs").map((job) => jobOf(job, this.#log, this.name)),
           ...taken.isolated === true && { isolated: true },
           ...maybeNumber({ generation, ...taken }, "generation"),
           position: textOf(taken, "position"),
@@ -156,8 +156,10 @@ export function deletedOf(result: Document): LogDeleted {
   return { existed: result.existed === true, position: textOf(result, "position"), ...replayedOf(result) };
 }
 
-function jobOf(document: Document): Job {
+function jobOf(document: Document, log: string, consumer: string): Job {
   return Object.assign(recordOf(document), {
+    log,
+    consumer,
     id: textOf(document, "id"),
     tries: numberOf(document, "tries"),
   });

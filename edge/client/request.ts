@@ -109,7 +109,7 @@ const inQuery: Readonly<Record<string, Place>> = {
     "extend",
     "fail",
   ),
-  ...sameName(flag, "reverse", "clamp", "paged", "everything"),
+  ...sameName(flag, "reverse", "clamp", "paged", "discard", "everything"),
   dryRun: ["dry-run", flag],
   keysOnly: ["keys-only", flag],
   rawTimes: ["raw-times", flag],

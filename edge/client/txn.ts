@@ -4,6 +4,7 @@ import { formatPosition, type Position } from "../../core/position.ts";
 import type { CallOptions, IdempotentOptions, TxnOutcome, TxnResult } from "../../services/api.ts";
 import type { SnapshotRequest, TakenSnapshot } from "../../services/dispatch/gather/snapshot.ts";
 import { widestServiceLimits } from "../../services/limits.ts";
+import { isOnLog } from "../../services/machines/txn/kinds.ts";
 import { binaryString } from "../../services/memory/bytes.ts";
 import type { Content } from "../../services/memory/content.ts";
 import { carillonOperations } from "../../services/operations/carillon.ts";
@@ -45,7 +46,7 @@ export class RemoteTransaction extends Steps {
     });
     const [isReading, isWriting] = [reads(steps), writes(steps)];
     const batched = batchItem(carillonOperations.commit, bodyOf(({ type, bytes }) => ({ type, bytes })), {});
-    const [first, ...others] = steps.map(({ kind, key }) => kind === "append" ? { log: key } : { key });
+    const [first, ...others] = steps.map((step) => isOnLog(step) ? { log: step.key } : { key: step.key });
     return this.#transport.run<TxnResult>({
       ...first,
       others,
@@ -53,7 +54,7 @@ export class RemoteTransaction extends Steps {
       // A batch limits the size of its results, which it cannot do after a write.
       item: isReading && isWriting ? null : batched.item,
       bytes: batched.bytes,
-      lane: laneOfAll(steps.map(({ kind, key }) => kind === "append" ? laneOfLog(key) : laneOf(key))),
+      lane: laneOfAll(steps.map((step) => isOnLog(step) ? laneOfLog(step.key) : laneOf(step.key))),
       writes: isWriting,
       settings: isReading ? callOf(options) : writeOf(options),
       fromResult: (result) => resultOf(operations, result),
@@ -148,6 +149,19 @@ function stepData(step: Step, contentData: ContentData): Document {
       };
     case "append":
       return { append: step.key, ...contentData(step.content) };
+    case "enqueue": {
+      const { delayMs, ...rest } = step.options;
+      return {
+        append: step.key,
+        ...contentData(step.content),
+        ...rest,
+        ...delayMs && { delay: `${delayMs}ms` },
+      };
+    }
+    case "cancel":
+      return { cancel: step.key, id: step.id };
+    case "done":
+      return { done: step.job, log: step.key, consumer: step.consumer };
     case "list":
       return { ...keyed("list", step.key), limit: step.limit };
     case "get":
@@ -167,15 +181,20 @@ function ttlData({ micros }: { readonly micros: number }): Document {
   return micros === 0 ? {} : { ttl: micros / 1_000_000 };
 }
 
-function failedIn(document: Document): { readonly check: number; readonly version: string | null } {
+function failedIn(document: Document): (TxnResult & { readonly ok: false })["failed"][number] {
   const version = document.version === null ? null : textOf(document, "version");
-  return { check: numberOf(document, "check"), version };
+  return {
+    check: numberOf(document, "check"),
+    version,
+    ...typeof document.job === "string" && { job: document.job },
+  };
 }
 
 function outcomeOf({ kind }: Step, result: Document): TxnOutcome {
   switch (kind) {
     case "delete":
-      return { kind, existed: result.existed === true };
+    case "cancel":
+      return { kind: "delete", existed: result.existed === true };
     case "erase":
       return { kind: "deleteRange", deleted: numberOf(result, "deleted") };
     case "add":
@@ -183,7 +202,8 @@ function outcomeOf({ kind }: Step, result: Document): TxnOutcome {
     case "number":
       return { kind, ...countedIn(result) };
     case "append":
-      return { kind, offset: numberOf(result, "offset") };
+    case "enqueue":
+      return { kind: "append", offset: numberOf(result, "offset") };
     case "get":
       return { kind, entry: result.entry === null ? null : entryOfDocument(asDocument(result.entry)) };
     case "list":

@@ -4,7 +4,7 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import { extended } from "../../core/reasons.ts";
-import type { CheckOptions, Key, KeyBounds, Txn, TxnResult } from "../../services/api.ts";
+import type { CheckOptions, JobOptions, Key, KeyBounds, Txn, TxnResult } from "../../services/api.ts";
 import { parseDuration } from "../../services/call/duration.ts";
 import { parseOperandText } from "../../services/machines/txn/numbers.ts";
 import { fromBase64 } from "../../services/memory/text.ts";
@@ -12,6 +12,7 @@ import { decodeCbor } from "../codec/cbor.ts";
 import { didYouMean } from "../util/suggest.ts";
 import { warnOfMonths } from "../util/warnings.ts";
 import { checkedType } from "./content_type.ts";
+import { dueAtOf } from "./due_at.ts";
 import { isArray, isObject, type Span, spansOf, textAt } from "./json.ts";
 import { objectOf, refuseField } from "./json_object.ts";
 import { badRequest, quote } from "./problems.ts";
@@ -26,6 +27,13 @@ export type ParsedTxn = TxnSteps & {
   /** Whether the check with this number compares a value. */
   readonly checksValue: (check: number) => boolean;
 };
+
+export function describeFailure(
+  { check, version, job }: (TxnResult & { readonly ok: false })["failed"][number],
+): string {
+  if (job !== undefined) return `job ${job} is finished, or its lease has ended`;
+  return `check ${check} found ${version === null ? "no entry" : `version ${version}`}`;
+}
 
 /** What to add to the error if a check of a value has failed at a key that may still have this value. */
 export function valueCheckAdvice(
@@ -135,7 +143,12 @@ const verbs: Readonly<Record<string, Verb>> = {
   },
   min: { fields: ["value"], add: (txn, key, item) => txn.min(key, item.operand("value")) },
   max: { fields: ["value"], add: (txn, key, item) => txn.max(key, item.operand("value")) },
-  append: { fields: [], hasValue: true, add: (txn, log, item) => txn.append(log as string, item.value()) },
+  append: {
+    fields: ["delay", "dueAt", "id"],
+    hasValue: true,
+    add: (txn, log, item) => txn.append(log as string, item.value(), jobOptionsOf(item)),
+  },
+  cancel: { fields: ["id"], add: (txn, _, item) => txn.cancel(item.text("cancel"), item.text("id")) },
   get: { fields: [], add: (txn, key) => txn.get(key) },
   list: { fields: ["limit"], add: (txn, prefix, item) => txn.list(prefix, item.number("limit")) },
 };
@@ -143,11 +156,16 @@ const verbs: Readonly<Record<string, Verb>> = {
 /** By the field that names an operation. */
 const verbOfField: ReadonlyMap<string, string> = new Map(
   Object.keys(verbs).flatMap((verb) =>
-    (verb === "append" ? [verb] : [verb, `${verb}64`]).map((name) => [name, verb])
+    (verb === "append" || verb === "cancel" ? [verb] : [verb, `${verb}64`]).map((name) => [name, verb])
   ),
 );
 
 function addOperation(txn: Txn, item: Item): void {
+  if (item.has("done")) {
+    throw new ItemError(
+      `Cannot read ${item.what}: "done" can fail the transaction, so it belongs in "checks"`,
+    );
+  }
   const named = item.names.filter((name) => verbOfField.has(name));
   const verb = verbOfField.get(named[0] ?? "");
   if (verb === undefined || named.some((name) => verbOfField.get(name) !== verb)) {
@@ -162,8 +180,12 @@ function addOperation(txn: Txn, item: Item): void {
   add(txn, verb === "deleteRange" ? "" : item.key(verb), item);
 }
 
-/** A check has the version of its key, or a value; or a range and a position. */
+/** A check has the version of its key, or a value; or a range and a position; or a job. */
 function addCheck(txn: Txn, item: Item): void {
+  if (item.has("done")) {
+    item.refuseOthers("done", ["log", "consumer"]);
+    return void txn.done({ id: item.text("done"), log: item.text("log"), consumer: item.text("consumer") });
+  }
   if (item.has("range")) {
     item.refuseOthers("range", ["since", "unrenewedSince"]);
     const since = item.get("since");
@@ -187,6 +209,15 @@ function addCheck(txn: Txn, item: Item): void {
     );
   }
   txn.check(key, version, checkOptionsOf(item));
+}
+
+function jobOptionsOf(item: Item): JobOptions {
+  const dueAt = item.get("dueAt");
+  return {
+    ...item.has("delay") && { delayMs: item.duration("delay")! },
+    ...item.has("dueAt") && { dueAt: dueAtOf(dueAt instanceof JsonNumber ? Number(dueAt.text) : dueAt) },
+    ...item.has("id") && { id: item.text("id") },
+  };
 }
 
 function checkOptionsOf(item: Item): CheckOptions | undefined {
@@ -300,6 +331,11 @@ class Item {
     if (value === undefined && !this.has(name)) return undefined;
     if (value instanceof JsonNumber) return Number(value.text);
     return typeof value === "number" ? value : this.#refuse(name, "a number");
+  }
+
+  text(name: string): string {
+    const value = this.get(name);
+    return typeof value === "string" ? value : this.#refuse(name, "text");
   }
 
   flag(name: string): boolean {

@@ -19,6 +19,7 @@ import {
 import { addedRange } from "../../services/machines/txn/ranges.ts";
 import { binaryBytes, binaryString } from "../../services/memory/bytes.ts";
 import { binaryText } from "../../services/memory/text.ts";
+import { leaseLost } from "../../services/txn/errors.ts";
 import { hasCode } from "../util/errors.ts";
 import { type Platform, randomFraction, randomId, type Timers } from "../util/timer.ts";
 import { warnOnce } from "../util/warnings.ts";
@@ -117,7 +118,7 @@ async function retrying<T>(
 }
 
 /** One run of the function. Its methods that end it resolve to what has changed since it was read, or null. */
-class Run implements api.Transaction {
+class Run implements api.JobTransaction {
   /** What it has asked to read. */
   readonly ranges: KeyRange[] = [];
   /** The whole ranges of the scans that have ended at their limit. */
@@ -134,6 +135,7 @@ class Run implements api.Transaction {
   /** The reads in progress, each with a promise of its end. */
   readonly #pending = new Map<Read<unknown>, Promise<unknown>>();
   readonly #writes = new Writes();
+  readonly #jobs: api.JobRef[] = [];
   /** Never committed. It makes an invalid write throw where the function makes it. */
   readonly #trial: api.Txn;
   readonly #failedReads = new Set<unknown>();
@@ -307,8 +309,17 @@ class Run implements api.Transaction {
     this.#writes.other({ added, addTo: this.#try((txn) => txn.add(...args)) });
   }
 
-  append(log: string, value: api.Value): void {
-    this.#writes.other({ addTo: this.#try((txn) => txn.append(log, value)) });
+  append(...args: Parameters<api.Transaction["append"]>): void {
+    this.#writes.other({ addTo: this.#try((txn) => txn.append(...args)) });
+  }
+
+  cancel(log: string, id: string): void {
+    this.#writes.other({ addTo: this.#try((txn) => txn.cancel(log, id)) });
+  }
+
+  done(job: api.JobRef): void {
+    this.#writes.other({ addTo: this.#try((txn) => txn.done(job)) });
+    this.#jobs.push(job);
   }
 
   async commit(idempotencyKey: string): Promise<string | null> {
@@ -382,7 +393,11 @@ class Run implements api.Transaction {
     addWrites(txn);
     try {
       const result = await txn.commit({ ...this.#deadline.forCommit(), ...options });
-      return result.ok ? null : this.#checks[result.failed[0]!.check]!.name;
+      if (result.ok) return null;
+      // The checks of jobs come last. Another run would not bring a lease back.
+      const lost = this.#jobs[result.failed.at(-1)!.check - this.#checks.length];
+      if (lost !== undefined) throw leaseLost(lost);
+      return this.#checks[result.failed[0]!.check]!.name;
     } catch (error) {
       if (!checksRenewals || !isFromEarlierRelease(error)) throw error;
       warnOnce("transact cannot detect a concurrent renewal of a TTL until all nodes run 0.3.0 or later");

@@ -96,7 +96,10 @@ function checkedSession(carillon: api.Session): api.Jobs & api.Session & api.Pur
     logs: (...args) => checker.invoke(carillonOperations.logs, args),
     append: (...args) => checker.invoke(carillonOperations.append, args),
     multicast: (...args) => checker.invoke(carillonOperations.multicast, args),
-    async transact(body, options) {
+    async transact<T>(
+      body: (tx: api.JobTransaction) => T | Promise<T>,
+      options?: api.CallOptions,
+    ): Promise<T> {
       // The function may delete.
       refuseIgnored(transact.label, options, transact.options);
       refuseIdempotencyKey(options, ...transactRefusesKey);
@@ -197,6 +200,8 @@ function checkedTxn(txn: api.Txn, deferred: Error | null): api.NewTxn {
     min: (...args: unknown[]) => add(steps.min, args),
     max: (...args: unknown[]) => add(steps.max, args),
     append: (...args: unknown[]) => add(steps.append, args),
+    cancel: (...args: unknown[]) => add(steps.cancel, args),
+    done: (...args) => add(steps.done, args),
     delete: (...args: unknown[]) => add(steps.delete, args),
     deleteRange: (...args: unknown[]) => add(steps.deleteRange, args),
     commit(...args) {
@@ -216,7 +221,7 @@ const scan: Signature = { label: "txn.scan", method: "scan", parameters: [], opt
  * A write refuses what it would ignore, such as a condition. A deletion also refuses an earlier scan that may have returned
  * more than was meant.
  */
-function checkedTransaction(tx: api.Transaction): api.Transaction {
+function checkedTransaction(tx: api.Transaction): api.JobTransaction {
   let unclearScan: Error | null = null;
   const write = (step: Signature) => (...args: unknown[]): void => {
     refuseAllIgnored(step, args);
@@ -241,6 +246,8 @@ function checkedTransaction(tx: api.Transaction): api.Transaction {
     add: write(steps.add),
     increment: write(steps.increment),
     append: write(steps.append),
+    cancel: write(steps.cancel),
+    done: write(steps.done),
   };
 }
 

@@ -2,14 +2,23 @@
 import type { CallOptions, IdempotentOptions, ReadOptions, Value, Version } from "./common.ts";
 import type { Log } from "./log.ts";
 import type { Cancelled, ConsumeOptions, JobsRestored, LeasedJob } from "./queue.ts";
+import type { Replayed, ReplayOptions } from "./replay.ts";
+import type { JobTransaction } from "./txn.ts";
 
 /** What the handle that `open` returns has besides `Carillon`. */
 export interface Jobs {
   log(name: string): JobLog;
+  /** As `Carillon.transact`. The function can also acknowledge and cancel jobs. */
+  transact<T>(body: (tx: JobTransaction) => T | Promise<T>, options?: CallOptions): Promise<T>;
 }
 
 /** A log of the handle that `open` returns. */
 export interface JobLog extends Log {
+  /**
+   * Makes the consumer's dead letters its jobs again, with their offsets and a new count of attempts. No other consumer or reader
+   * sees them again. Each letter is replayed once, so after an error, call this again.
+   */
+  replay(consumer: string, options?: ReplayOptions): Promise<Replayed>;
   /**
    * Drops the job that was appended with this `id`, for each consumer at which it is delayed, queued or in back-off. A job that
    * is running is not affected. Readers still see the record.

@@ -67,6 +67,9 @@ export interface Delay {
 
 /** A record that has been delivered to a worker. */
 export interface Job extends LogRecord {
+  /** The names of its log and consumer. Every job that Carillon delivers has them. */
+  readonly log?: string;
+  readonly consumer?: string;
   /** Identifies this delivery of the record. Pass it to `settle`. */
   readonly id: string;
   /** The number of delivery attempts, including this one. */

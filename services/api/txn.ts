@@ -1,6 +1,7 @@
 /** The interface of transactions. */
 import type { DeletedRange, Entry, KeyBounds } from "./kv.ts";
 import type { IdempotentOptions, Key, Value, Version } from "./common.ts";
+import type { Job, JobOptions } from "./queue.ts";
 
 /**
  * A strictly serializable transaction over keys and logs of any groups. Its operations are applied
@@ -42,8 +43,15 @@ export interface Txn<Results extends Outcomes = Outcomes> {
   min: Adds<this, [key: Key, value: number | bigint], "number">;
   /** Stores the larger of the entry's number and `value`. */
   max: Adds<this, [key: Key, value: number | bigint], "number">;
-  /** Appends a record to a log, which must exist. */
-  append: Adds<this, [log: string, value: Value], "append">;
+  /** Appends a record to a log, which must exist. A delay begins at the commit. */
+  append: Adds<this, [log: string, value: Value, options?: JobOptions], "append">;
+  /** Drops the waiting job that was appended with this id, if there is one. Its result has the kind `delete`. */
+  cancel: Adds<this, [log: string, id: string], "delete">;
+  /**
+   * Acknowledges a job together with the writes, which thus happen at most once for it. It counts as a check: the job must be
+   * unfinished, and this attempt's lease must still run. If it fails, do not try again.
+   */
+  done(job: JobRef): this;
   /** Reads an entry, including the effects of earlier operations in this transaction. */
   get: Adds<this, [key: Key], "get">;
   /** Reads the entries with this key prefix: at most `limit` (default 100, at most 1 000). */
@@ -74,8 +82,22 @@ export interface Transaction {
   add(prefix: Key, value: Value, options?: Expiring & { readonly suffix?: Key }): void;
   /** It conflicts with no other write, unless the function reads the key. */
   increment(key: Key, by?: number | bigint, options?: Expiring): void;
-  append(log: string, value: Value): void;
+  append(log: string, value: Value, options?: JobOptions): void;
 }
+
+/** The `tx` of the handle that `open` returns. It is apart from `Transaction`, so that programs' own implementations of that stay valid. */
+export interface JobTransaction extends Transaction {
+  /** Drops the waiting job that was appended with this id, if there is one. */
+  cancel(log: string, id: string): void;
+  /**
+   * Acknowledges a job together with the writes. If it is finished or this attempt's lease has ended, `transact` writes nothing,
+   * and throws `check-failed` without running the function again.
+   */
+  done(job: JobRef): void;
+}
+
+/** A job as it was delivered, or these three fields of it. */
+export type JobRef = Pick<Job, "log" | "consumer" | "id">;
 
 export interface TransactionScan extends KeyBounds {
   readonly limit?: number;
@@ -162,7 +184,12 @@ export type TxnResult<Results extends Outcomes = Outcomes> =
     readonly ok: false;
     readonly position: Version;
     /** The failed checks, numbered from 0 in call order, each with the version that it found (in a range: a newest one). */
-    readonly failed: readonly { readonly check: number; readonly version: Version | null }[];
+    readonly failed: readonly {
+      readonly check: number;
+      readonly version: Version | null;
+      /** For `done`: the id of the job. */
+      readonly job?: string;
+    }[];
     /** Set if this is the stored result of an earlier request with the same idempotency key. */
     readonly replayed?: true;
   };

@@ -4,7 +4,7 @@
  */
 import type { GroupId, Micros } from "../../core/ids.ts";
 import type { Position } from "../../core/position.ts";
-import type { CallOptions, IdempotentOptions } from "../api.ts";
+import type { CallOptions, IdempotentOptions, Version } from "../api.ts";
 import type { KeyRange } from "../machines/keys.ts";
 import type { Arrival } from "../machines/kv/arrivals.ts";
 import type { KvRange } from "../machines/kv/entries.ts";
@@ -12,6 +12,7 @@ import type { Loss } from "../machines/kv/losses.ts";
 import type { Stored } from "../machines/kv/outcome.ts";
 import type { Homed } from "../machines/log/command.ts";
 import type { BadRequest, Reply } from "../machines/machine.ts";
+import type { Content } from "../memory/content.ts";
 
 export interface Anywhere {
   /** The entry that the key's first change in a former group replaced. */
@@ -35,8 +36,20 @@ export interface Anywhere {
    * name refers to after a deletion or move. Throws `not-found`.
    */
   checked(log: Homed, options: CallOptions | undefined): Promise<Homed>;
+  /** Ends a failed job and appends its dead letter, in one transaction. Null if the attempt no longer has the job. */
+  deadLetter(failure: Failure, options: CallOptions | undefined): Promise<Version | null>;
   /** The group's loss of history that covers the position, if any. */
   lossAt(group: GroupId, position: Position, what: () => string, options: CallOptions): Promise<Loss | null>;
+}
+
+export interface Failure {
+  readonly log: string;
+  readonly consumer: string;
+  /** The id of the attempt. */
+  readonly job: string;
+  readonly failures: string;
+  /** What the dead-letter log has yet to get. */
+  readonly records: readonly Content[];
 }
 
 /** Keys that a group has owned, and handed over by `until`. */

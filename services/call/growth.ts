@@ -12,6 +12,7 @@ import * as log from "../machines/log/command.ts";
 import { keyClaim } from "../machines/parking/claims.ts";
 import * as queue from "../machines/queue/command.ts";
 import type { Consumer } from "../machines/queue/consumer.ts";
+import { readReplayHead } from "../machines/queue/letters.ts";
 import { type Operation, readTxn } from "../machines/txn/command.ts";
 import { positionBytes, type Reader } from "../memory/bytes.ts";
 import type { Hosted } from "../replica/replicas.ts";
@@ -107,6 +108,8 @@ function ofOperation(store: Store, operation: Operation): Growths {
       const note = action.lease && attachedPrefixOf(action.lease) + key.slice(keysPrefix.length);
       return ofWrite(store, key, action.value.length, !!note && !exists(store, note));
     }
+    case "enqueue":
+      return ofNewEntry;
     case "append":
       return ofAppend;
     default:
@@ -139,6 +142,10 @@ function ofQueue(context: Context, group: GroupId, reader: Reader): Growths {
   if (op === queue.opAppendDelayed || op === queue.opDelay) return ofNewEntry;
   if (op === queue.opSchedule) return ofNewEntry;
   if (op === queue.opSlot) return ofAppend;
+  if (op === queue.opReplay) {
+    reader.skip(reader.u8());
+    return readReplayHead(reader).count > 0 ? ofNewEntry : [];
+  }
   const isTake = op === queue.opTakeV2 || op === queue.opTakeBy;
   if (!isTake && op !== queue.opSeekV2 && op !== queue.opCreateConsumer) return [];
   const { machine } = context.replicas.queues.get(group)!;

@@ -12,6 +12,7 @@ import { formerEntriesIn, readingBeforeMoves } from "../kv/moved_past.ts";
 import type { BadRequest, Reply } from "../machines/machine.ts";
 import { formerParts } from "./gather/former_owners.ts";
 import { checked, relocated } from "./logs/relocation.ts";
+import { deadLetter } from "./txn/dead_letter.ts";
 
 export function anywhereFor(context: Context): Anywhere {
   return {
@@ -37,6 +38,7 @@ export function anywhereFor(context: Context): Anywhere {
     orderForLog: (command) => orderForLog(context, command),
     relocated: (log, options) => relocated(context, log, options),
     checked: (log, options) => checked(context, log, options),
+    deadLetter: (failure, options) => deadLetter(context, failure, options),
     lossAt: (group, position, what, options) =>
       context.peers.call(lossAtCall, [group], { group, args: position }, { what, options }),
   };

@@ -18,7 +18,7 @@ import { kvOperations } from "../operations/kv.ts";
 import { consumerOperations, logOperations } from "../operations/log.ts";
 import { type Operation, optionsIn, runOn } from "../operations/operation.ts";
 import { parseJobOptions } from "../queue/times.ts";
-import { requireRenewalChecks } from "../txn/renewals.ts";
+import { requireSupport } from "../txn/renewals.ts";
 import { reads, type Step, writes } from "../txn/steps.ts";
 import { Transaction } from "./txn/txn.ts";
 import { type Call, describe, localObject, type Subject } from "./subject.ts";
@@ -63,7 +63,7 @@ export function forward(context: Context, call: Call, groups: readonly GroupId[]
     case "steps": {
       const steps = args[0] as Step[];
       const commit = (): Promise<unknown> => send(txnCall, { args: { steps, action: what() }, passed });
-      return requireRenewalChecks(context, steps, options)?.then(commit) ?? commit();
+      return requireSupport(context, steps, options)?.then(commit) ?? commit();
     }
     default: {
       const method = operation.scope === "catalog" ? listMethod : operation.method;

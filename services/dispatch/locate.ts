@@ -15,6 +15,7 @@ import { positionDigits } from "../machines/txn/ranges.ts";
 import { logOperations } from "../operations/log.ts";
 import { optionsIn } from "../operations/operation.ts";
 import { partsOf } from "../txn/ranges.ts";
+import { isOnLog } from "../machines/txn/kinds.ts";
 import { rangeOf, type Step, stores } from "../txn/steps.ts";
 import type { Call } from "./subject.ts";
 import { hasCatalog } from "./logs/catalog.ts";
@@ -83,7 +84,7 @@ function groupsOf(context: Context, call: Call, named: GroupId | undefined): Gro
     }
     case "steps": {
       const steps = first as Step[];
-      const needsCatalog = steps.some(({ kind }) => kind === "append");
+      const needsCatalog = steps.some(isOnLog);
       if (needsCatalog && !hasCatalog(context)) return ofCatalog(context, named);
       // Only an attempt shows on which side of a boundary an add belongs.
       const isFound = named !== undefined && !needsCatalog && steps.some(({ kind }) => kind === "add");
@@ -140,7 +141,7 @@ function ofSteps(context: Context, call: Call, steps: readonly Step[]): Groups |
   const logs: string[] = [];
   const groups: GroupId[] = [];
   for (const step of steps) {
-    if (step.kind === "append") logs.push(step.key);
+    if (isOnLog(step)) logs.push(step.key);
     else if (step.kind === "add") groups.push(routeAdd(context, partitions, step).group);
     else if (!("to" in step) && step.kind !== "list") groups.push(partitions.groupOf(step.key));
     else for (const { group } of partsOf(partitions, rangeOf(step))) groups.push(group);

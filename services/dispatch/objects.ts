@@ -186,13 +186,21 @@ class DispatchedLog extends InvokedLog {
 
 class DispatchedConsumer extends InvokedConsumer {
   readonly #context: Context;
+  readonly #log: string;
 
   constructor(context: Context, log: string, name: string) {
     super(name, new Dispatcher(context, { log, consumer: parseConsumer(name) }));
+    this.#log = log;
     this.#context = context;
   }
 
-  override take(options?: api.TakeOptions): Promise<api.Taken> {
+  override async take(options?: api.TakeOptions): Promise<api.Taken> {
+    const taken = await this.#take(options);
+    for (const job of taken.jobs) Object.assign(job, { log: this.#log, consumer: this.name });
+    return taken;
+  }
+
+  #take(options?: api.TakeOptions): Promise<api.Taken> {
     if (!this.#context.peers.isNeeded || options?.signal === undefined) return super.take(options);
     return takeRemotely(
       { take: (one) => super.take(one), settle: (one) => this.settle(one) },

@@ -118,6 +118,15 @@ export const logOperations: Operations<LogCalls> = operationsOf<LogCalls>("log."
     options: call,
     refusesKey: ["delay records", isIdempotent],
   },
+  replay: {
+    ...consumes,
+    leavesStrict: true,
+    effect: "write",
+    deletes: true,
+    parameters: ["other"],
+    options: { ...call, limit: true, discard: true, failures: true },
+    refusesKey: ["replay dead letters", "each is replayed only once"],
+  },
   consume: {
     ...consumes,
     effect: "ongoing",
@@ -249,6 +258,10 @@ export abstract class InvokedLog implements ServedLog {
 
   delay(...args: ArgsOf<Log, "delay">): ResultOf<Log, "delay"> {
     return this.#invoker.invoke(logOperations.delay, args);
+  }
+
+  replay(...args: ArgsOf<Log, "replay">): ResultOf<Log, "replay"> {
+    return this.#invoker.invoke(logOperations.replay, args);
   }
 
   consume(...args: ArgsOf<Log, "consume">): ResultOf<Log, "consume"> {

@@ -1,5 +1,5 @@
 /** The methods that add a step to a transaction. Its rights and scope follow from the steps when it is committed. */
-import type { CheckOptions, PutOptions, Txn } from "../api.ts";
+import type { CheckOptions, JobOptions, PutOptions, Txn } from "../api.ts";
 import { bounds, deletedRange } from "./kv.ts";
 import type { Parameter, Signature } from "./operation.ts";
 import type { Known, Names } from "./options.ts";
@@ -9,6 +9,7 @@ export interface StepSignature extends Signature {
 }
 
 const ttl: Known<Omit<PutOptions, "keepTtl">> = { ttlMs: true };
+const timing: Known<JobOptions> = { delayMs: true, dueAt: true, id: true };
 const unrenewed: Known<CheckOptions> = { unrenewedSince: true };
 
 export const stepSignatures: Readonly<Record<Exclude<keyof Txn, "commit">, StepSignature>> = {
@@ -23,7 +24,9 @@ export const stepSignatures: Readonly<Record<Exclude<keyof Txn, "commit">, StepS
   sum: step("sum", "writes", ["key", "by"], ttl),
   min: step("min", "writes", ["key", "by"]),
   max: step("max", "writes", ["key", "by"]),
-  append: step("append", "writes", ["other", "value"]),
+  append: step("append", "writes", ["other", "value"], timing),
+  cancel: step("cancel", "deletes", ["other", "other"]),
+  done: step("done", "writes", ["other"]),
   delete: step("delete", "deletes", ["key"]),
   deleteRange: step("deleteRange", "deletes", [deletedRange]),
 };

@@ -8,6 +8,7 @@ import type { Consumer } from "../machines/queue/consumer.ts";
 import type { QueueMachine } from "../machines/queue/machine.ts";
 import { offsetOf, tableOf } from "../machines/queue/tables.ts";
 import { orderedKey } from "../memory/packed_map.ts";
+import { deadLetterCount } from "./dead_letters.ts";
 
 /** Of the delays that have ended but have not been dropped. There are more only while no worker takes jobs. */
 const visitedMax = 2_000;
@@ -52,6 +53,7 @@ export function infoOf(
     done,
     retried,
     failed,
+    deadLetters: deadLetterCount(context, found, name),
     needed,
     ...oldest <= now && context.orderer.topology.order.merge === "ts" &&
       { oldestDueMs: Math.floor((now - oldest) / 1_000) },

@@ -19,9 +19,13 @@ export class OneJob extends OneRecord implements Job {
 
   constructor(record: StoredRecord, { lease, tries }: Pick<JobId, "lease" | "tries">, cbor: Cbor) {
     super(record, cbor);
-    this.id = `${record.offset}-${lease.toString(36)}-${tries}`;
+    this.id = formatJobId({ offset: record.offset, lease, tries });
     this.tries = tries;
   }
+}
+
+export function formatJobId({ offset, lease, tries }: JobId): string {
+  return `${offset}-${lease.toString(36)}-${tries}`;
 }
 
 /** Throws `bad-request`. */

@@ -3,7 +3,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { formatPosition } from "../../core/position.ts";
 import { errorFrom, extended } from "../../core/reasons.ts";
-import { groupName } from "../../core/topology.ts";
+import { groupName, groupsReaching } from "../../core/topology.ts";
 import type { CallOptions, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { type PeerCall, peerCall } from "../call/peers/operations.ts";
@@ -24,7 +24,7 @@ import {
   opSettleV2,
   opSettleV3,
 } from "../machines/queue/command.ts";
-import { failureOf, type JobId } from "./job.ts";
+import { failureOf, formatJobId, type JobId } from "./job.ts";
 import type { DeadLetterLog } from "./options.ts";
 import type { DispositionResult, QueueResult } from "../machines/queue/machine.ts";
 import { removeFromCatalog } from "../log/catalog_calls.ts";
@@ -190,8 +190,8 @@ async function exists(context: Context, log: Homed, options: CallOptions | undef
 }
 
 /**
- * A move, or a boundary between shards, has separated the queue from its dead-letter log. The record is appended first,
- * so a failure in between can repeat the job, but not lose it.
+ * A move, or a boundary between shards, has separated the queue from its dead-letter log. One transaction changes both, unless a
+ * power failure could split it. Otherwise the record is appended first, so a failure in between can repeat the job, but not lose it.
  */
 async function failApart(
   ref: ConsumerRef,
@@ -202,9 +202,13 @@ async function failApart(
   options: CallOptions | undefined,
 ): Promise<SettleResult> {
   const { offset, lease } = job;
-  if ((await inspect(ref, from, job, options)).isHeld) {
+  const { logs: { context }, log, consumer } = ref;
+  const homes = [(await find(context, log, options)).home, (await find(context, failures, options)).home];
+  const canTransact = homes.every((home) => groupsReaching(context.orderer.topology, home).length === 1) &&
+    await context.upgraded.supports(5, options);
+  const isAtomic = canTransact && !homes.some((home) => mayLoseCommands(context, home));
+  if (!isAtomic && (await inspect(ref, from, job, options)).isHeld) {
     const hash = new Hash().text(from.name).text(ref.consumer).number(offset).number(lease).digest();
-    const { context } = ref.logs;
     const append = (): Promise<unknown> =>
       orderAnywhere(context, failures, {
         encode: (log) => encodeAppend([log], deadLettersOf(disposition), null),
@@ -222,6 +226,18 @@ async function failApart(
       await durably(context, home, append, options);
     } while (mayLoseCommands(context, home) && knownLog(context, failures)?.home !== home);
   }
+  if (canTransact) {
+    const records = isAtomic ? deadLettersOf(disposition) : [];
+    const position = await context.anywhere.deadLetter({
+      log,
+      consumer,
+      job: formatJobId(job),
+      failures,
+      records,
+    }, options);
+    if (position !== null) return { results: ["fine"], position };
+  }
+  // After a refused transaction, this only tells a repeat from a lost lease.
   const record = { type: "", bytes: new Uint8Array(0) };
   return await orderSettlement(ref, [{ kind: "fail", offset, lease, record }], options);
 }

@@ -379,6 +379,7 @@ export class Replicas {
       home: group.id,
       kv,
       logs: apart ? null : log,
+      queues: apart ? null : queue,
       decider: this.decider,
       refusedMax: this.#limits.idempotencyKeys,
       readBytesMax: this.#limits.pageBytesMax,

@@ -8,6 +8,8 @@ import { etcdKeys } from "../machines/kv/etcd_layout.ts";
 import type { Machine } from "../machines/machine.ts";
 import { type Claim, keyClaim, logClaim, rangeClaim } from "../machines/parking/claims.ts";
 import { type Operation, readTxn } from "../machines/txn/command.ts";
+import { settled } from "../machines/txn/jobs.ts";
+import { isOnLog } from "../machines/txn/kinds.ts";
 import { addedRange } from "../machines/txn/ranges.ts";
 import type { Reader } from "../memory/bytes.ts";
 
@@ -34,12 +36,13 @@ export function scopeOf(
 function partOf(operation: Operation): ScopePart {
   const { kind, number } = operation;
   const { from, to } = claimOf(operation);
+  if (kind === "done") return { from, to, result: settled.number };
   return kind === "check" || kind === "unchanged" ? { from, to } : { from, to, result: number };
 }
 
 function claimOf(operation: Operation): Claim {
   const { kind, key } = operation;
-  if (kind === "append") return logClaim(key);
+  if (isOnLog(operation)) return logClaim(key);
   if (kind === "etcd") return rangeClaim(etcdKeys);
   if ("suffix" in operation) return rangeClaim(addedRange(key));
   return "to" in operation ? rangeClaim({ from: key, to: operation.to }) : keyClaim(key);

@@ -1,7 +1,7 @@
 /** The errors of committing a transaction. Each reports whether its writes were applied. Keys are binary strings. */
 import { CarillonError, type Outcome } from "../../core/errors.ts";
 import { errorFrom, extended } from "../../core/reasons.ts";
-import type { Version } from "../api.ts";
+import type { JobRef, Version } from "../api.ts";
 import { binaryText } from "../memory/text.ts";
 import { exactRange } from "../machines/txn/numbers.ts";
 import { readEntriesMax } from "../machines/txn/reads.ts";
@@ -66,6 +66,16 @@ export function committed(cause: unknown, position: Version): CarillonError {
     facts: { ...facts, position },
     cause,
   });
+}
+
+export function leaseLost({ id, log }: JobRef): CarillonError {
+  return errorFrom("check-failed", {
+    kind: "lease-lost",
+    subject: log,
+    action: what(),
+    text: `job ${id} of log "${log}" is finished, or its lease has ended`,
+    remark: "; nothing was written",
+  }, { facts: { log, job: id } });
 }
 
 export function forgotten(): CarillonError {

@@ -10,6 +10,7 @@ import type { Context } from "../call/context.ts";
 import { ready } from "../call/ready.ts";
 import type { KeyRange } from "../machines/keys.ts";
 import { rangeClaim } from "../machines/parking/claims.ts";
+import { isOnJob } from "../machines/txn/kinds.ts";
 import { deadlineSum, impossibleSum } from "../machines/txn/ranges.ts";
 import { type Step, what } from "./steps.ts";
 
@@ -21,12 +22,16 @@ interface Asked {
   readonly after: Position;
 }
 
-/** Throws `joining` if a node of an earlier release might ignore such a check, or `keepTtl`. */
-export function requireRenewalChecks(
+/** Throws `joining` if a node of an earlier release might ignore such a check or `keepTtl`, or misread a step on a job. */
+export function requireSupport(
   { upgraded }: Context,
   steps: readonly Step[],
   options: CallOptions | undefined,
 ): Promise<void> | undefined {
+  if (upgraded.reached(5)) return undefined;
+  if (steps.some(isOnJob)) {
+    return upgraded.check(() => "delay, cancel or acknowledge a job in a transaction", options, 5);
+  }
   if (upgraded.reached(4)) return undefined;
   if (steps.some((step) => "keepTtl" in step)) return upgraded.check(() => "keep a TTL", options, 4);
   if (!steps.some((step) => "unrenewedSince" in step)) return undefined;

@@ -9,6 +9,8 @@ import type {
   DeletedRange,
   Entry,
   IdempotentOptions,
+  JobOptions,
+  JobRef,
   Key,
   KeyBounds,
   PutOptions,
@@ -31,11 +33,14 @@ import {
 } from "../machines/keys.ts";
 import { checkTtl } from "../kv/ttl.ts";
 import type { ServiceLimits } from "../limits.ts";
-import { parseLogName } from "../log/names.ts";
+import { parseConsumer, parseLogName } from "../log/names.ts";
 import type { Content } from "../memory/content.ts";
 import { binaryText } from "../memory/text.ts";
 import { parseAfter, parseCount } from "../call/parse.ts";
 import { type Cbor, parseValue } from "../call/values.ts";
+import { noteAcknowledgement } from "../queue/acknowledgements.ts";
+import { parseJobId } from "../queue/job.ts";
+import { type ParsedJobOptions, parseId, parseJobOptions } from "../queue/times.ts";
 import type { How } from "../machines/txn/command.ts";
 import { parseOperand } from "../machines/txn/numbers.ts";
 import { addedRange, positionDigits } from "../machines/txn/ranges.ts";
@@ -61,6 +66,10 @@ export type Step =
     | { readonly kind: "update"; readonly rule: RuleName; readonly micros: number; readonly content: Content }
     | { readonly kind: "etcd"; readonly action: EtcdAction }
     | { readonly kind: "append"; readonly content: Content }
+    | { readonly kind: "enqueue"; readonly content: Content; readonly options: ParsedJobOptions }
+    | { readonly kind: "cancel"; readonly id: string }
+    /** Only a node sets `failures`, when it dead-letters the job. */
+    | { readonly kind: "done"; readonly consumer: string; readonly job: string; readonly failures?: string }
     | { readonly kind: "list"; readonly limit: number }
   );
 
@@ -89,6 +98,7 @@ export abstract class Steps implements Txn<never> {
   readonly #limits: ServiceLimits;
   readonly #stepsMax: number;
   readonly #steps: Step[] = [];
+  readonly #jobs: JobRef[] = [];
   #checks = 0;
   #operations = 0;
   /** The total size of the values. */
@@ -179,8 +189,33 @@ export abstract class Steps implements Txn<never> {
     return this.#number("max", key, value);
   }
 
-  append(log: string, value: Value): this {
-    return this.#add({ kind: "append", key: parseLogName(log), content: this.#content(value) });
+  append(log: string, value: Value, given?: JobOptions): this {
+    const [key, options, content] = [parseLogName(log), parseJobOptions(given), this.#content(value)];
+    return this.#add(
+      options === undefined ? { kind: "append", key, content } : { kind: "enqueue", key, content, options },
+    );
+  }
+
+  cancel(log: string, id: string): this {
+    return this.#add({ kind: "cancel", key: parseLogName(log), id: parseId(id) });
+  }
+
+  done(job: JobRef): this {
+    if (typeof job?.id !== "string" || job.log === undefined || job.consumer === undefined) {
+      throw new CarillonError(
+        "bad-request",
+        "Cannot acknowledge this job: pass the job itself, or { log, consumer, id }",
+      );
+    }
+    parseJobId(job.id);
+    this.#check({
+      kind: "done",
+      key: parseLogName(job.log),
+      consumer: parseConsumer(job.consumer),
+      job: job.id,
+    });
+    this.#jobs.push(job);
+    return this;
   }
 
   get(key: Key): this {
@@ -195,7 +230,9 @@ export abstract class Steps implements Txn<never> {
   /** Only the interface `Txn` knows the result types, and `never` is assignable to all of them. */
   async commit(options?: IdempotentOptions): Promise<TxnResult<never>> {
     const steps = this.#finish(options);
-    return await tracked(options, (options) => this.run(steps, options)) as TxnResult<never>;
+    const result = tracked(options, (options) => this.run(steps, options));
+    for (const job of this.#jobs) noteAcknowledgement(job, result);
+    return await result as TxnResult<never>;
   }
 
   protected abstract run(steps: readonly Step[], options?: IdempotentOptions): Promise<TxnResult>;
@@ -267,10 +304,10 @@ export function reads(steps: readonly Step[]): boolean {
 }
 
 export function isCheck({ kind }: Step): boolean {
-  return kind === "check" || kind === "value" || kind === "unchanged";
+  return kind === "check" || kind === "value" || kind === "unchanged" || kind === "done";
 }
 
-/** The keys that a step may touch. Not for an append. */
+/** The keys that a step may touch. Not for a step on a log. */
 export function rangeOf(step: Step): KeyRange {
   const { kind, key } = step;
   if (kind === "add") return addedRange(key);
@@ -278,12 +315,14 @@ export function rangeOf(step: Step): KeyRange {
 }
 
 export function writes(steps: readonly Step[]): boolean {
-  return steps.some((step) => !isCheck(step) && !isRead(step));
+  return steps.some((step) => step.kind === "done" || !isCheck(step) && !isRead(step));
 }
 
 /** Whether the transaction needs disk space. */
 export function stores(steps: readonly Step[]): boolean {
-  return steps.some((step) => step.kind === "add" || step.kind === "append" || setsKey(step));
+  return steps.some((step) =>
+    step.kind === "add" || step.kind === "append" || step.kind === "enqueue" || setsKey(step)
+  );
 }
 
 /** For a step or an operation. */

@@ -1,6 +1,7 @@
 /** Commands that use logs as work queues. */
 import type { JobLog } from "../../../services/api.ts";
 import { retentionText } from "../../../services/log/amounts.ts";
+import { count } from "../../util/units.ts";
 import type { Command } from "../command.ts";
 import { onNode } from "../data/on_node.ts";
 import { parseFrom } from "../data/operands.ts";
@@ -78,7 +79,7 @@ export const queueCommands: readonly Command[] = [
       "queue work jobs --as mailer --parallel 8 --max-tries 3 -- sh -c 'jq -r .to | xargs ./send-mail'",
     ],
     notes: [
-      "Delivery is at-least-once, so make the command idempotent.\nIt gets CARILLON_LOG, CARILLON_CONSUMER, CARILLON_OFFSET, CARILLON_TRIES and CARILLON_APPENDED_AT_MS in its environment.",
+      "Delivery is at-least-once, so make the command idempotent.\nIt gets CARILLON_LOG, CARILLON_CONSUMER, CARILLON_JOB (for txn --done), CARILLON_OFFSET, CARILLON_TRIES and CARILLON_APPENDED_AT_MS in its environment.",
       "Signals are forwarded to the command and its children. A command that is interrupted this way, or cannot be started,\n" +
       "does not count as an attempt. The exit code is 127 if the command is not found, 126 if it cannot be run, and 0 after SIGTERM.",
     ],
@@ -101,6 +102,36 @@ export const queueCommands: readonly Command[] = [
     ...onNode(async ({ carillon, operands: [log, id], options, output }) => {
       const result = await (carillon.log(log) as JobLog).cancel(id, options);
       await output.result(result, result.cancelled ? `cancelled ${id}` : `no job ${id} was waiting`);
+    }),
+  },
+  {
+    words: ["queue", "replay"],
+    summary: "deliver a consumer's dead letters to it again, and to no other",
+    operands: [log, { name: "NAME", help: "name of the consumer" }],
+    flags: [
+      { name: "limit", value: "N", help: "at most N, the oldest first" },
+      {
+        name: "discard",
+        help: "give them up instead; they stay in their log, but are no longer counted or replayed",
+      },
+      { name: "failures", value: "LOG", help: "only those in this dead-letter log" },
+    ],
+    examples: ["queue replay jobs mailer", "queue replay jobs mailer --discard"],
+    notes: ["Each dead letter is replayed once. After a timeout, repeat the command."],
+    ...onNode(async ({ call, carillon, operands: [log, name], options, output }) => {
+      const [discard, failures] = [call.on("discard"), call.text("failures")];
+      const result = await (carillon.log(log) as JobLog).replay(name, {
+        ...options,
+        discard,
+        ...failures !== undefined && { failures },
+      });
+      const skipped = result.skipped === 0
+        ? ""
+        : `; skipped ${result.skipped} without content or of a deleted log`;
+      await output.result(
+        result,
+        `${discard ? "discarded" : "replayed"} ${count(result.count, "dead letter")} of ${name}${skipped}`,
+      );
     }),
   },
   {

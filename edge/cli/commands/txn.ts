@@ -44,6 +44,21 @@ export const txnCommands: readonly Command[] = [
         help: "the keys of --put keep their TTL; --ttl then applies to those that have none",
       },
       { name: "record", value: "LOG=RECORD", many: true, help: "append a record to a log" },
+      { name: "delay", value: "TIME", help: "withhold the records of --record from consumers for this time" },
+      { name: "due-at", value: "DATE", help: "withhold them until this time, such as 2030-01-31T09:30:00Z" },
+      { name: "id", value: "ID", help: "name the job of --record; it replaces a waiting job with this id" },
+      {
+        name: "cancel",
+        value: "LOG=ID",
+        many: true,
+        help: "drop the waiting job with this id, before any --record",
+      },
+      {
+        name: "done",
+        value: "LOG:CONSUMER=JOB",
+        many: true,
+        help: "only if the lease of this job still runs; acknowledge it",
+      },
       { name: "get", value: "KEY", many: true, help: "print a key, including this transaction's writes" },
       {
         name: "idempotency-key",

@@ -191,6 +191,7 @@ class Worker {
       variables: {
         CARILLON_LOG: log,
         CARILLON_CONSUMER: consumer,
+        CARILLON_JOB: job.id,
         CARILLON_OFFSET: String(job.offset),
         CARILLON_TRIES: String(job.tries),
         ...(job.appendedAtMs === undefined ? {} : { CARILLON_APPENDED_AT_MS: String(job.appendedAtMs) }),

@@ -2,9 +2,10 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { Txn, TxnOutcome, TxnResult } from "../../../services/api.ts";
 import { parseOperandText } from "../../../services/machines/txn/numbers.ts";
+import { parseJobOptions } from "../../../services/queue/times.ts";
 import { outcomeData } from "../../formats/documents.ts";
 import { linesOf } from "../../formats/records.ts";
-import { txnOfJson, type TxnSteps, valueCheckAdvice } from "../../formats/txn_body.ts";
+import { describeFailure, txnOfJson, type TxnSteps, valueCheckAdvice } from "../../formats/txn_body.ts";
 import { joined, utf8Chunks } from "../../util/text.ts";
 import { type Call, exits } from "../command.ts";
 import { withNode } from "../connect.ts";
@@ -24,7 +25,7 @@ export async function commit(call: Call): Promise<number> {
   const fill: TxnSteps = path === undefined
     ? (txn) => typed.forEach(({ add }) => add(txn))
     : await inFile(call, path);
-  const { ttlMs: _, ...options } = optionsOf(call);
+  const { ttlMs: _ttl, delayMs: _delay, dueAt: _due, id: _id, ...options } = optionsOf(call);
   const names = typed.flatMap(({ operation }) => operation ?? []);
   return await withNode(call, async (carillon) => {
     const txn = carillon.txn();
@@ -72,7 +73,7 @@ function ofLines(bytes: Uint8Array, name: string): Uint8Array | null {
       );
     }
     if (typeof item !== "object" || item === null || "ops" in item || "checks" in item) return null;
-    ("key" in item || "key64" in item || "range" in item ? checks : operations).push(text);
+    ("key" in item || "key64" in item || "range" in item || "done" in item ? checks : operations).push(text);
   }
   return new TextEncoder().encode(`{"checks":[${checks}],"ops":[${operations}]}`);
 }
@@ -87,7 +88,7 @@ interface Typed {
 function typedIn(call: Call): Typed[] {
   const all = (flag: string, add: (txn: Txn, text: string) => void): Typed[] =>
     call.all(flag).map((text) => ({
-      operation: flag.startsWith("check") ? null : `${flag} ${text.split("=")[0]}`,
+      operation: flag.startsWith("check") || flag === "done" ? null : `${flag} ${text.split("=")[0]}`,
       add: (txn) => add(txn, text),
     }));
   /** Splits at the first `=`; the value may contain more. */
@@ -103,6 +104,11 @@ function typedIn(call: Call): Typed[] {
   const expiring = ttlMs === undefined ? {} : { ttlMs };
   const keepTtl = call.on("keep-ttl");
   if (keepTtl && call.all("put").length === 0) call.fail("--keep-ttl applies only to --put");
+  const ofJob = ["delay", "due-at", "id"].find((flag) => call.text(flag) !== undefined);
+  if (ofJob !== undefined && call.all("record").length === 0) {
+    call.fail(`--${ofJob} applies only to --record`);
+  }
+  const timing = parseJobOptions(optionsOf(call), call.all("record").length);
   return [
     ...all("check", (txn, text) => {
       const [key, version] = pair("check", text, "KEY=VERSION");
@@ -111,6 +117,11 @@ function typedIn(call: Call): Typed[] {
     ...all("check-prefix", (txn, text) => {
       const [prefix, since] = pair("check-prefix", text, "PREFIX=POSITION");
       txn.checkRange({ prefix }, since);
+    }),
+    ...all("done", (txn, text) => {
+      const [, log, consumer, id] = /^(.+):(.+)=(.+)$/.exec(text) ??
+        call.fail(`--done must be LOG:CONSUMER=JOB, not "${text}"`);
+      txn.done({ log: log!, consumer: consumer!, id: id! });
     }),
     ...all("delete-prefix", (txn, prefix) => txn.deleteRange({ prefix })),
     ...all("add", (txn, text) => txn.add(...pair("add", text, "PREFIX=VALUE"), expiring)),
@@ -121,7 +132,8 @@ function typedIn(call: Call): Typed[] {
       if (!/^[-+]?\d+(\.\d+)?$/.test(by)) call.fail(`--sum must be KEY=NUMBER, not "${text}"`);
       txn.sum(key, parseOperandText(by), expiring);
     }),
-    ...all("record", (txn, text) => txn.append(...pair("record", text, "LOG=RECORD"))),
+    ...all("cancel", (txn, text) => txn.cancel(...pair("cancel", text, "LOG=ID"))),
+    ...all("record", (txn, text) => txn.append(...pair("record", text, "LOG=RECORD"), timing)),
     ...all("get", (txn, key) => txn.get(key)),
   ];
 }
@@ -153,9 +165,7 @@ function checkFailed(
   { failed, position }: TxnResult & { readonly ok: false },
   advice: string,
 ): CarillonError {
-  const told = failed.map(({ check, version }) =>
-    `check ${check} found ${version === null ? "no entry" : `version ${version}`}`
-  );
+  const told = failed.map(describeFailure);
   return new CarillonError("check-failed", `Cannot commit this transaction: ${told.join(", ")}${advice}`, {
     facts: { failed, position },
   });

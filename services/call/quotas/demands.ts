@@ -108,6 +108,9 @@ function ofTxn(context: Context, group: GroupId, operations: readonly Operation[
         if (note) write(note, () => entry(note, typeBytes(""), false));
         break;
       }
+      case "enqueue":
+        demands.push(...ofAppend(context, group, key, 1, one.content.bytes.length, one.timing));
+        break;
       case "append":
         demands.push(...ofAppend(context, group, key, 1, one.content.bytes.length));
     }

@@ -3,6 +3,7 @@ import type { GroupId } from "../../../core/ids.ts";
 import * as log from "../../machines/log/command.ts";
 import { recordHeaderBytes } from "../../machines/log/tail_run.ts";
 import * as queue from "../../machines/queue/command.ts";
+import { readReplayHead } from "../../machines/queue/letters.ts";
 import { tableOf } from "../../machines/queue/tables.ts";
 import type { Reader } from "../../memory/bytes.ts";
 import { orderedKey } from "../../memory/packed_map.ts";
@@ -67,6 +68,9 @@ export function ofQueue(context: Context, group: GroupId, reader: Reader): reado
     case queue.opDelay:
     case queue.opDelayJobs:
       return [ofJobs(context, group, name, reader.u16(), { micros: 1, due: 0, id: "" })];
+    case queue.opReplay:
+      // Each job waits, and its record may have to be kept aside.
+      return [{ group, name, keyMemory: 2 * rowBytes * readReplayHead(reader).count, bytes: reader.left }];
     case queue.opRestoreRows:
       // A row takes about three times its head in memory.
       return [{ group, name, bytes: reader.left, keyMemory: 3 * reader.left }];

@@ -9,6 +9,7 @@ import { remapped } from "../../kv/remapped.ts";
 import { withoutConsistency } from "../../log/find.ts";
 import type { KeyRange } from "../../machines/keys.ts";
 import type { Operation } from "../../machines/txn/command.ts";
+import { isOnLog } from "../../machines/txn/kinds.ts";
 import { addedRange, movedKey } from "../../machines/txn/ranges.ts";
 import { what as committing } from "../../txn/steps.ts";
 import { loadCurrent, type Loaded, type Placed, type Wanted } from "../../txn/load.ts";
@@ -43,8 +44,8 @@ export async function firstMoved(
 ): Promise<Placed | null> {
   const remote = new Map<GroupId, KeyRange[]>();
   for (const operation of operations) {
-    const { kind, group } = operation;
-    if (kind === "append") continue;
+    const { group } = operation;
+    if (isOnLog(operation)) continue;
     if (context.peers.serves(group)) {
       const key = movedKey(context.replicas.kv(group).machine, operation);
       if (key !== null) return { group, key };

@@ -16,7 +16,7 @@ import { binaryText } from "../../memory/text.ts";
 import { awaitMove, firstMoved, loadAnywhere } from "./lookups.ts";
 import { learns } from "../../replica/replicas.ts";
 import { partsOf } from "../../txn/ranges.ts";
-import { requireRenewalChecks } from "../../txn/renewals.ts";
+import { requireSupport } from "../../txn/renewals.ts";
 import { distinctFailures, distinctResults } from "../../txn/replay.ts";
 import type { Content } from "../../memory/content.ts";
 import { orderParts } from "../../call/order.ts";
@@ -43,6 +43,8 @@ import type { Reply } from "../../machines/machine.ts";
 import type { Failed } from "../../machines/txn/decision.ts";
 import { checkTimed, unixMs } from "../../call/time.ts";
 import { load } from "../../txn/load.ts";
+import { isOnJob, isOnLog } from "../../machines/txn/kinds.ts";
+import { jobOperation } from "./jobs.ts";
 import { countSince, withDeadlines } from "./range_checks.ts";
 import { checked } from "../logs/relocation.ts";
 
@@ -86,7 +88,8 @@ export class Transaction extends Steps {
   async run(steps: readonly Step[], options?: IdempotentOptions): Promise<TxnResult> {
     const context = this.#context;
     if (steps.some((step) => "micros" in step && step.micros !== 0)) checkTimed(context, "set a TTL");
-    const upgrading = requireRenewalChecks(context, steps, options);
+    if (steps.some(isOnJob)) checkTimed(context, "use jobs in a transaction");
+    const upgrading = requireSupport(context, steps, options);
     if (upgrading !== undefined) await upgrading;
     const numbersParts = options?.idempotencyKey !== undefined &&
       steps.some(({ kind }) => kind === "erase") &&
@@ -115,7 +118,7 @@ export class Transaction extends Steps {
   #isPlain(step: Step, isRetry: boolean): step is PlainStep {
     const { kind, key } = step;
     if (kind === "etcd") return !isRetry && !needsLookup(this.#context, step, this.#partitions.groupOf(key));
-    return kind !== "append" && kind !== "value" && kind !== "unchanged" && !isComputed(kind) &&
+    return !isOnLog(step) && kind !== "value" && kind !== "unchanged" && !isComputed(kind) &&
       !("unrenewedSince" in step);
   }
 
@@ -127,6 +130,12 @@ export class Transaction extends Steps {
       case "append": {
         const { name, home } = await this.#log(key, attempt);
         return { kind: "append", number, group: home, key: name, content: step.content };
+      }
+      case "done":
+      case "enqueue":
+      case "cancel": {
+        const { name, home } = await this.#log(key, attempt);
+        return { number, group: home, key: name, ...jobOperation(step, this.#context.times()) };
       }
       case "unchanged":
         return await Promise.all(
@@ -234,8 +243,8 @@ export class Transaction extends Steps {
       const group = groupById(orderer.topology, log.home).name;
       throw new CarillonError(
         "config",
-        `Cannot append to log "${name}" in a transaction: another group spans "${group}", so its logs are ordered ` +
-          "separately; use append",
+        `Cannot use log "${name}" in a transaction: another group spans "${group}", so its logs are ordered ` +
+          "separately; use append, or the job's own done()",
       );
     }
     if (!isRetry && !learns(orderer, log.home)) return log;
@@ -310,6 +319,7 @@ export class Transaction extends Steps {
       groups,
       bytes,
       claims: operations.length,
+      isAdmitted: steps.some((step) => "failures" in step),
       partOf: (group: GroupId) => encodeTxn(operations.filter((one) => one.group === group)),
       identity: options?.idempotencyKey === undefined ? bytes : encodeTxn(steps.map(asked)),
       what: this.#what,
@@ -323,7 +333,8 @@ export class Transaction extends Steps {
     const failed: Failed[] = [];
     for (const { result } of replies) if (result.kind === "refused") failed.push(...result.failed);
     if (failed.length > 0) {
-      const told = distinctFailures(failed).map(tellFailed);
+      const checks = steps.filter(isCheck);
+      const told = distinctFailures(failed).map((one) => tellFailed(one, checks[one.check]));
       return { ok: false, position, failed: told, ...replayed(first!) };
     }
     for (const { result } of replies) {
@@ -441,6 +452,7 @@ export class Transaction extends Steps {
 function asked(step: Step): Operation {
   const { key, number } = step;
   const common = { key, number, group: 0 };
+  if (isOnJob(step)) return { ...common, ...jobOperation(step) };
   switch (step.kind) {
     case "value":
       // No TTL can be this long, so the fingerprint differs from that of every put.
@@ -473,8 +485,8 @@ function lacksAppend(
   replies: readonly Reply<{ readonly kind: string }>[],
 ): boolean {
   const done = replies.filter(({ result }) => result.kind === "done").flatMap(resultsOf);
-  return operations.some(({ kind, number }) =>
-    kind === "append" && !done.some((one) => one.number === number)
+  return operations.some((operation) =>
+    isOnLog(operation) && operation.kind !== "done" && !done.some((one) => one.number === operation.number)
   );
 }
 
@@ -509,6 +521,10 @@ function isSameContent(key: string, a: Content, b: Content): boolean {
     a.bytes.every((byte, index) => byte === b.bytes[index]);
 }
 
-function tellFailed({ check, version }: Failed): { check: number; version: Version | null } {
+function tellFailed(
+  { check, version }: Failed,
+  step: Step | undefined,
+): (TxnResult & { ok: false })["failed"][number] {
+  if (step?.kind === "done") return { check, version: null, job: step.job };
   return { check, version: version === null ? null : formatPosition(version) };
 }

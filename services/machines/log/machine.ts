@@ -8,7 +8,7 @@ import type { Retention } from "../../api.ts";
 import { Reader, Writer } from "../../memory/bytes.ts";
 import { type Content, skipType, typeBytes, writeType } from "../../memory/content.ts";
 import { Hash } from "../../memory/hash.ts";
-import { type Claim, logClaim, logUpdateClaim } from "../parking/claims.ts";
+import { type Claim, leaseKeepingClaim, logClaim, logUpdateClaim } from "../parking/claims.ts";
 import type { CertainVote, CommitVote, Draft, PendingWrites } from "../parking/parked.ts";
 import { badRequest, type Machine, type Outcomes } from "../machine.ts";
 import type { ItemLoader, Loader } from "../restore.ts";
@@ -117,7 +117,11 @@ export class LogMachine implements Machine {
   claims(_position: Position, reader: Reader): readonly Claim[] {
     const op = reader.u8();
     return this.#readNames(reader).mine.map((name) =>
-      op === opDelete ? logClaim(name, true) : logUpdateClaim(name)
+      op === opDelete
+        ? logClaim(name, true)
+        : op === opAppend
+        ? leaseKeepingClaim(name)
+        : logUpdateClaim(name)
     );
   }
 

@@ -83,7 +83,20 @@ export class CertainVotes {
       hasFractions,
       mayMove: false,
       rule: alike === writers ? rule : undefined,
+      keepsLeases: this.#keepsLeases(parked, claim, causes),
     };
+  }
+
+  #keepsLeases(parked: Parked, { from, settles }: Claim, causes: Parked[]): boolean {
+    if (settles === undefined || settles.length === 0) return true;
+    for (const { owner, claim } of this.#host.claims().on(from)!.held) {
+      if (owner === parked) break;
+      if (!claim.writes || !mayCommit(owner)) continue;
+      if (claim.settles?.some((offset) => settles.includes(offset)) === false) continue;
+      causes.push(owner);
+      return false;
+    }
+    return true;
   }
 }
 

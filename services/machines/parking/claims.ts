@@ -16,6 +16,8 @@ export interface Claim {
   readonly adds?: number;
   /** Present if the write is an update: the number of its rule. */
   readonly rule?: number;
+  /** For a log: the only records whose running leases the write may end or shorten. If absent, any. */
+  readonly settles?: readonly number[];
 }
 
 export function keyClaim(key: string, writes: boolean = false): Claim {
@@ -35,6 +37,13 @@ export function logClaim(name: string, writes: boolean = false): Claim {
 export function logUpdateClaim(name: string): Claim {
   return { from: `l${name}`, to: null, writes: true, adds: 0 };
 }
+
+/** For a write that only adds records, or takes those that no worker holds. */
+export function leaseKeepingClaim(name: string): Claim {
+  return { from: `l${name}`, to: null, writes: true, adds: 0, settles: noRecords };
+}
+
+const noRecords: readonly number[] = [];
 
 /** All messages of a group have one order. */
 export const messagesClaim: Claim = { from: "m", to: null, writes: true };

@@ -155,6 +155,8 @@ export interface PendingWrites {
   readonly mayMove: boolean;
   /** Present if all have this `Claim.rule`. */
   readonly rule?: number | undefined;
+  /** None of them touches the leases that the claim `settles`. */
+  readonly keepsLeases?: boolean;
 }
 
 /** What a command would do in one group. Computing it changes nothing. */

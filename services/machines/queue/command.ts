@@ -66,6 +66,8 @@ export const opPostponeJobs = 18;
 export const opTrimKeeping = 19;
 export const opRestoreRows = 20;
 export const opSeekV3 = 21;
+/** See letters.ts. */
+export const opReplay = 24;
 /** See schedules.ts. */
 export const opSchedule = 28;
 export const opUnschedule = 29;

@@ -151,6 +151,7 @@ function restoreRow({ state: { rows, consumers }, logs, log, jobs, position }: T
     // The first follows from the ids, and attempts start anew after a restore.
     case "offsets":
     case "reasons":
+    case "endings":
       return;
     case "schedules":
       return restoreSchedule(rows, row);

@@ -10,7 +10,7 @@ import type { LogMachine } from "../log/machine.ts";
 import { logOutcomes, type Offsets } from "../log/outcome.ts";
 import type { Reader } from "../../memory/bytes.ts";
 import { Hash } from "../../memory/hash.ts";
-import { type Claim, logUpdateClaim } from "../parking/claims.ts";
+import type { Claim } from "../parking/claims.ts";
 import { badRequest, type Machine, type Outcomes } from "../machine.ts";
 import type { ItemLoader } from "../restore.ts";
 import type { Items } from "../snapshot.ts";
@@ -18,6 +18,8 @@ import type { Content } from "../../memory/content.ts";
 import { orderedKey } from "../../memory/packed_map.ts";
 import { readRecord, type StoredRecord } from "../log/tail_run.ts";
 import { appendDelayed, delay, delaysAfter, postpone } from "./bounded_delays.ts";
+import { queueClaims } from "./claims.ts";
+import { replayLetters } from "./letters.ts";
 import * as command from "./command.ts";
 import { type Due, readDues, type Timing } from "./command.ts";
 import { type Consumer, delayedMax, openMax, type QueueStats } from "./consumer.ts";
@@ -62,6 +64,7 @@ export type { DispositionResult, LeasedRecord, QueueResult, Running, TooManyDela
 const handlers: Readonly<Record<number, (target: Target, reader: Reader) => QueueResult>> = {
   [command.opAppendJobs]: appendJobs,
   [command.opCancel]: cancelJob,
+  [command.opReplay]: replayLetters,
   [command.opSchedule]: schedule,
   [command.opUnschedule]: unschedule,
   [command.opSlot]: appendSlot,
@@ -108,14 +111,7 @@ export class QueueMachine implements Machine {
   }
 
   claims(_position: Position, reader: Reader): readonly Claim[] {
-    const op = reader.u8();
-    const logs = [reader.binary(reader.u8())];
-    if (op === command.opSettle || op === command.opSettleV2 || op === command.opSettleV3) {
-      reader.skip(reader.u8());
-      const deadLetters = reader.binary(reader.u8());
-      if (deadLetters !== "" && deadLetters !== logs[0]) logs.push(deadLetters);
-    }
-    return logs.map(logUpdateClaim);
+    return queueClaims(reader);
   }
 
   #apply(op: number, position: Position, reader: Reader, log: string): QueueResult {

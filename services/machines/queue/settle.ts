@@ -1,9 +1,12 @@
 /** Applies the settlement of jobs. */
 import type { Reader } from "../../memory/bytes.ts";
 import { orderedKey } from "../../memory/packed_map.ts";
+import { plainName } from "../log/command.ts";
 import { badRequest } from "../machine.ts";
 import { deadLettersOf, type Disposition, opSettle, opSettleV3, readDisposition } from "./command.ts";
 import type { Consumer } from "./consumer.ts";
+import { endedOtherwise, noteEnding } from "./endings.ts";
+import { countLetter } from "./letters.ts";
 import type { DispositionResult, QueueResult, Target } from "./result.ts";
 import { consumerKey } from "./state.ts";
 import { tableOf } from "./tables.ts";
@@ -42,14 +45,16 @@ export function settle(target: Target, reader: Reader, name: string, op: number)
  * in back-off is no longer open, so it leaves room for others.
  */
 export function applyDisposition(
-  { state, logs, log, jobs, position }: Target,
+  target: Target,
   { op, name, consumer, deadLetterLog }: Settling,
   disposition: Disposition,
 ): DispositionResult {
+  const { state, logs, log, jobs, position } = target;
   const { offset, lease } = disposition;
   const [now, isV2] = [position.major, op !== opSettle];
   if (lease < consumer.since) return "lost";
   const open = consumer.open.get(offset) ?? jobs.waiting(name, consumer, offset);
+  if (open === undefined && endedOtherwise(target, name, disposition)) return "lost";
   // Already finished. This may be a retry after a lost response.
   if (open === undefined) return offset < consumer.next && disposition.kind !== "extend" ? "fine" : "lost";
   if (open.lease !== lease) return "lost";
@@ -57,6 +62,7 @@ export function applyDisposition(
   switch (disposition.kind) {
     case "done":
       jobs.end(name, consumer, offset);
+      if (op === opSettleV3) noteEnding(target, name, disposition, tries);
       consumer.done++;
       return "fine";
     case "fail":
@@ -67,6 +73,12 @@ export function applyDisposition(
       }
       jobs.end(name, consumer, offset);
       consumer.failed++;
+      if (op !== opSettleV3) return "fine";
+      noteEnding(target, name, disposition, tries);
+      if (deadLetterLog !== "") {
+        const first = logs.extent(deadLetterLog).next - deadLettersOf(disposition).length;
+        countLetter(target, name, plainName(deadLetterLog), first);
+      }
       return "fine";
     case "release":
       if (isV2 && open.isBack) return "fine";

@@ -41,6 +41,10 @@ const layouts = {
   waiting: { code: 16, isOfConsumer: true, isByOffset: true, numbers: 4, isTimed: true },
   /** The body is the last error of an unfinished job, in UTF-8. */
   reasons: { code: 17, isOfConsumer: true, isByOffset: true, numbers: 0 },
+  /** See endings.ts. The last two numbers are the lease that ended the job, and 1 if it failed. */
+  endings: { code: 18, isOfConsumer: true, isByOffset: true, numbers: 4, isTimed: true },
+  /** By the name of a dead-letter log; see letters.ts. */
+  letters: { code: 19, isOfConsumer: true, numbers: 4 },
 } as const satisfies Record<string, Layout>;
 
 export type TableKind = keyof typeof layouts;

@@ -2,6 +2,7 @@
 import { comparePositions, type Position } from "../../../core/position.ts";
 import type { PendingWrites } from "../parking/parked.ts";
 import type { Operation } from "./command.ts";
+import { isOnLog } from "./kinds.ts";
 import { roundedBelow } from "./numbers.ts";
 import { ruleNames, rules } from "./updates.ts";
 
@@ -20,18 +21,23 @@ export interface Current {
  * operations before it in its transaction.
  */
 export function passesAfter(
-  { since, change, hasFractions, mayMove, rule }: PendingWrites,
+  { since, change, hasFractions, mayMove, rule, keepsLeases }: PendingWrites,
   operation: Operation,
   earlier: readonly Operation[],
   current: Current,
 ): boolean | null {
-  if (mayMove || operation.kind === "append" && change === Infinity) return null;
+  if (mayMove || isOnLog(operation) && change === Infinity) return null;
   if (current.isElsewhere(operation)) return false;
   switch (operation.kind) {
     case "put":
     case "delete":
     case "append":
+    case "enqueue":
+    case "cancel":
       return true;
+    case "done":
+      // An earlier take cannot end a lease that outlasts this command. Dead-lettering also accepts one that has expired.
+      return keepsLeases && operation.failures === "" && current.passes(operation) || null;
     case "number": {
       const before = current.numberOf(operation);
       if (before === null) return null;

@@ -37,6 +37,8 @@
  * and kind 11:
  *
  *   add with bounds 24: from (length u16 · text) · to (length u16 · text)
+ *
+ * Level 5 adds the operations on jobs, kinds 25 to 27: see job_command.ts.
  */
 import type { GroupId, Micros } from "../../../core/ids.ts";
 import { formatPosition, type Position } from "../../../core/position.ts";
@@ -46,6 +48,8 @@ import { headerBytes } from "../command.ts";
 import type { KeyRange } from "../keys.ts";
 import { boundsBytes, readBounds, writeBounds } from "../kv/command.ts";
 import { actionBytes, type EtcdAction, readAction, writeAction } from "./etcd_action.ts";
+import { jobBytes, jobCodes, type JobOperation, readJob, writeJob } from "./job_command.ts";
+import { isOnJob } from "./kinds.ts";
 import { headBytes, type KnownHead, readHead, type RuleName, ruleNames, writeHead } from "./updates.ts";
 
 /** A number that the proposer read from an entry, with its version. */
@@ -109,6 +113,7 @@ export type Operation =
     }
     | { readonly kind: "etcd"; readonly action: EtcdAction; readonly known: KnownHead | null }
     | { readonly kind: "append"; readonly content: Content }
+    | JobOperation
     /** With `bytesMax`, the transaction is refused if all its reads together exceed that. */
     | { readonly kind: "get"; readonly bytesMax?: number }
     | {
@@ -178,6 +183,7 @@ function extensionBytes(operation: Operation): number {
 
 function sizeOf(operation: Operation): number {
   const head = 7 + operation.key.length;
+  if (isOnJob(operation)) return head + jobBytes(operation);
   switch (operation.kind) {
     case "check":
       return head + 1 + (operation.version === null ? 0 : positionBytes);
@@ -212,7 +218,14 @@ function contentBytes({ type, bytes }: Content): number {
 }
 
 function write(writer: Writer, operation: Operation): void {
-  const { kind, number, group, key } = operation;
+  const { number, group, key } = operation;
+  if (isOnJob(operation)) {
+    return writeJob(
+      writer.u8(jobCodes[operation.kind]).u16(number).u16(group).u16(key.length).binary(key),
+      operation,
+    );
+  }
+  const { kind } = operation;
   const index = extensionBytes(operation) === 0 ? kinds.indexOf(kind) : kinds.lastIndexOf(kind);
   const code = "bounds" in operation ? boundedAddCode : "keepTtl" in operation ? putKeepingTtl : index + 1;
   writer.u8(code).u16(number).u16(group).u16(key.length).binary(key);
@@ -294,12 +307,19 @@ export function readTxn(reader: Reader, position?: Position): readonly Operation
   const operations: Operation[] = [];
   for (let i = 0; i < count && reader.ok; i++) {
     const code = reader.u8();
+    if (code >= jobCodes.done) {
+      const head = { number: reader.u16(), group: reader.u16(), key: reader.binary(reader.u16()) };
+      const job = readJob(reader, code);
+      if (job === null) return null;
+      operations.push({ ...head, ...job });
+      continue;
+    }
     const operation = read(
       reader,
       code === boundedAddCode || code === putKeepingTtl ? "put" : kinds[code - 1],
     );
     if (operation === null) return null;
-    const whole = kinds.indexOf(operation.kind) === code - 1
+    const whole = kinds.indexOf(operation.kind as typeof kinds[number]) === code - 1
       ? operation
       : extended(reader, code, operation, position);
     operations.push(code === boundedAddCode ? { ...whole, bounds: readBounds(reader) } as Operation : whole);
@@ -326,7 +346,7 @@ function extended(
   return { ...operation as Operation & { kind: "get" | "list" }, bytesMax: reader.u32() };
 }
 
-function read(reader: Reader, kind: Operation["kind"] | undefined): Operation | null {
+function read(reader: Reader, kind: typeof kinds[number] | undefined): Operation | null {
   const number = reader.u16();
   const group = reader.u16();
   const key = reader.binary(reader.u16());

@@ -11,10 +11,19 @@ import { contains } from "../keys.ts";
 import type { KvMachine, KvPage } from "../kv/machine.ts";
 import type { Stored } from "../kv/outcome.ts";
 import type { Content } from "../../memory/content.ts";
-import { type Claim, keyClaim, keysOf, logUpdateClaim, rangeClaim } from "../parking/claims.ts";
+import {
+  type Claim,
+  keyClaim,
+  keysOf,
+  leaseKeepingClaim,
+  logUpdateClaim,
+  rangeClaim,
+} from "../parking/claims.ts";
 import type { CommitVote, Draft, Drafted } from "../parking/parked.ts";
 import type { Operation } from "./command.ts";
+import { isOnLog } from "./kinds.ts";
 import { type Computed, numberContent } from "./counters.ts";
+import { draftNameOf, settled } from "./jobs.ts";
 import type { Done } from "./machine.ts";
 import { deletedCount } from "./ranges.ts";
 import { isRead } from "./reads.ts";
@@ -36,7 +45,8 @@ export function claimsOf(operations: readonly Operation[]): readonly Claim[] {
   }
   return operations.map((operation) => {
     const { kind, key } = operation;
-    if (kind === "append") return logUpdateClaim(key);
+    if (kind === "done") return { ...logUpdateClaim(key), settles: [operation.offset] };
+    if (isOnLog(operation)) return leaseKeepingClaim(key);
     if (kind === "number") {
       return { from: keyClaim(key).from, to: null, writes: true, adds: Math.abs(operation.value) };
     }
@@ -66,6 +76,7 @@ export interface DryRunContext {
   countedBy(operation: NumberOperation): Counted;
   updatedBy(operation: Operation & { readonly kind: "update" }): Content;
   nextOf(log: string): number;
+  isWaiting(log: string, id: string): boolean;
 }
 
 /**
@@ -76,7 +87,7 @@ export function dryRun(
   version: Position,
   operations: readonly Operation[],
   claims: readonly Claim[],
-  { kv, draft, loadsValues, countedBy, updatedBy, nextOf }: DryRunContext,
+  { kv, draft, loadsValues, countedBy, updatedBy, nextOf, isWaiting }: DryRunContext,
 ): { readonly done: readonly Done[] } & Required<Pick<CommitVote, "changes" | "erased">> {
   const changes = new Map<string, Drafted>();
   const erased: Claim[] = [];
@@ -138,10 +149,24 @@ export function dryRun(
         done.push(countedDone(operation, { value, deadline }));
         break;
       }
+      case "done":
+        changes.set(draftNameOf(operation), { version: null });
+        done.push(settled);
+        break;
+      case "cancel": {
+        const last = operations.slice(0, index).findLast((one) =>
+          one.key === key &&
+          (one.kind === "enqueue" ? one.timing.id : one.kind === "cancel" && one.id) === operation.id
+        );
+        const existed = last === undefined ? isWaiting(key, operation.id) : last.kind === "enqueue";
+        done.push({ kind: "delete", number, existed });
+        break;
+      }
+      case "enqueue":
       case "append": {
         const offset = changes.get(name)?.next ?? nextOf(key);
         changes.set(name, { next: offset + 1 });
-        done.push({ kind, number, offset });
+        done.push({ kind: "append", number, offset });
         break;
       }
       case "get":

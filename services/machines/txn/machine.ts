@@ -16,12 +16,15 @@ import { RepeatedPositions } from "../multicast/repeats.ts";
 import type { Claim } from "../parking/claims.ts";
 import type { CertainVote, CommitVote, Draft, PendingWrites } from "../parking/parked.ts";
 import { type BadRequest, badRequest, type Machine, type Memo, type Outcomes } from "../machine.ts";
+import type { QueueMachine } from "../queue/machine.ts";
 import type { Loader } from "../restore.ts";
 import type { Items } from "../snapshot.ts";
 import { type Operation, type RangePart, readTxn } from "./command.ts";
 import { type Current, passesAfter } from "./certain_vote.ts";
 import { asHead, asNumber, type Computed, Counters, numberContent, readTrimCounters } from "./counters.ts";
 import { EtcdOperations } from "./etcd.ts";
+import { endJob, holdsJob, readsWaitingJobs, settled } from "./jobs.ts";
+import { isOnLog } from "./kinds.ts";
 import { combine, combineRounding } from "./numbers.ts";
 import { coversRange, failedRange, isOutOfBounds, movedKey } from "./ranges.ts";
 import { isRead, ReadBudget, readLimitOf } from "./reads.ts";
@@ -35,6 +38,7 @@ export type Done =
   & { readonly number: number }
   & (
     | { readonly kind: "put" }
+    | { readonly kind: "settled" }
     | { readonly kind: "delete"; readonly existed: boolean }
     | { readonly kind: "erase"; readonly deleted: number; readonly part?: RangePart }
     | { readonly kind: "number"; readonly value: number; readonly deadline?: Micros }
@@ -74,6 +78,7 @@ export class TxnMachine implements Machine {
   readonly etcd: EtcdOperations;
   /** Null if the logs of the group are in another replica. */
   readonly #logs: LogMachine | null;
+  readonly #queues: QueueMachine | null;
   readonly #decider: TxnDecider;
   /** Multi-group transactions that had no effect. */
   readonly refused: RepeatedPositions;
@@ -85,6 +90,8 @@ export class TxnMachine implements Machine {
     readonly home: GroupId;
     readonly kv: KvMachine;
     readonly logs: LogMachine | null;
+    /** Those of `logs`. */
+    readonly queues?: QueueMachine | null;
     readonly decider: TxnDecider;
     readonly refusedMax: number;
     /** For transactions that have no limit of their own. It changes no state, so nodes may differ in it. */
@@ -94,6 +101,7 @@ export class TxnMachine implements Machine {
     this.kv = options.kv;
     this.etcd = new EtcdOperations(options.kv, () => this.#counters);
     this.#logs = options.logs;
+    this.#queues = options.queues ?? null;
     this.#decider = options.decider;
     this.#readBytesMax = options.readBytesMax;
     this.refused = new RepeatedPositions(options.refusedMax);
@@ -153,6 +161,7 @@ export class TxnMachine implements Machine {
     if (draft !== null && own.some((one) => isRead(one) || coversRange(one) || one.key === counterKey)) {
       return null;
     }
+    if (draft !== null && own.some(readsWaitingJobs)) return null;
     const rejection = this.validate(position, own, draft);
     if (rejection !== null) return { isYes: false, result: rejection };
     const budget = new ReadBudget(bytesMax ?? this.#readBytesMax);
@@ -165,6 +174,7 @@ export class TxnMachine implements Machine {
       countedBy: (operation) => this.#number(position, operation, draft) as Counted,
       updatedBy: (operation) => this.#updated(operation, draft) as Content,
       nextOf: (log) => this.#logs!.nextIn(draft, log),
+      isWaiting: (log, id) => this.#queues!.jobs(log).isCancellable(id, position.major),
     });
     const result: TxnResult = fits ? { kind: "done", done } : { kind: "done", done, unread: true };
     if (bytesMax === null) return { isYes: true, result, changes, erased };
@@ -240,9 +250,12 @@ export class TxnMachine implements Machine {
     let rejection: Rejection | null = null;
     for (const operation of operations) {
       const { kind, key, number } = operation;
-      if (kind === "append") {
+      if (isOnLog(operation)) {
         const refusal = this.#logs === null ? { kind: "gone" } as const : this.#logs.refusal(key);
         if (refusal !== null) return refusal;
+        if (kind === "done" && !holdsJob(this.#queues!, position, operation, draft)) {
+          failed.push({ check: number, version: null });
+        }
         continue;
       }
       if (movedKey(this.kv, operation) !== null || isOutOfBounds(operation)) return { kind: "moved" };
@@ -352,6 +365,21 @@ export class TxnMachine implements Machine {
       }
       case "append":
         return { kind, number, offset: this.#logs!.appendAt(position, key, [operation.content])!.first };
+      case "enqueue": {
+        const { first } = this.#queues!.appendAt(position, key, operation.content, operation.timing)!;
+        return { kind: "append", number, offset: first };
+      }
+      case "cancel": {
+        const existed = this.#queues!.change(
+          position,
+          key,
+          ({ jobs }) => jobs.cancel(operation.id, position.major),
+        );
+        return { kind: "delete", number, existed };
+      }
+      case "done":
+        endJob(this.#queues!, position, operation);
+        return settled;
       case "get":
         return { kind, number, entry: handled(kv.read(key)) };
       case "list": {

@@ -75,6 +75,7 @@ const rows: [name: string, call: (service: Service) => unknown, ...needs: string
     "consume log l",
     "append log f",
   ],
+  ["log.replay", (s) => log(s).replay("c"), "consume log l"],
   ["consumer.seek", (s) => consumer(s).seek(0, { failures: "f" } as object), "consume log l"],
   ["consumer.forget", (s) => consumer(s).forget(), "consume log l"],
   ["consumer.info", (s) => consumer(s).info(), "read log l"],
@@ -96,6 +97,13 @@ const rows: [name: string, call: (service: Service) => unknown, ...needs: string
   ],
   ["commit list", (s) => s.txn().list("p/").add("q/", "v").commit(), "read p/..p0", "write q/0..q/g"],
   ["commit increment", (s) => s.txn().increment("j").sum("k", 1).commit(), "write j", "write k"],
+  ["commit done", (s) => s.txn().done({ log: "l", consumer: "c", id: "0-1-1" }).commit(), "consume log l"],
+  [
+    "commit cancel",
+    (s) => s.txn().cancel("l", "i").append("m", "v", { id: "i" }).commit(),
+    "append log l",
+    "append log m",
+  ],
   ["commit min", (s) => s.txn().min("j", 1).max("k", 1).commit(), "write j", "write k"],
   [
     "commit append",

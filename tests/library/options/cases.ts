@@ -270,6 +270,9 @@ const own: Record<string, Case> = {
     await s.call({ fail: [s.job.id], failures: `${s.name}-dead` });
     expect((await s.node.log(`${s.name}-dead`).info()).next).toBe(1);
   },
+  "log.replay limit": leaves(() => ({ limit: 1 }), { waiting: 1, deadLetters: 2 }),
+  "log.replay discard": leaves(() => ({ discard: true }), { waiting: 0, deadLetters: 0 }),
+  "log.replay failures": leaves(() => ({ failures: "unused" }), { waiting: 0, deadLetters: 3 }),
   "consumer.seek unfinished": leaves(() => ({ unfinished: [0] }), { waiting: 2 }),
   "consumer.seek delays": leaves(() => ({ delays: [{ offset: 0, untilMs: Date.now() + minuteMs }] }), {
     delayed: 1,

@@ -38,6 +38,7 @@ const operands: Readonly<Record<string, (scene: Scene) => unknown[]>> = {
   "log.delay": () => [[{ offset: 0, untilMs: Date.now() + 60_000 }]],
   "log.cancel": () => ["id"],
   "log.restoreJobs": () => [new Uint8Array(0)],
+  "log.replay": () => ["w"],
   "log.consume": () => ["w"],
   "consumer.seek": () => [2],
   append: ({ name }) => [[name], ["9"]],
@@ -85,6 +86,11 @@ export class Scene {
         await this.cluster.at("acceptor").log(this.name).schedule("s", { everyMs: yearMs }, "1");
       }
       this.version = (await this.log.appendAll(["1", "2", "3"])).position;
+      if (label === "log.replay") {
+        await this.consumer.settle({
+          fail: (await this.consumer.take({ limit: 3 })).jobs.map(({ id }) => id),
+        });
+      }
       if (label === "consumer.settle") this.job = (await this.consumer.take()).jobs[0]!;
     } else {
       const txn = this.node.txn();

@@ -5,7 +5,14 @@
 import { expect, test } from "bun:test";
 import type { Position } from "../../../core/position.ts";
 import { defaultServiceLimits } from "../../../services/limits.ts";
-import { headerBytes, kvService, logService, stamp, txnService } from "../../../services/machines/command.ts";
+import {
+  headerBytes,
+  kvService,
+  logService,
+  queueService,
+  stamp,
+  txnService,
+} from "../../../services/machines/command.ts";
 import { IdempotencyTables } from "../../../services/machines/idempotency/tables.ts";
 import * as kvCommand from "../../../services/machines/kv/command.ts";
 import { KvMachine } from "../../../services/machines/kv/machine.ts";
@@ -16,6 +23,8 @@ import { keyClaim } from "../../../services/machines/parking/claims.ts";
 import { encodeResolve } from "../../../services/machines/parking/command.ts";
 import type { CertainVote, Parked } from "../../../services/machines/parking/parked.ts";
 import { Parking } from "../../../services/machines/parking/parking.ts";
+import * as queue from "../../../services/machines/queue/command.ts";
+import { QueueMachine } from "../../../services/machines/queue/machine.ts";
 import { encodeTxn, type Operation } from "../../../services/machines/txn/command.ts";
 import { TxnMachine } from "../../../services/machines/txn/machine.ts";
 import { ReadBudget, readLimitOf } from "../../../services/machines/txn/reads.ts";
@@ -29,6 +38,7 @@ const rareOperands = [0.1, -0.25, 1e-9, 4e11, 2 ** 37, 2 ** 52, -(2 ** 52), 2 **
 class Group {
   readonly kv = new KvMachine();
   readonly parking: Parking;
+  readonly queues: QueueMachine;
   /** The votes with results, by the timestamp of their command. */
   readonly votes = new Map<number, CertainVote>();
   readonly machines;
@@ -40,6 +50,7 @@ class Group {
       home: 1,
       kv,
       logs,
+      queues: this.queues = new QueueMachine(logs),
       decider: {
         of: (position, operations) =>
           txn.validate(position, operations) ??
@@ -51,7 +62,7 @@ class Group {
       refusedMax: 100,
       readBytesMax: 1_000,
     });
-    this.machines = [kv, logs, null, null, txn];
+    this.machines = [kv, logs, null, null, txn, this.queues];
     const parking = this.parking = new Parking({
       home: 1,
       limits: defaultServiceLimits,
@@ -180,9 +191,47 @@ function orderAny(prng: Prng, group: Group, hasUpdates: boolean): void {
   group.order(kvService, bytes, false);
 }
 
+/** Everything that begins or ends a lease. */
+function orderOnJobs(prng: Prng, group: Group): void {
+  const open = [...group.queues.consumer("l", "w")?.open ?? []];
+  const [offset, { lease }] = open.length === 0 ? [0, { lease: 0 }] : prng.pick(open);
+  const [head, id] = [{ number: 0, group: 1, key: "l" }, prng.pick(keys)];
+  if (prng.chance(0.65)) {
+    const done: Operation = {
+      ...head,
+      kind: "done",
+      consumer: "w",
+      offset,
+      lease,
+      failures: prng.pick(["", "", "f"]),
+    };
+    const enqueue: Operation = {
+      ...head,
+      kind: "enqueue",
+      content: drawContent(prng),
+      timing: { micros: 0, due: 0, id },
+    };
+    const operation = prng.pick<Operation>([done, done, done, enqueue, enqueue, {
+      ...head,
+      kind: "cancel",
+      id,
+    }]);
+    return group.order(txnService, encodeTxn([operation]), prng.chance(0.8));
+  }
+  const kind = prng.pick(["done", "retry", "extend", "release"] as const);
+  const bytes = prng.chance(0.05)
+    ? queue.encodeSeek("l", "w", { offset: 0 }, [])
+    : prng.chance(0.6)
+    ? queue.encodeTake("l", "w", { limit: 3, leaseMicros: prng.pick([8, 60]), triesMax: 0 })
+    : queue.encodeSettle("l", "w", "", [
+      kind === "done" || kind === "release" ? { kind, offset, lease } : { kind, offset, lease, micros: 1 },
+    ], queue.opSettleV3);
+  group.order(queueService, bytes, false);
+}
+
 test("a certain vote is the vote after the earlier decisions, whichever they are", () => {
   const early = { yes: 0, no: 0 };
-  for (let seed = 1; seed <= 60; seed++) {
+  for (let seed = 1; seed <= 120; seed++) {
     const [prng, group] = [new Prng(seed), new Group()];
     const { parking } = group;
     const certain = new Map<number, CertainVote>();
@@ -197,7 +246,8 @@ test("a certain vote is the vote after the earlier decisions, whichever they are
         if (parked.vote === null) early[vote.isYes ? "yes" : "no"]++;
       }
       if (step < 200 && prng.int(8) >= open.length) {
-        orderAny(prng, group, seed > 40);
+        if (seed > 60) orderOnJobs(prng, group);
+        else orderAny(prng, group, seed > 40);
         continue;
       }
       const parked = prng.pick(open.filter(({ position }) => certain.has(position.major)));

@@ -51,6 +51,7 @@ test("workers of one consumer share the records across nodes, and another consum
     done: 3,
     retried: 0,
     failed: 0,
+    deadLetters: 0,
     needed: 1,
     position,
   });

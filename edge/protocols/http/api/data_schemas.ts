@@ -267,6 +267,11 @@ export const dataSchemas = {
   JobsRestored: object({ missing: count("Jobs whose records have been trimmed."), position }),
   Delayed: object({ position }),
   Settled: object({ lost: nameList, position }, "`lost`: the jobs that were not settled."),
+  Replayed: object({
+    count: count("The dead letters that were replayed or discarded."),
+    skipped: count("Those without content, or of a deleted log with the same name."),
+    position,
+  }),
   Sought: object({ next: count("The first offset not yet delivered to the consumer."), position }),
   AppendedToLogs: object({ results: { type: "array", items: object(extent) }, position }),
   Committed: object({

@@ -124,6 +124,7 @@ export const examples: Readonly<Partial<Record<SchemaName, Readonly<Record<strin
   JobsRestored: { missing: 0, position },
   Delayed: { position },
   Settled: { lost: [], position },
+  Replayed: { count: 3, skipped: 0, position },
   Sought: { next: 7, position },
   AppendedToLogs: { results: [{ log: "audit", first: 1, next: 2 }], position: later },
   Committed: {

@@ -18,8 +18,8 @@ export const txnDescription: Operation = {
   summary: "Commit a transaction over keys and logs",
   details: "If all `checks` pass, all `ops` are applied atomically at one position; otherwise none is. " +
     "A check specifies the entry's expected version (null: it must not exist) or value, " +
-    "or a `range` that must be unchanged `since` a position. " +
-    "Each operation has one of the fields `put`, `add`, `delete`, `deleteRange`, `sum`, `min`, `max`, `append`, `get` and `list`, " +
+    "or a `range` that must be unchanged `since` a position. One with `done` acknowledges a job, whose lease must still run. " +
+    "Each operation has one of the fields `put`, `add`, `delete`, `deleteRange`, `sum`, `min`, `max`, `append`, `cancel`, `get` and `list`, " +
     "with a key, a prefix, a range or a log. Binary keys go into `key64`, `put64` and so on, as base64url. " +
     "All reads together may return 16 MiB and 100 000 entries; beyond that, nothing is written. " +
     "A transaction that reads takes no idempotency key. The same in CBOR has `bytes` in place of `json` and `base64`.",
@@ -40,6 +40,9 @@ export const txnDescription: Operation = {
               pattern: positionPattern,
               description: "The check also fails if a TTL has been extended after this position.",
             },
+            "done?": { type: "string", description: "The id of a job, from `take`." },
+            "log?": { type: "string", description: "With `done`: the job's log." },
+            "consumer?": { type: "string", description: "With `done`: the job's consumer." },
             "version?": { type: ["string", "null"] },
             ...newValue,
           }),
@@ -56,6 +59,19 @@ export const txnDescription: Operation = {
             "deleteRange?": object({ ...bounds, "everything?": { const: true } }),
             "append?": { type: "string", description: "The name of a log, which must exist." },
             ...newValue,
+            "delay?": {
+              type: ["number", "string"],
+              description: "With `append`: how long consumers wait for it, in seconds or as `10m`.",
+            },
+            "dueAt?": {
+              type: ["integer", "string"],
+              description: "With `append`: until when they wait, in Unix milliseconds or RFC 3339.",
+            },
+            "cancel?": { type: "string", description: "The name of a log." },
+            "id?": {
+              type: "string",
+              description: "With `append` and `cancel`: the waiting job to replace or drop.",
+            },
             "ttl?": {
               ...number,
               description:

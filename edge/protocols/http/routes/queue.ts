@@ -133,6 +133,26 @@ export const queueRoutes: Routes = {
       "curl -s -X POST localhost:4100/v1/logs/audit/consumers/mailer/take | grep -o '[0-9]*-[0-9a-z]*-[0-9]*')\"",
     serve: settle,
   }),
+  "POST /v1/logs/{log}/consumers/{consumer}/replay": route({
+    id: "replayDeadLetters",
+    summary: "Make a consumer's dead letters its jobs again",
+    runs: logOperations.replay,
+    details:
+      "They keep their offsets, and no other consumer gets them. Each is replayed once, so repeat the request after an error.",
+    query: {
+      limit: parameter.number("At most this many, the oldest first; all by default.", 100, 1),
+      discard: parameter.flag(
+        "Give them up instead. They stay in their log, but are no longer counted or replayed.",
+      ),
+      failures: parameter.text("Only those in this dead-letter log.", "audit-failed"),
+    },
+    refuses: refuses("each dead letter is replayed only once"),
+    answers: { 200: { description: "They are replayed or discarded.", body: { json: "Replayed" } } },
+    errors: ["not-found"],
+    curl: "curl -X POST localhost:4100/v1/logs/audit/consumers/mailer/replay",
+    serve: async (call) =>
+      call.answer(await call.log.replay(call.consumer.name, { ...call.options, ...call.given })),
+  }),
   "POST /v1/logs/{log}/consumers/{consumer}/seek": route({
     id: "moveConsumer",
     summary: "Move a consumer to an offset",

@@ -6,6 +6,7 @@ import { type KeyRange, parseBounds } from "../../../../services/machines/keys.t
 import { carillonOperations } from "../../../../services/operations/carillon.ts";
 import { outcomeData } from "../../../formats/documents.ts";
 import {
+  describeFailure,
   type ParsedTxn,
   snapshotOfJson,
   txnOfCbor,
@@ -73,9 +74,7 @@ function parseRanges(ranges: readonly KeyBounds[]): KeyRange[] {
 
 function checkFailed(result: TxnResult & { readonly ok: false }, steps: ParsedTxn): Reply {
   const { failed, position } = result;
-  const told = failed.map(({ check, version }) =>
-    `check ${check} found ${version === null ? "no entry" : `version ${version}`}`
-  );
+  const told = failed.map(describeFailure);
   const shown = told.length > 3 ? [...told.slice(0, 3), `${told.length - 3} more failed`] : told;
   const why = shown.join(", ") + valueCheckAdvice(result, steps);
   const error = new CarillonError("check-failed", `Cannot commit a transaction: ${why}`, {
