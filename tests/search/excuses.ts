@@ -186,6 +186,11 @@ export const excuses = {
     page: "reference/lost-history.md",
     sentence: "can leave clients that have seen writes which no longer exist.",
   },
+  "async-dead-letter": {
+    covers: "With `async`, a job may have several dead letters, or one besides its effect.",
+    page: "building/queues.md",
+    sentence: "With `async` durability, such dead-lettering is at-least-once instead of atomic.",
+  },
   "struck-workload": {
     covers:
       "From a loss on, a workload that relates all its data is not judged if some of that is in a struck group (work/footprints.ts).",

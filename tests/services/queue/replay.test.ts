@@ -1,5 +1,6 @@
 /** What becomes of a job after it was dead-lettered: late settlements, and replays. */
 import { expect, test } from "bun:test";
+import { join } from "node:path";
 import type { Consumer, Settlement } from "../../../services/api.ts";
 import { failure } from "../../harness/failure.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
@@ -128,4 +129,20 @@ test("a job has its effect or a dead letter in another group, never both", async
   expect((await consumer.info()).deadLetters).toBe(failed.length);
   await log.replay("w");
   expect((await take()).map(({ offset }) => offset)).toEqual(failed);
+});
+
+test("a restored consumer replays only the letters that were left", async () => {
+  await using scene = await startQueue("embedded", "eu1", { durability: "sync" });
+  const { cluster, carillon, log, consumer, take, texts } = scene;
+  await log.appendAll(["a", "b", "c"]);
+  await failAll(consumer);
+  await log.replay("w", { limit: 1 });
+  await consumer.settle({ done: [(await take())[0]!.id] });
+  await log.trim(2);
+  const file = join(cluster.directory("eu1"), "../backup");
+  expect(await cluster.carillon("eu1", ["backup", "save", file])).toMatchObject({ code: 0 });
+  for (const name of ["jobs", "jobs-failed"]) await carillon.log(name).delete();
+  expect(await cluster.carillon("eu1", ["backup", "restore", file])).toMatchObject({ code: 0 });
+  expect([await consumer.info(), await log.replay("w"), await texts()])
+    .toMatchObject([{ deadLetters: 2 }, { count: 2, skipped: 0 }, ["b", "c"]]);
 });

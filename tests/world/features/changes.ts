@@ -19,7 +19,7 @@ export const secondShard = "g1.2";
 /** The logs of the clients in work/. */
 const selections: readonly LogSelection[] = [
   ...["first-", "second-", "saved-", "f", "a/bank/"].map((prefix) => ({ prefix })),
-  ...["first-g1", "second-g2", "queue", "fleeting", "saved-ledger"].map((name) => ({ name })),
+  ...["first-g1", "second-g2", "queue", "jobs", "fleeting", "saved-ledger"].map((name) => ({ name })),
 ];
 
 export const changes: readonly Feature[] = [

@@ -31,6 +31,7 @@ const kinds: readonly Feature[] = [
   workload("catalog", 0.08, [3, 6]),
   workload("backups", 0.25, [1, 2], appendsInTransactions),
   workload("queues", 0.1, [2, 4], timed),
+  workload("jobs", 0.06, [2, 3], { ...appendsInTransactions, favours: ["log-moves", "skew"] }),
   workload("log-deletions", 0.08, [2, 3]),
   workload("expiry", 0.1, [2, 3], timed),
   workload("durations", 0.03, [1, 1], {

@@ -32,6 +32,7 @@ export const footprints: Readonly<Partial<Record<Kind, Footprint>>> = {
   "catalog": { data: "everywhere", oracles: ["catalog"] },
   "backups": { data: "everywhere", oracles: ["backup"] },
   "queues": { data: "everywhere", oracles: ["queue"] },
+  "jobs": { data: "everywhere", oracles: ["jobs"] },
   "log-deletions": { data: "everywhere", oracles: ["log-deletion"] },
   "durations": { data: "everywhere", oracles: ["durations"] },
   "placements": { data: "everywhere", oracles: ["erasure", "placement"] },

@@ -22,6 +22,7 @@ import { footprints, strikesKind } from "./footprints.ts";
 import { FullRestore } from "./full_restore.ts";
 import { History } from "./history.ts";
 import { LogDeletions } from "./log_deletions.ts";
+import { Jobs } from "./jobs.ts";
 import { Keys } from "./keys.ts";
 import type { Kit, Users } from "./kit.ts";
 import { Lists } from "./lists.ts";
@@ -73,6 +74,7 @@ const kinds = {
   "catalog": (kit: Kit): Users => new CatalogUsers(kit),
   "backups": (kit: Kit): Users => new Backups(kit),
   "queues": (kit: Kit): Users => new Queues(kit),
+  "jobs": (kit: Kit): Users => new Jobs(kit),
   "log-deletions": (kit: Kit): Users => new LogDeletions(kit),
   "expiry": (kit: Kit): Users => new ExpiringEntries(kit),
   "durations": (kit: Kit): Users => new Durations(kit),

@@ -1,0 +1,307 @@
+/**
+ * Real workers that acknowledge their jobs in transactions, and are killed, or paused beyond their leases. Each job has its
+ * effect once, or a dead letter instead, and a schedule makes at most one job for each slot.
+ */
+import { CarillonError } from "../../../core/errors.ts";
+import type { Millis } from "../../../core/ids.ts";
+import type * as api from "../../../services/api.ts";
+import { Activities } from "../../../services/call/activities.ts";
+import { work } from "../../../services/queue/worker.ts";
+import { Mortal } from "../../harness/mortal.ts";
+import { excused } from "../../search/excusing.ts";
+import { demand } from "../../sim/oracle/violation.ts";
+import type { Expected } from "../check/errors.ts";
+import type { Client } from "../client.ts";
+import { homesOf } from "../features/feature.ts";
+import type { Api } from "../fronts.ts";
+import { outsideClock } from "../runtime.ts";
+import type { Kit, Users } from "./kit.ts";
+
+/** Moves select the two logs separately. */
+const [log, failures, consumer] = ["jobs", "failed-jobs", "workers"];
+/** More would only cost time. */
+const jobsMax = 40;
+
+type Call<T> = (carillon: api.Jobs & Api, options: api.CallOptions) => Promise<T>;
+
+export class Jobs implements Users {
+  readonly finishesFirst = true;
+  readonly #kit: Kit;
+  readonly #group: string;
+  /** Then every job must have its effect in the end. */
+  readonly #replays: boolean;
+  #made = 0;
+  /** A declaration without a response may be applied at any time. */
+  #isDeclaring = false;
+  #finished: Promise<void> | null = null;
+
+  constructor(kit: Kit) {
+    const prng = kit.prng.split("jobs");
+    this.#kit = kit;
+    this.#group = prng.pick(homesOf(kit.world.plan.topology));
+    this.#replays = prng.chance(0.4) && kit.world.plan.durability !== "async";
+  }
+
+  begin(count: number): Promise<void>[] {
+    const producer = this.#kit.client("producer of jobs");
+    const created = this.#create(producer);
+    return [
+      created.then(() => this.#produce(producer)),
+      ...Array.from(
+        { length: count },
+        (_, at) => created.then(() => this.#supervise(this.#kit.client(`job worker ${at + 1}`))),
+      ),
+    ];
+  }
+
+  finish(client: Client): Promise<void> {
+    return this.#finished ??= this.#audit(client);
+  }
+
+  check(): void {}
+
+  async #create(client: Client): Promise<void> {
+    const isWanted = (): boolean => !client.closing || client.pinned;
+    while (isWanted() && !this.#kit.world.upgrade.isOver) await client.pause(100);
+    for (const name of [failures, log]) {
+      const settings = { group: this.#group, consumers: name === log ? [consumer] : [] };
+      while (
+        isWanted() &&
+        !(await ask(client, (one, options) => one.log(name).create({ ...options, ...settings }))).ok
+      ) {
+        await client.pause(20);
+      }
+    }
+  }
+
+  async #produce(client: Client): Promise<void> {
+    const { prng } = client;
+    for (; !client.closing; await client.pause(Math.max(50, this.#kit.thinkMs))) {
+      if (this.#replays && prng.chance(0.2)) await this.#replay(client);
+      if (this.#made >= jobsMax) continue;
+      this.#made += 2;
+      await ask(
+        client,
+        (one, options) =>
+          one.txn().sum(prng.pick(["a-orders", "z-orders"])).append(log, "now")
+            .append(log, "later", { delayMs: prng.between(1, 300) }).commit(options),
+      );
+    }
+  }
+
+  async #replay(client: Client): Promise<void> {
+    const reply = await ask(client, (one, options) => one.log(log).replay(consumer, options));
+    if (reply.ok && reply.value.count > 0) this.#count("replays");
+  }
+
+  async #supervise(client: Client): Promise<void> {
+    const { prng } = client;
+    const { loop } = this.#kit.world;
+    while (!client.closing) {
+      const declared = await ask(
+        client,
+        (one, options) => one.log(log).schedule("tick", { everyMs: 1_000 }, "slot", options),
+      );
+      this.#isDeclaring ||= !declared.ok;
+      const leaseMs = prng.pick([150, 400, 1_200]);
+      const process = new Process(this.#kit, client);
+      const { platform } = process.life;
+      const queue: Pick<api.Consumer, "take" | "settle"> = {
+        take: ({ signal: _, ...wanted } = {}) =>
+          process.call((one, options) =>
+            one.log(log).consumer(consumer).take({ ...wanted, ...options, waitMs: 0, waitOnly: false })
+          ).then(async (taken) => {
+            if (taken.jobs.length === 0) await client.pause(100);
+            return taken;
+          }),
+        settle: (settlement) =>
+          process.call((one, options) =>
+            one.log(log).consumer(consumer).settle({ ...settlement, ...options })
+          ),
+      };
+      const handle = async (job: api.RunningJob): Promise<void> => {
+        if (prng.chance(0.2)) throw new Error("the receiver is down");
+        if (prng.chance(0.15)) process.pause(leaseMs * prng.range(0.8, 2.5));
+        // A program may also repeat its transaction, or give up on it.
+        const commits = Promise.all(
+          Array.from(
+            { length: prng.pick([1, 1, 2]) },
+            () => process.call(this.#effect([job]), ["check-failed"]),
+          ),
+        );
+        if (prng.chance(0.1)) await Promise.all([commits, job.fail("it takes too long")]);
+        else await commits;
+      };
+      work(queue, log, handle, {
+        concurrency: prng.between(1, 3),
+        leaseMs,
+        maxTries: prng.between(2, 3),
+        failures,
+        backoff: { firstMs: 30 },
+        onError: ({ message }) => this.#kit.world.say(() => `${client.name} reports: ${message}`),
+      }, { platform, mono: platform.clock.mono, activities: new Activities(), isClosed: false });
+      while (process.life.isAlive && !client.closing) await loop.sleep(50);
+      this.#count("workers killed");
+      await process.kill();
+    }
+    await this.#unschedule(client);
+  }
+
+  /** Also after a loss, which skips `finish`: replicas cannot converge while a schedule runs. */
+  async #unschedule(client: Client): Promise<void> {
+    const { world } = this.#kit;
+    const remove = async (): Promise<boolean> => {
+      const reply = await ask(client, async (one, options) => {
+        const isDeclared = (await one.log(log).schedules(options)).length > 0;
+        return isDeclared && await one.log(log).unschedule("tick", options);
+      }, ["not-found"]);
+      return reply.ok || reply.code === "not-found";
+    };
+    if (!world.upgrade.isOver) return;
+    while (!await remove()) await client.pause(50);
+    if (!this.#isDeclaring) return;
+    this.#isDeclaring = false;
+    (async () => {
+      while (await world.loop.sleep(3_000), !world.work.finished) await remove();
+    })().catch((error) => world.loop.fail(error));
+  }
+
+  #effect(jobs: readonly api.Job[]): Call<void> {
+    return (one, options) =>
+      one.transact((tx) => {
+        for (const job of jobs) {
+          tx.increment(keyOf(job));
+          tx.done(job);
+        }
+      }, options).catch((error) => {
+        if (error.code === "check-failed") this.#count("refused acknowledgements");
+        throw error;
+      });
+  }
+
+  async #audit(client: Client): Promise<void> {
+    await this.#create(client);
+    const records = await readAll(client, log);
+    for (;; await client.pause(100)) {
+      if (this.#replays) await this.#replay(client);
+      const { jobs } = await insist(
+        client,
+        (one, options) =>
+          one.log(log).consumer(consumer).take({ ...options, limit: 100, leaseMs: 5_000, maxTries: 0 }),
+      );
+      if (jobs.length > 0) await ask(client, this.#effect(jobs), ["check-failed"]);
+      const info = await insist(client, (one, options) => one.log(log).consumer(consumer).info(options));
+      if (info.needed >= records.length && !(this.#replays && info.deadLetters! > 0)) break;
+    }
+    const letters = (await readAll(client, failures)).map((letter) =>
+      letter.json<{ offset: number }>().offset
+    );
+    const entries = await insist(client, (one, options) => one.kv.getMany(records.map(keyOf), options));
+    const slots = new Set<number | undefined>();
+    for (const record of records) {
+      const { offset, appendedAtMs } = record;
+      const effects = entries[offset]?.json<number>() ?? 0;
+      const dead = this.#replays ? 0 : letters.filter((one) => one === offset).length;
+      const isRepeated = (): boolean =>
+        dead > 0 && effects <= 1 && this.#kit.world.plan.durability === "async" &&
+        excused("async-dead-letter");
+      demand(
+        effects + dead === 1 || isRepeated(),
+        "jobs",
+        () => `job ${offset} has ${effects} effects and ${dead} dead letters`,
+      );
+      this.#count(effects === 1 ? "effects" : "dead letters");
+      if (record.text() !== "slot") continue;
+      demand(
+        !slots.has(appendedAtMs),
+        "jobs",
+        () => `job ${offset} is the second of the slot ${appendedAtMs}`,
+      );
+      slots.add(appendedAtMs);
+      this.#count("slots");
+    }
+  }
+
+  #count(event: string): void {
+    this.#kit.world.coverage.add(`jobs: ${event}`);
+  }
+}
+
+/** A worker's process. While it is paused, its timers, requests and responses wait. */
+class Process {
+  readonly life: Mortal;
+  readonly #kit: Kit;
+  readonly #client: Client;
+  readonly #calls = new Set<Promise<unknown>>();
+  #resumed: Promise<void> = Promise.resolve();
+
+  constructor(kit: Kit, client: Client) {
+    const clock = outsideClock(kit.world.loop);
+    const after = (ms: Millis, callback: () => void): () => void => {
+      let isCancelled = false;
+      clock.after(ms, () => void this.#resumed.then(() => isCancelled || callback()));
+      return () => isCancelled = true;
+    };
+    this.life = new Mortal(
+      { clock: { ...clock, after }, entropy: () => client.prng.next() },
+      client.prng.between(10, 80),
+    );
+    this.#kit = kit;
+    this.#client = client;
+  }
+
+  pause(ms: Millis): void {
+    this.#kit.world.coverage.add("jobs: workers paused");
+    this.#resumed = this.#kit.world.loop.sleep(ms);
+  }
+
+  /** Resolves when its requests have ended. */
+  async kill(): Promise<void> {
+    this.life.kill();
+    await Promise.all(this.#calls);
+  }
+
+  async call<T>(call: Call<T>, expects?: Expected): Promise<T> {
+    await this.#step();
+    const asked = ask(this.#client, call, expects);
+    // The worker would take a violation for a failed request.
+    this.#calls.add(asked.catch((error) => this.#kit.world.loop.fail(error)));
+    const reply = await asked;
+    await this.#step();
+    if (reply.ok) return reply.value;
+    throw reply.error ??
+      new CarillonError("unreachable", "no response", { retryable: true, outcome: reply.outcome });
+  }
+
+  async #step(): Promise<void> {
+    await this.#resumed;
+    if (!this.life.step()) await new Promise(() => {});
+  }
+}
+
+/** Half of the effects are in another group than the queue, if there are several. */
+function keyOf({ offset }: api.LogRecord): string {
+  return `${offset % 4 < 2 ? "a" : "z"}-job-${offset}`;
+}
+
+function ask<T>(client: Client, call: Call<T>, expects?: Expected) {
+  return client.ask((one) => call(one as api.Jobs & Api, { timeoutMs: client.timeoutMs }), expects);
+}
+
+async function insist<T>(client: Client, call: Call<T>): Promise<T> {
+  for (;; await client.pause(20)) {
+    const reply = await ask(client, call);
+    if (reply.ok) return reply.value;
+  }
+}
+
+async function readAll(client: Client, name: string): Promise<api.LogRecord[]> {
+  for (const all: api.LogRecord[] = [];;) {
+    const { records } = await insist(
+      client,
+      (one, options) => one.log(name).read({ ...options, from: all.length }),
+    );
+    if (records.length === 0) return all;
+    all.push(...records);
+  }
+}
