@@ -4,6 +4,7 @@ import { formatPosition } from "../../core/position.ts";
 import type { ConsumerInfo } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import type { Found } from "../log/find.ts";
+import { countCancelled } from "../machines/queue/cancelled.ts";
 import type { Consumer } from "../machines/queue/consumer.ts";
 import type { QueueMachine } from "../machines/queue/machine.ts";
 import { offsetOf, tableOf } from "../machines/queue/tables.ts";
@@ -71,7 +72,9 @@ function unreached(
   const [{ rows }, { next }] = [queues, machine.extent(name)];
   if (from >= next) return { waiting: 0, delayed: 0, oldest: Infinity };
   const count = (kind: "delays" | "cancelled", to: number): number =>
-    rows.count(tableOf(name, kind), orderedKey(from), orderedKey(to));
+    kind === "cancelled"
+      ? countCancelled(rows, name, from, to)
+      : rows.count(tableOf(name, kind), orderedKey(from), orderedKey(to));
   const delays = tableOf(name, "delays");
   let [delayed, oldest, visited] = [count("delays", next), Infinity, 0];
   for (const { key, numbers: [due = 0] } of rows.byDue(delays)) {

@@ -10,6 +10,8 @@
  *   deleted 2
  *   retention 3: as in catalog_items.ts
  *   queue 4:     a piece of the queue's state; see queue/transfer.ts
+ *   rows 5:      a piece of its tables; see queue/row_copy.ts. Command level 5, like the next
+ *   draft 6:     the same, from before the hand-over
  */
 import type { GroupId } from "../../../core/ids.ts";
 import type { Position } from "../../../core/position.ts";
@@ -37,7 +39,7 @@ export const opRememberScoped = 11;
 /** Command level 4. */
 export const opAssign = 12;
 
-export const itemKinds = { records: 1, deleted: 2, retention: 3, queue: 4 } as const;
+export const itemKinds = { records: 1, deleted: 2, retention: 3, queue: 4, rows: 5, draft: 6 } as const;
 
 export interface MovingLog {
   /** The stored name. */
@@ -116,6 +118,10 @@ export function retentionItem(name: string, retention: Retention | null): Uint8A
   return writeRetention(item(itemKinds.retention, name, retentionBytes), retention ?? {}).out;
 }
 
-export function queueItem(name: string, piece: Uint8Array): Uint8Array {
-  return item(itemKinds.queue, name, piece.byteLength).bytes(piece).out;
+export function queueItem(
+  name: string,
+  piece: Uint8Array,
+  kind: "queue" | "rows" | "draft" = "queue",
+): Uint8Array {
+  return item(itemKinds[kind], name, piece.byteLength).bytes(piece).out;
 }

@@ -23,6 +23,8 @@ export interface Batch {
   readonly other: GroupId;
   readonly epoch: number;
   readonly logs: readonly MovingLog[];
+  /** In the target: the logs that have got final rows, and take no more drafts. */
+  readonly sealed?: readonly string[];
 }
 
 /** Kept for every log that has moved from or to this group. */

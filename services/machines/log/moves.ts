@@ -11,7 +11,8 @@
  * target deletes its copies (`discard`).
  *
  * Records never change, and the rest is copied only when it is final. So all steps are idempotent, and several nodes may
- * drive a move at the same time.
+ * drive a move at the same time. Only a queue's rows, which may be many, are also sent in step 1, as drafts. The first final rows of a
+ * log seal it against late drafts, so a copy that has been verified stays right. A log that is not sealed has no rows.
  */
 import type { GroupId } from "../../../core/ids.ts";
 import { comparePositions, type Position } from "../../../core/position.ts";
@@ -76,7 +77,11 @@ export interface MovesView {
 export interface MovedMachines {
   readonly logs: LogMachine;
   readonly retentions: Retentions;
-  readonly queues: { adopt(position: Position, log: string, piece: Reader): boolean };
+  readonly queues: {
+    adopt(position: Position, log: string, piece: Reader): boolean;
+    adoptRows(log: string, piece: Reader): boolean;
+    readonly rows: { clear(log: string): void };
+  };
   readonly adopted: AdoptedRecords;
 }
 
@@ -164,7 +169,7 @@ export class LogMoves implements Machine {
     // Positions must keep increasing within a log, and leases are timestamps.
     if (comparePositions(position, step.after) <= 0) return { kind: "early" };
     if (op === command.opOwn) return this.#own(number, batch);
-    if (op === command.opCopy) return this.#copy(position, batch, reader);
+    if (op === command.opCopy) return this.#copy(position, number, batch, reader);
     this.#machines.adopted.take(reader);
     return applied;
   }
@@ -197,10 +202,14 @@ export class LogMoves implements Machine {
     return this.hasReached(name, moves + 1);
   }
 
-  #copy(position: Position, batch: Batch, reader: Reader): LogMoveResult {
+  #copy(position: Position, number: number, batch: Batch, reader: Reader): LogMoveResult {
     while (!reader.done) {
       const [kind, name, size] = [reader.u8(), reader.binary(reader.u8()), reader.u32()];
       if (!reader.ok || size > reader.left || this.#batchOf.get(name) !== batch) return badRequest;
+      const { sealed = [] } = batch;
+      if (kind === command.itemKinds.rows && !sealed.includes(name)) {
+        this.#set(number, batch = { ...batch, sealed: [...sealed, name] });
+      }
       const { bytes, at, left } = reader;
       if (!this.#adopt(position, kind, name, reader.reset(bytes, at, at + size))) return badRequest;
       reader.reset(bytes, at + size, at + left);
@@ -223,9 +232,22 @@ export class LogMoves implements Machine {
         return item.done;
       case command.itemKinds.queue:
         return queues.adopt(position, name, item);
+      case command.itemKinds.rows:
+        return queues.adoptRows(name, item);
+      case command.itemKinds.draft:
+        return !this.#takesDrafts(name) || queues.adoptRows(name, item);
       default:
         return false;
     }
+  }
+
+  #takesDrafts(name: string): boolean {
+    const batch = this.#batchOf.get(name);
+    return batch?.stage === "incoming" && batch.sealed?.includes(name) !== true;
+  }
+
+  #dropDrafts(name: string): void {
+    if (this.#takesDrafts(name)) this.#machines.queues.rows.clear(name);
   }
 
   #copies({ logs }: Batch): LogMoveResult {
@@ -239,6 +261,7 @@ export class LogMoves implements Machine {
   }
 
   #own(number: number, batch: Batch): LogMoveResult {
+    for (const { name } of batch.logs) this.#dropDrafts(name);
     for (const { name, moves } of batch.logs) this.#state.residences.set(name, { moves: moves + 1 });
     this.#set(number, null);
     return this.#finish(number, applied);
@@ -282,6 +305,7 @@ export class LogMoves implements Machine {
       if (other === 0) residences.set(name, { moves });
       else this.#leave({ logs: [log], other }, 0);
       if (batch !== undefined) {
+        this.#dropDrafts(name);
         const rest = batch.logs.filter((one) => one.name !== name);
         this.#set(number, rest.length === 0 ? null : { ...batch, logs: rest });
         this.#finish(number, applied);

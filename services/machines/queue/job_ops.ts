@@ -4,6 +4,7 @@ import { orderedKey } from "../../memory/packed_map.ts";
 import type { Offsets } from "../log/outcome.ts";
 import { readRecord } from "../log/tail_run.ts";
 import { badRequest } from "../machine.ts";
+import { cancelledIn, setCancelled } from "./cancelled.ts";
 import { readDues, readTiming, type Timing } from "./command.ts";
 import { encodeKept, isRecord } from "./kept.ts";
 import type { QueueResult, Target } from "./result.ts";
@@ -122,7 +123,11 @@ export function restoreRows(target: Target, reader: Reader): QueueResult {
   const rows = readRows(reader, target.log);
   if (rows === null || rows.some(({ kind, body }) => kind === "kept" && !isRecord(body))) return badRequest;
   const { next } = target.logs.extent(target.log);
-  if (rows.some(({ kind, key }) => tableLayouts[kind].isByOffset && offsetOf(key) >= next)) {
+  if (
+    rows.some(({ kind, key }) =>
+      tableLayouts[kind].isByOffset && kind !== "cancelled" && offsetOf(key) >= next
+    )
+  ) {
     return { kind: "past-tail", next };
   }
   for (const row of rows) restoreRow(target, row);
@@ -130,7 +135,7 @@ export function restoreRows(target: Target, reader: Reader): QueueResult {
 }
 
 function restoreRow({ state: { rows, consumers }, logs, log, jobs, position }: Target, row: WholeRow): void {
-  const [offset, now, { first }] = [offsetOf(row.key), position.major, logs.extent(log)];
+  const [offset, now, { first, next }] = [offsetOf(row.key), position.major, logs.extent(log)];
   const consumer = consumers.get(consumerKey(log, row.consumer));
   if (row.consumer !== "" && consumer === undefined) return;
   switch (row.kind) {
@@ -156,9 +161,7 @@ function restoreRow({ state: { rows, consumers }, logs, log, jobs, position }: T
     case "schedules":
       return restoreSchedule(rows, row);
     case "cancelled":
-      if (offset < first) return;
-      rows.delete(tableOf(log, "delays"), row.key);
-      break;
+      return setCancelled(rows, log, cancelledIn(row).filter((one) => one >= first && one < next));
     case "kept":
       if (!jobs.isGone(offset)) return;
       // Like every restored record, it gets a position of this cluster.

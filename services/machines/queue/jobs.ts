@@ -9,6 +9,7 @@ import type { Micros } from "../../../core/ids.ts";
 import { orderedKey } from "../../memory/packed_map.ts";
 import type { Extent } from "../log/outcome.ts";
 import type { StoredRecord } from "../log/tail_run.ts";
+import { isCancelled, setCancelled, uncancelledUntil } from "./cancelled.ts";
 import type { Consumer, Open } from "./consumer.ts";
 import { encodeKept } from "./kept.ts";
 import type { QueueRows } from "./rows.ts";
@@ -60,11 +61,11 @@ export class Jobs {
 
   /** When a consumer that reaches the record may get it: 0 without a delay, and Infinity if it was cancelled. */
   dueOf(offset: number): Micros {
-    return this.#get("delays", offset)?.numbers[0] ?? (this.#get("cancelled", offset) ? Infinity : 0);
+    return this.#get("delays", offset)?.numbers[0] ?? (this.#isCancelled(offset) ? Infinity : 0);
   }
 
   delay(offset: number, due: Micros, begun: Micros): void {
-    if (this.#get("cancelled", offset) !== undefined) return;
+    if (this.#isCancelled(offset)) return;
     this.#rows.set(this.#table("delays"), orderedKey(offset), [due, begun]);
   }
 
@@ -74,6 +75,10 @@ export class Jobs {
     for (const { key, numbers } of this.#rows.byDue(table)) {
       if (numbers[0]! > now || limit-- === 0) return;
       this.#rows.delete(table, key);
+      // Without a consumer, the job still waits for the first one.
+      if (this.#get("ids", offsetOf(key)) && !consumersOf(this.#state, this.#log).next().done) {
+        this.collect(offsetOf(key));
+      }
     }
   }
 
@@ -104,7 +109,7 @@ export class Jobs {
       this.#leave(name, offset);
     }
     this.#delete("delays", offset);
-    if (offset >= this.#extent.first) this.#rows.set(this.#table("cancelled"), orderedKey(offset));
+    if (offset >= this.#extent.first) setCancelled(this.#rows, this.#log, [offset]);
     this.#dropId(offset);
     this.collect(offset);
     return true;
@@ -153,7 +158,7 @@ export class Jobs {
   plainUntil(name: string, from: number): number {
     return Math.min(
       this.firstIn("delays", from),
-      this.firstIn("cancelled", from),
+      uncancelledUntil(this.#rows, this.#log, from),
       this.firstIn("waiting", from, name),
     );
   }
@@ -162,7 +167,7 @@ export class Jobs {
   reach(name: string, offset: number, now: Micros): boolean {
     this.#leave(name, offset);
     const [due = 0, begun = 0] = this.#get("delays", offset)?.numbers ?? [];
-    if (due <= now) return this.#get("cancelled", offset) === undefined;
+    if (due <= now) return !this.#isCancelled(offset);
     this.wait(name, offset, { due, lease: 0, tries: 0 }, begun);
     return false;
   }
@@ -183,6 +188,18 @@ export class Jobs {
     this.#delete("kept", offset);
     // A consumer that is created later would still get a delayed record.
     if (this.#get("delays", offset) === undefined) this.#dropId(offset);
+  }
+
+  /** Advances a consumer that skips the records before `to` past those with ids, and frees these. Returns false if it has to be repeated. */
+  skipIds(consumer: Consumer, to: number, spared?: ReadonlySet<number>): boolean {
+    let steps = rowsPerStep;
+    for (const { key } of this.#rows.entries(this.#table("ids"), orderedKey(consumer.next), orderedKey(to))) {
+      if (spared?.has(offsetOf(key))) continue;
+      if (steps-- === 0) return false;
+      consumer.next = offsetOf(key) + 1;
+      this.collect(offsetOf(key));
+    }
+    return true;
   }
 
   /**
@@ -247,6 +264,10 @@ export class Jobs {
       }
     }
     return [...dues].sort(([a], [b]) => a - b);
+  }
+
+  #isCancelled(offset: number): boolean {
+    return offset >= this.#extent.first && isCancelled(this.#rows, this.#log, offset);
   }
 
   #trimmedTables(): readonly Table[] {

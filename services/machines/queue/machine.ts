@@ -35,13 +35,14 @@ import {
 } from "./job_ops.ts";
 import { Jobs } from "./jobs.ts";
 import type { QueueResult, Running, Target } from "./result.ts";
+import { adoptRows } from "./row_copy.ts";
 import type { QueueRows } from "./rows.ts";
 import { appendSlot, schedule, unschedule } from "./schedules.ts";
 import { settle } from "./settle.ts";
 import { tableOf } from "./tables.ts";
 import { ensureConsumer, roomOf, take } from "./take.ts";
 import { bytesOf, ConsumersLoader, sectionOf } from "./snapshot.ts";
-import { itemsOf, mergePiece, piecesOf, rowPiecesOf } from "./transfer.ts";
+import { itemsOf, mergePiece, piecesOf } from "./transfer.ts";
 import { lazyItems } from "../log/lazy_items.ts";
 import type { DataFiles } from "../store/data_files.ts";
 import { consumerKey, consumersOf, delayedIn, queueNames, QueueState, type QueuesView } from "./state.ts";
@@ -290,17 +291,17 @@ export class QueueMachine implements Machine {
     return itemsOf(this.#state, log);
   }
 
-  /** The rest of the queue, also for `adopt`. These pieces do not depend on each other. */
-  rowPieces(log: string): AsyncIterable<Uint8Array> {
-    return rowPiecesOf(this.#state, log);
+  /** Like `adopt`, for a piece of `RowCopy`. */
+  adoptRows(log: string, piece: Reader): boolean {
+    const isValid = adoptRows(this.rows, log, piece);
+    this.onSchedule();
+    return isValid;
   }
 
   /** Returns false if the piece is malformed. */
   adopt(position: Position, log: string, piece: Reader): boolean {
     this.#state.lastLease = position.major;
-    const isValid = mergePiece(this.#state, log, piece);
-    this.onSchedule();
-    return isValid;
+    return mergePiece(this.#state, log, piece);
   }
 
   /** Totals over all consumers. */
@@ -377,9 +378,8 @@ export class QueueMachine implements Machine {
     if (!reader.done) return badRequest;
     if (this.#logs.isDeleted(log)) return { kind: "gone" };
     const consumer = this.#state.consumers.edit(consumerKey(log, name));
-    if (
-      consumer !== undefined && !jobs.restart(name, consumer, this.#logs.extent(log).next, position.major)
-    ) {
+    const { next } = this.#logs.extent(log);
+    if (consumer && !(jobs.skipIds(consumer, next) && jobs.restart(name, consumer, next, position.major))) {
       return { kind: "partial" };
     }
     this.rows.clear(log, name);
@@ -401,14 +401,17 @@ export class QueueMachine implements Machine {
     const delays = delaysAfter(this.#state, log, now);
     const wanted = Math.max(0, isTail ? next - from : from);
     this.#state.lastLease = now;
-    consumer.next = Math.max(first, wanted);
+    const resumed = Math.max(first, wanted);
     const kept = new Map(
       unfinished.filter(([offset]) =>
-        offset < consumer.next && !jobs.isGone(offset) && jobs.dueOf(offset) < Infinity
+        offset < resumed && !jobs.isGone(offset) && jobs.dueOf(offset) < Infinity
       ),
     );
+    const spared = new Set(kept.keys());
+    if (!jobs.skipIds(consumer, resumed, spared)) return { kind: "partial" };
+    consumer.next = resumed;
     if (!this.rows.has(log)) consumer.clear();
-    else if (!jobs.restart(name, consumer, wanted, now, new Set(kept.keys()))) return { kind: "partial" };
+    else if (!jobs.restart(name, consumer, wanted, now, spared)) return { kind: "partial" };
     for (const [offset, until] of kept) {
       consumer.delete(offset);
       this.rows.delete(tableOf(log, "waiting", name), orderedKey(offset));

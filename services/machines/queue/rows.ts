@@ -29,8 +29,17 @@ export interface ItemSource {
   item(address: number): Uint8Array | Promise<Uint8Array>;
 }
 
-const pageRows = 1_000;
-const pageBytes = 256 << 10;
+/** The rows of a log that have been set or deleted. It is no part of the replicated state. */
+export interface RowChanges {
+  readonly log: string;
+  /** Each is a `tableKey`, followed by the row's key. */
+  readonly keys: Set<string>;
+  /** Whole tables have been deleted too. */
+  isIncomplete: boolean;
+}
+
+export const pageRows = 1_000;
+export const pageBytes: number = 256 << 10;
 const noBytes = new Uint8Array(0);
 const writer = new Writer(0);
 
@@ -153,6 +162,7 @@ export class QueueRows extends RowsView {
   readonly #byDue = new PackedMap();
   /** The table of each kind that was last used. A command asks for the same ones for each job, and most are empty. */
   readonly #recent = new Map<TableKind, { readonly table: Table; readonly summary: Row | undefined }>();
+  readonly #tracked = new Set<RowChanges>();
   #lastId = 0;
 
   constructor(files: DataFiles) {
@@ -179,6 +189,16 @@ export class QueueRows extends RowsView {
     return new RowsView(this.#tables.view(), this.#rows.view());
   }
 
+  track(log: string): RowChanges {
+    const changes = { log, keys: new Set<string>(), isIncomplete: false };
+    this.#tracked.add(changes);
+    return changes;
+  }
+
+  untrack(changes: RowChanges): void {
+    this.#tracked.delete(changes);
+  }
+
   /** It may read the disk, so `apply` cannot use it. */
   body({ address }: StoredRow): Promise<Uint8Array> {
     return bodyOf(this.source, address);
@@ -190,12 +210,14 @@ export class QueueRows extends RowsView {
     const address = files.add(rowHeadBytes(table, row) + body.byteLength);
     writeRowHead(writer.reset(files.bytes, files.at), table, row).bytes(body);
     this.#put(table, row, address);
+    this.#note(table, key);
   }
 
   delete(table: Table, key: string): QueueRow | undefined {
     const summary = this.summary(table);
     const packed = summary && this.#rows.delete(orderedKey(summary[0]!) + key);
     if (packed === undefined) return undefined;
+    this.#note(table, key);
     const row = unpack(key, packed);
     const rest = this.#without(table, summary!, row);
     this.#store(table, rest[1] === 0 ? undefined : rest);
@@ -210,6 +232,7 @@ export class QueueRows extends RowsView {
         for (const row of this.entries(table)) this.#byDue.delete(indexKey(table, id, row)!);
       }
       this.#store(table, undefined);
+      for (const changes of this.#tracked) changes.isIncomplete ||= changes.log === log;
       this.#rows.deleteRange(...rangeOf(id), (row) => this.#files.free(row[0]!));
       this.#byDue.deleteRange(...rangeOf(id), () => {});
     }
@@ -267,6 +290,11 @@ export class QueueRows extends RowsView {
     const summary = super.summary(table);
     this.#recent.set(table.kind, { table, summary });
     return summary;
+  }
+
+  #note(table: Table, key: string): void {
+    if (this.#tracked.size === 0) return;
+    for (const { log, keys } of this.#tracked) if (log === table.log) keys.add(tableKey(table) + key);
   }
 
   #store(table: Table, summary: Row | undefined): void {

@@ -4,6 +4,7 @@ import { sortedUnion } from "../../memory/sorted_union.ts";
 import type { Extent } from "../log/outcome.ts";
 import { orderedKey } from "../../memory/packed_map.ts";
 import type { DataFiles } from "../store/data_files.ts";
+import { countCancelled } from "./cancelled.ts";
 import type { Due } from "./command.ts";
 import type { Consumer, QueueStats } from "./consumer.ts";
 import type { OffsetHeap } from "./heap.ts";
@@ -76,7 +77,7 @@ export class QueueState implements QueuesView {
     if (!rows.has(log)) return plain;
     const waiting = tableOf(log, "waiting", name);
     return plain + rows.size(waiting) - rows.count(waiting, orderedKey(from)) -
-      rows.count(tableOf(log, "cancelled"), orderedKey(from));
+      countCancelled(rows, log, from, next);
   }
 
   /** The memory that the delayed records ahead of a consumer will take. It counts from their append, so that no take is refused for it. */

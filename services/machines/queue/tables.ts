@@ -27,8 +27,8 @@ interface Layout {
 const layouts = {
   /** Delayed records, for the consumers that have yet to reach them. */
   delays: { code: 1, isByOffset: true, numbers: 2, isTimed: true },
-  /** Records that are still in the log, and that no consumer gets any more. */
-  cancelled: { code: 2, isByOffset: true, numbers: 0 },
+  /** Records that are still in the log, and that no consumer gets any more; see cancelled.ts. */
+  cancelled: { code: 2, isByOffset: true, numbers: 16 },
   /** Unfinished records before the log's first offset. The body is the record; see kept.ts. */
   kept: { code: 3, isByOffset: true, numbers: 0 },
   /** By id: the offset of its job. */

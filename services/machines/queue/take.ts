@@ -42,14 +42,7 @@ export function take(target: Target, reader: Reader, name: string, isV2: boolean
   const hasRows = state.rows.has(log);
   if (hasRows) {
     jobs.expire(now, rowsPerStep);
-    consumer.firstDue(now);
-    // Jobs that are retried without a delay must not keep the waiting ones out.
-    jobs.openDue(
-      name,
-      consumer,
-      now,
-      Math.min(Math.max(1, limit - consumer.ready), roomOf(state, log, consumer)),
-    );
+    jobs.openDue(name, consumer, now, Math.min(limit, roomOf(state, log, consumer)));
   }
   for (let offset = consumer.firstDue(now); offset !== undefined; offset = consumer.firstDue(now)) {
     const open = consumer.open.get(offset)!;

@@ -1,6 +1,6 @@
 /**
  * The state of one queue on its way to another group. It is cut into pieces of checkpoint items (see snapshot.ts), which
- * can be merged in any order, and repeatedly. A piece that begins with 0 u32 has rows instead (tables.ts).
+ * can be merged in any order, and repeatedly. Its tables travel apart (row_copy.ts).
  */
 import { CarillonError } from "../../../core/errors.ts";
 import { type Reader, readU32, Writer } from "../../memory/bytes.ts";
@@ -9,7 +9,6 @@ import { Consumer } from "./consumer.ts";
 import { OffsetHeap } from "./heap.ts";
 import { consumerItems, ConsumersLoader, delaysItem } from "./snapshot.ts";
 import { consumerKey, consumersOf, type QueueState } from "./state.ts";
-import { encodeRows, readRows } from "./tables.ts";
 
 /** About 200 KiB. */
 const recordsPerPiece = 8_192;
@@ -40,21 +39,8 @@ export function* itemsOf(state: QueueState, log: string): Generator<Uint8Array, 
   for (const table of state.rows.tables(log)) yield state.rows.fingerprint(table);
 }
 
-export async function* rowPiecesOf({ rows }: QueueState, log: string): AsyncGenerator<Uint8Array, void> {
-  for await (const page of rows.pages(log, rows.source)) {
-    const bytes = encodeRows(page);
-    yield new Writer(4 + bytes.byteLength).u32(0).bytes(bytes).out;
-  }
-}
-
 /** Returns false, and changes nothing, if the piece is malformed. */
 export function mergePiece(state: QueueState, log: string, piece: Reader): boolean {
-  if (piece.left > 4 && readU32(piece.bytes, piece.at) === 0) {
-    piece.skip(4);
-    const rows = readRows(piece, log);
-    for (const row of rows ?? []) state.rows.set(row, row.key, row.numbers, row.text, row.body);
-    return rows !== null;
-  }
   const part = parse(piece);
   if (part === null) return false;
   const { consumers, delays } = state;

@@ -25,6 +25,7 @@ import type { LogMoveResult } from "../../machines/log/moves.ts";
 import type { Extent } from "../../machines/log/outcome.ts";
 import { tombstoneOffset } from "../../machines/log/tombstone.ts";
 import { logClaim } from "../../machines/parking/claims.ts";
+import { RowCopy } from "../../machines/queue/row_copy.ts";
 import { catalogGroup, orderInCatalog, removeFromCatalog } from "../../log/catalog_calls.ts";
 import { selectedLogs } from "./selected_logs.ts";
 import type { LogSelection } from "../../log/selection.ts";
@@ -34,10 +35,13 @@ import { beginSync, durably, type Sync } from "../../call/synced.ts";
 /** Bounds the size of a step, and the work while clients wait. */
 export const logsPerBatch = 100;
 const commandBytes = 1 << 20;
+const rowCommandBytes = 256 << 10;
 const recordsPerItem = 1_000;
 const bytesPerItem = 256 << 10;
 /** The logs are handed over once catching up takes at most this many commands, or fits into the window. */
 const lastCommands = 2;
+/** A queue whose rows change faster than they are copied must not keep its move from ending. */
+const draftsMax = 8;
 const what = "move logs";
 
 export interface LogMoveTask extends Pick<command.Step, "number" | "settled" | "epoch"> {
@@ -65,6 +69,19 @@ export class LogMover {
    * move. Throws `MoveFailure` if the copy differs or does not fit.
    */
   async move(task: LogMoveTask, signal: AbortSignal): Promise<"moved" | "over" | "cancelled"> {
+    const rowCopies = new Map<string, RowCopy>();
+    try {
+      return await this.#move(task, signal, rowCopies);
+    } finally {
+      for (const copy of rowCopies.values()) copy.close();
+    }
+  }
+
+  async #move(
+    task: LogMoveTask,
+    signal: AbortSignal,
+    rowCopies: Map<string, RowCopy>,
+  ): Promise<"moved" | "over" | "cancelled"> {
     const context = this.#context;
     assert(task.source !== task.target, "Cannot move logs: their source is their target");
     const begin = (group: GroupId): Promise<Sync> => beginSync(context, group, { signal });
@@ -84,7 +101,7 @@ export class LogMover {
     MARK: mark?.("log move: resumed after its commit", task.isCommitted === true);
     const { logs } = result;
     const hasLevel4 = await context.upgraded.supports(4, { signal });
-    const copier = new Copier(context, task, logs, signal, hasLevel4, sync);
+    const copier = new Copier(context, task, logs, signal, hasLevel4, sync, rowCopies);
     let after = start;
     if (await copier.open() && await copier.copyWhileInUse()) {
       MARK: mark?.("log move: about to hand over");
@@ -203,6 +220,8 @@ class Copier {
   readonly #idempotency: IdempotencyCopier;
   /** Null while some node runs an earlier release, which cannot hash its logs. */
   readonly #verifier: LogVerifier | null;
+  /** By log, for those of which rows have been sent. */
+  readonly #rowCopies: Map<string, RowCopy>;
   readonly #pipeline: StepPipeline;
   /** Null below command level 4, and after the first pass. Later ones have to outrun the writers. */
   #room: RoomCheck | null;
@@ -225,7 +244,9 @@ class Copier {
     signal: AbortSignal,
     hasLevel4: boolean,
     sync: Syncs,
+    rowCopies: Map<string, RowCopy>,
   ) {
+    this.#rowCopies = rowCopies;
     this.#context = context;
     this.#task = task;
     this.#logs = logs;
@@ -268,10 +289,13 @@ class Copier {
     await this.#idempotency.copy();
     const { window } = this.#pipeline;
     let isBehind: boolean;
+    let drafts = 0;
     do {
       this.#commands = 0;
       await this.#addRecords();
+      const paced = this.#room;
       this.#room = null;
+      if (drafts++ < draftsMax) await this.#addRows("draft", paced);
       await this.#flushInOrder();
       const calls = await this.#verify(this.#copied ?? []);
       isBehind = calls > 1 || this.#commands > Math.max(lastCommands, window.bytes / commandBytes);
@@ -310,10 +334,43 @@ class Copier {
   async #verify(copied: readonly Extent[] | "all"): Promise<number> {
     if (this.#verifier === null || this.#copied === null) return 0;
     const calls = await this.#verifier.compare(copied);
+    if (copied === "all") await this.#replaceDrafts(this.#verifier);
     // Copies that a power failure has taken are made again, and are no reason to cancel.
     if (this.#verifier.mismatch !== null) await this.#sync.target();
     this.#verifier.mismatch?.raise(this.#task.isCommitted === true);
     return calls;
+  }
+
+  /** A difference may be due to a late draft, or to one of another node. All rows are sent again then. */
+  async #replaceDrafts(verifier: LogVerifier): Promise<void> {
+    if (verifier.mismatch === null || verifier.hasBadRecords || !this.#context.upgraded.reached(5)) return;
+    MARK: mark?.("log move: the rows are copied again");
+    for (const { name } of this.#logs) this.#rowCopy(name).close();
+    await this.#addRows("rows");
+    await this.#flushInOrder();
+    verifier.mismatch = null;
+    await verifier.compare("all");
+  }
+
+  /** With `paced`, it leaves room for the target's other work. */
+  async #addRows(kind: "draft" | "rows", paced: RoomCheck | null = null): Promise<void> {
+    const [{ replicas, movePacer }, { source }] = [this.#context, this.#task];
+    for (const { name } of this.#logs) {
+      const { rows } = replicas.queue(source).machine;
+      if (!rows.has(name) && !this.#rowCopies.has(name)) continue;
+      if (kind === "draft" && replicas.log(source).machine.isElsewhere(name)) continue;
+      for await (const piece of this.#rowCopy(name).pieces(rows, kind === "rows")) {
+        if (this.#copied === null) return;
+        if (paced !== null) await movePacer.admit(0, piece.byteLength, paced.isTargetBusy);
+        // A row costs more to apply than its few bytes suggest.
+        await this.#add(command.queueItem(name, piece, kind), rowCommandBytes);
+      }
+    }
+  }
+
+  #rowCopy(name: string): RowCopy {
+    if (!this.#rowCopies.has(name)) this.#rowCopies.set(name, new RowCopy(name));
+    return this.#rowCopies.get(name)!;
   }
 
   async #copyState(): Promise<void> {
@@ -327,10 +384,8 @@ class Copier {
         MARK: mark?.("log move: a queue is copied");
         await this.#addInOrder(command.queueItem(name, piece));
       }
-      for await (const piece of replicas.queue(source).machine.rowPieces(name)) {
-        await this.#add(command.queueItem(name, piece));
-      }
     }
+    await this.#addRows("rows");
     await this.#flushInOrder();
     assert(this.#items.length === 0, "Cannot verify moved logs: some of their state has not been sent");
     await this.#verify("all");
@@ -382,8 +437,8 @@ class Copier {
     }
   }
 
-  async #add(item: Uint8Array): Promise<void> {
-    if (this.#bytes + item.byteLength > commandBytes) await this.#flush();
+  async #add(item: Uint8Array, bytesMax: number = commandBytes): Promise<void> {
+    if (this.#bytes + item.byteLength > bytesMax) await this.#flush();
     this.#items.push(item);
     this.#bytes += item.byteLength;
   }

@@ -67,6 +67,8 @@ const digestCall = peerCall(
 export class LogVerifier {
   /** The first difference that was found. */
   mismatch: MoveMismatch | null = null;
+  /** Records are compared only once, so such a difference would not be found again. */
+  hasBadRecords = false;
   readonly #context: Context;
   readonly #attempt: Attempt;
   readonly #names: readonly string[];
@@ -111,6 +113,7 @@ export class LogVerifier {
         // Another node has copied a trim that this one has yet to see.
         if (copy.hashes[at] === null && !isFinal) throw overtaken(what());
         if (copy.hashes[at] === hash) continue;
+        this.hasBadRecords = true;
         this.mismatch ??= new MoveMismatch(`records ${first} to ${next - 1} ${ofLog(name)}`);
       }
       if (isLast || this.mismatch !== null) return calls;

@@ -100,7 +100,7 @@ test("so does a record, a consumer, a delay or a retention limit", async () => {
     [adopting((item) => item.with(-1, 0)), 'records 0 to 2 of log "jobs" differ'],
     [withoutPiece(0), 'consumers and delays of log "jobs" differ'],
     [
-      () => spyOn(QueueMachine.prototype, "rowPieces").mockImplementationOnce(async function* () {}),
+      () => spyOn(QueueMachine.prototype, "adoptRows").mockReturnValue(true),
       'consumers and delays of log "jobs" differ',
     ],
     [() => spyOn(Retentions.prototype, "adopt").mockReturnValue(), 'retention limits of log "jobs" differ'],

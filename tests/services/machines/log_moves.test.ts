@@ -12,6 +12,8 @@ import { Retentions } from "../../../services/machines/log/retentions.ts";
 import { timeOfMajor } from "../../../services/machines/log/time.ts";
 import { logClaim } from "../../../services/machines/parking/claims.ts";
 import { QueueMachine } from "../../../services/machines/queue/machine.ts";
+import { RowCopy } from "../../../services/machines/queue/row_copy.ts";
+import { tableOf } from "../../../services/machines/queue/tables.ts";
 import { Assembler } from "../../../services/machines/restore.ts";
 import { Chunker, type Items } from "../../../services/machines/snapshot.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
@@ -62,6 +64,26 @@ test("copies may overlap, repeat and arrive out of order", () => {
     target.step(command.opCopy, {}, [item]);
   }
   expect([target.texts, target.logs.refusal("jobs")]).toEqual(["abc", { kind: "moved" }]);
+});
+
+test("a draft of a queue's rows neither replaces the final ones nor outlasts the move", async () => {
+  const [{ rows }, table] = [new Group().queues, tableOf("jobs", "offsets")];
+  const itemsOf = (kind: "draft" | "rows", offset: number): Promise<Uint8Array[]> => {
+    rows.set(table, "id", [offset]);
+    return Array.fromAsync(
+      new RowCopy("jobs").pieces(rows, true),
+      (piece) => command.queueItem("jobs", piece, kind),
+    );
+  };
+  const [draft, final] = [await itemsOf("draft", 1), await itemsOf("rows", 2)];
+  const after = (...copies: Uint8Array[][]): number | undefined => {
+    const target = new Group();
+    target.step(command.opOpen);
+    for (const items of copies) expect(target.step(command.opCopy, {}, items)).toBe("copies");
+    target.step(command.opOwn);
+    return target.queues.rows.get(table, "id")?.numbers[0];
+  };
+  expect([after(draft, final), after(final, draft), after(draft)]).toEqual([2, 2, undefined]);
 });
 
 test("the target waits until its position has passed that of the source", () => {

@@ -7,9 +7,11 @@ import { headerBytes, logService, queueService } from "../../../services/machine
 import { encodeAppend, encodeDeleteLog, encodeTrim } from "../../../services/machines/log/command.ts";
 import { LogMachine } from "../../../services/machines/log/machine.ts";
 import * as command from "../../../services/machines/queue/command.ts";
+import { countCancelled } from "../../../services/machines/queue/cancelled.ts";
 import { rowsPerStep } from "../../../services/machines/queue/jobs.ts";
 import { encodeKept } from "../../../services/machines/queue/kept.ts";
 import { QueueMachine, type QueueResult } from "../../../services/machines/queue/machine.ts";
+import { RowCopy } from "../../../services/machines/queue/row_copy.ts";
 import { encodeRows, tableOf } from "../../../services/machines/queue/tables.ts";
 import { Assembler } from "../../../services/machines/restore.ts";
 import { Chunker } from "../../../services/machines/snapshot.ts";
@@ -120,6 +122,14 @@ test("every job is delivered when it is due, until it is finished, cancelled or 
       expect(steady.apply(now, bytes, machine)).toEqual(result);
       return result;
     };
+    const [target, copy] = [new Group().queues, new RowCopy(log)];
+    const copyRows = async (isFinal: boolean): Promise<void> => {
+      const pieces = await Array.fromAsync(copy.pieces(queues.rows, isFinal));
+      for (const piece of [...pieces, ...pieces.toReversed()]) {
+        target.adoptRows(log, new Reader().reset(piece));
+      }
+      expect(target.rows.footprint(log)).toEqual(queues.rows.footprint(log));
+    };
     const cancel = (id: string): boolean => {
       const offset = ids.get(id) ?? -1;
       const dropped = [...model.values()].filter((jobs) =>
@@ -188,6 +198,7 @@ test("every job is delivered when it is due, until it is finished, cancelled or 
         }
       } else if (dice < 98) restarted.restore(now, restarted.checkpoint(now, dice < 97));
       else restarted.compact();
+      if (now % 10 === 0) await copyRows(false);
       const unfinished = [...model.values()].flatMap((one) => [...one.keys()]);
       expect(queues.stats().unfinished).toBe(unfinished.length);
       expect(queues.rows.size(tableOf(log, "kept"))).toBe(
@@ -198,11 +209,8 @@ test("every job is delivered when it is due, until it is finished, cancelled or 
       steady.queues.digest(),
       steady.queues.heldBytesOf(log),
     ]);
-    const target = new Group().queues;
-    const pieces = [...queues.pieces(log), ...await Array.fromAsync(queues.rowPieces(log))];
-    for (const piece of [...pieces, ...pieces.toReversed()]) {
-      target.adopt(at(now), log, new Reader().reset(piece));
-    }
+    await copyRows(true);
+    for (const piece of queues.pieces(log)) target.adopt(at(now), log, new Reader().reset(piece));
     expect([...target.items(log)]).toEqual([...queues.items(log)]);
     apply(encodeDeleteLog(homed), "logs");
     expect(queues.heldBytes).toBe(0);
@@ -220,6 +228,18 @@ test("a take skips a bounded number of delayed records, whose memory was counted
   expect(group.apply(4, take("a"))).not.toHaveProperty("isPartial");
   expect(group.queues.heldBytes).toBeWithin(0.7 * heldBytes, heldBytes);
   expect(group.checkpoint(4).length).toBeLessThan(1_000);
+});
+
+test("in a log without retention, replaced and skipped jobs leave less than a byte each", () => {
+  const group = new Group();
+  group.apply(1, command.encodeCreateConsumer(log, "a"));
+  for (let n = 0; n < 3_000; n++) group.apply(2 + n, append(0, 0, `id${n % 1_500}`));
+  expect(countCancelled(group.queues.rows, log, 7, 1_400)).toBe(1_393);
+  const seek = command.encodeSeek(log, "a", { last: 0 }, []);
+  expect([group.apply(4_000, seek).kind, group.apply(4_001, seek).kind]).toEqual(["partial", "sought"]);
+  expect(group.queues.heldBytes).toBeLessThan(1_000);
+  group.apply(4_002, take("new"));
+  expect(group.apply(4_003, take("new"))).toHaveProperty("records.0.offset", 1_500);
 });
 
 test("the commands and rows of level 5 keep their bytes", async () => {

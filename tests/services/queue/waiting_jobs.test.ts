@@ -1,6 +1,7 @@
 /** Jobs that wait for long: through retention, restarts, moves and backups, and with their ids. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import type { Consumer, Job, Log } from "../../../services/api.ts";
+import { RowCopy } from "../../../services/machines/queue/row_copy.ts";
 import { fra, iad, twoSites } from "../../edge/cluster/two_sites.ts";
 import type { Cluster } from "../../harness/cluster.ts";
 import { heldAtLevel } from "../../harness/held.ts";
@@ -104,6 +105,33 @@ test("a trim, a seek and the deletion of a consumer end more jobs than one comma
   expect(await consumer.forget()).toMatchObject({ existed: true });
   expect(await log.consumers()).toEqual([]);
 });
+
+test.each([false, true])(
+  "a move blocks a queue only for the rows that have changed (after a stale draft: %p)",
+  async (isStale) => {
+    await using cluster = await twoSites();
+    const log = (await cluster.client(fra)).log("jobs");
+    await log.create({ group: "fra", consumers: ["w"] });
+    await log.append("", { delayMs: yearMs, id: "a" });
+    await log.appendAll(Array(1_000).fill(""), { delayMs: yearMs });
+    await drain(log.consumer("w"));
+    const { pieces } = RowCopy.prototype;
+    let finalBytes = 0;
+    using _ = spyOn(RowCopy.prototype, "pieces").mockImplementation(
+      async function* (this: RowCopy, rows, isFinal) {
+        const all = await Array.fromAsync(pieces.call(this, rows, isFinal));
+        if (isFinal) finalBytes += Buffer.concat(all).length;
+        else await log.append("replacement", { id: "a" });
+        if (isStale && !isFinal) yield* pieces.call(this, rows, false);
+        yield* all;
+      },
+    );
+    await run(cluster, "log", "move", "iad", "jobs");
+    expect(finalBytes > 1_000).toBe(isStale);
+    expect(await drain(log.consumer("w"))).toEqual(["replacement"]);
+    expect(await log.consumer("w").info()).toMatchObject({ waiting: 1_000, delayed: 1_000 });
+  },
+);
 
 test("the oldest due job is neither a delayed nor a cancelled one", async () => {
   await using cluster = await twoSites();
