@@ -51,11 +51,11 @@ test("queues are listed in pages, under the caller's rights, and without a group
   });
 
   cluster.kill(2);
-  const [all, own] = [await client.queues(), await (await cluster.client(1, token)).queues()];
+  const [all, own] = [await client.queues(), await (await cluster.client(1, token!)).queues()];
   expect([namesOf(all), all.unavailable, namesOf(own), own.unavailable]).toEqual([["a/1 x near"], ["far"], [
     "a/1 x near",
   ], []]);
-  expect(await cluster.carillon(1, ["queue", "ls"], { env: { CARILLON_TOKEN: token } })).toMatchObject({
+  expect(await cluster.carillon(1, ["queue", "ls"], { env: { CARILLON_TOKEN: token! } })).toMatchObject({
     code: 0,
     stdout: "a/1\tx\t0\t0\t0\t0\t0\t0\t0\t\t0\n",
   });
@@ -84,7 +84,7 @@ test("overdue jobs and dead letters reach doctor and the metrics, until they are
   const { token } = await node.admin.createToken("observer", {
     grants: [{ kind: "cluster", rights: ["observe"] }],
   });
-  const { unmet } = await (await cluster.client(1, token)).admin.unmet();
+  const { unmet } = await (await cluster.client(1, token!)).admin.unmet();
   expect([unmet.length, /invoices|stuck|mailer/.test(JSON.stringify(unmet))]).toEqual([2, false]);
 
   const command = /invoices has 2 dead letters.*\tcarillon (.*)/.exec(stdout)![1]!;

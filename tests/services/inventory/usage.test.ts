@@ -105,10 +105,10 @@ test("a tenant learns nothing of a neighbour, or of logs without a grant", async
   await fill(node, "t/4/keys/", 2);
   await node.log("t/4/secret/log").create();
   const keys = { kind: "keys", prefix: "t/4/", rights: ["read"] } as const;
-  const reader = await cluster.client(1, (await node.admin.createToken("reader", { grants: [keys] })).token);
+  const reader = await cluster.client(1, (await node.admin.createToken("reader", { grants: [keys] })).token!);
   const tenant = await cluster.client(
     1,
-    (await node.admin.createToken("tenant", { grants: [keys, { ...keys, kind: "logs" }] })).token,
+    (await node.admin.createToken("tenant", { grants: [keys, { ...keys, kind: "logs" }] })).token!,
   );
   expect(await tenant.usage("t/4/")).toEqual(await node.usage("t/4/"));
   expect(await reader.usage("t/4/")).toMatchObject({ keys: 2, logs: 0, omitsLogs: true });
