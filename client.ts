@@ -137,6 +137,7 @@ export type {
   Incremented,
   Inventory,
   Job,
+  JobCalls,
   JobLog,
   JobRef,
   Jobs,

@@ -10,6 +10,7 @@ import type { CallOptions, IdempotentOptions, Value, Version } from "./api/commo
 import type { PrefixErasing } from "./api/erase.ts";
 import type { Erasing } from "./api/erasure.ts";
 import type { Inventory } from "./api/inventory.ts";
+import type { JobCalls } from "./api/jobs.ts";
 import type { Kv } from "./api/kv.ts";
 import type { Appended, Log, LogInfo, LogsOptions } from "./api/log.ts";
 import type { Placement } from "./api/placement.ts";
@@ -146,6 +147,11 @@ export type Session = Pick<
   Carillon,
   "kv" | "log" | "txn" | "transact" | "logs" | "append" | "multicast" | "sessionToken"
 >;
+
+/** What the handle that `open` returns has for jobs. */
+export interface Jobs extends JobCalls {
+  session(token?: string | null): JobCalls & Session;
+}
 
 /** Whether a write that threw was applied. Re-exported so that clients need not import `core`. */
 export type { Outcome };

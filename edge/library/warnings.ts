@@ -80,7 +80,7 @@ function checkedAdmin(admin: Admin): Admin {
   };
 }
 
-function checkedSession(carillon: api.Session): api.Jobs & api.Session & api.Purging {
+function checkedSession(carillon: api.Session): api.JobCalls & api.Session & api.Purging {
   const checker = new Checker(carillon, null);
   return {
     kv: bound(new InvokedKv(new Checker(carillon.kv, null)), kvOperations),

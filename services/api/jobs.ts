@@ -5,8 +5,8 @@ import type { Cancelled, ConsumeOptions, JobsRestored, LeasedJob } from "./queue
 import type { Replayed, ReplayOptions } from "./replay.ts";
 import type { JobTransaction } from "./txn.ts";
 
-/** What the handle that `open` returns has besides `Carillon`. */
-export interface Jobs {
+/** What the handle that `open` returns, and each of its sessions, has besides `Session`. */
+export interface JobCalls {
   log(name: string): JobLog;
   /** As `Carillon.transact`. The function can also acknowledge and cancel jobs. */
   transact<T>(body: (tx: JobTransaction) => T | Promise<T>, options?: CallOptions): Promise<T>;

@@ -1,6 +1,9 @@
 /** `log.work`, embedded and through the client. */
 import { describe, expect, spyOn, test } from "bun:test";
+import { parseTopology } from "../../core/topology.ts";
+import { withMeta } from "../../edge/cluster/document/document.ts";
 import { type CarillonError, type JobLog, open, type RunningJob } from "../../mod.ts";
+import { Cluster } from "../harness/cluster.ts";
 import { failure } from "../harness/failure.ts";
 import { startServer } from "../harness/server.ts";
 import { elapse, until } from "../harness/until.ts";
@@ -85,6 +88,26 @@ describe.each(["embedded", "client"])("%s", (through) => {
     await q.log.work("c", (job) => job.offset === 0 ? job.retry(60_000) : job.fail("invalid"), { limit: 2 })
       .stopped;
     expect(await q.info()).toMatchObject({ done: 0, delayed: 1, failed: 1 });
+  });
+
+  test("a job that a transaction has acknowledged is neither aborted nor retried", async () => {
+    await using q = await queue(through, 1);
+    const errors: string[] = [];
+    await q.log.work("c", async (job) => {
+      await q.carillon.transact((tx) => tx.done(job));
+      await busy(1_500);
+      throw new Error(`aborted: ${job.signal.aborted}`);
+    }, { leaseMs: 1_000, limit: 1, onError: ({ message }) => errors.push(message) }).stopped;
+    expect([errors, await q.info()]).toMatchObject([["aborted: false"], { done: 1, waiting: 0 }]);
+  });
+
+  test("the dead letter has the last error, although the final attempt has crashed", async () => {
+    await using q = await queue(through, 1);
+    await q.log.work("c", () => Promise.reject(new Error("no route")), { limit: 1, onError() {} }).stopped;
+    for (const _ of ["crashes", "finds it"]) {
+      await q.own.consumer("c").take({ maxTries: 2, leaseMs: 1, waitMs: 1_100 });
+    }
+    expect(await q.reasons()).toEqual([expect.stringContaining("no route")]);
   });
 
   test("a lost lease aborts the job's signal, is reported once, and the worker continues", async () => {
@@ -181,6 +204,21 @@ test.each([[100, 800], [5_000, 800], [5_000, 3_000]])(
     expect(await triesIn(q.own)).toEqual([1]);
   },
 );
+
+test("a stop that crosses the response of another node costs no attempt", async () => {
+  const groups = [{ name: "main", acceptors: ["n1"], learners: ["n1"] }];
+  const topology = withMeta(parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }], groups }));
+  await using cluster = await Cluster.start(topology, { delayMs: (from, to) => from === to ? 0 : 100 });
+  await cluster.settled();
+  const own = cluster.at(1).log("jobs");
+  await own.create({ consumers: ["c"] });
+  const worker = cluster.at(2).log("jobs").work("c", () => {});
+  await idle(3_000);
+  await own.append("job");
+  await until("it is leased", async () => (await own.consumer("c").info()).leased === 1);
+  await worker.stop();
+  expect(await triesIn(own)).toEqual([1]);
+});
 
 test("a job wakes one of twenty idle workers, and the next if that one is paused", async () => {
   let [woken, stalls] = [0, false];

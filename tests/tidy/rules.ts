@@ -165,6 +165,7 @@ const convertDates = [
   "services/api/common.ts",
   "services/api/queue.ts",
   "services/call/moment.ts",
+  "services/queue/schedule/cron.ts",
   "services/queue/times.ts",
 ];
 
