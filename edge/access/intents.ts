@@ -61,7 +61,9 @@ export function needsOf(operation: Operation, args: readonly unknown[], log = ""
       // The default dead-letter log is covered by `consume`.
       const failures = failuresIn(operation, args);
       const own = logNeed(log, right as LogRight);
-      if (operation === logOperations.schedule) return [own, logNeed(log, "append")];
+      if (operation === logOperations.schedule || operation === logOperations.restoreJobs) {
+        return [own, logNeed(log, "append")];
+      }
       return failures === undefined ? [own] : [own, logNeed(failures, "append")];
     }
     case "logs":

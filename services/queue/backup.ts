@@ -29,6 +29,7 @@ import {
 } from "../machines/queue/tables.ts";
 import { Reader } from "../memory/bytes.ts";
 import { orderedKey } from "../memory/packed_map.ts";
+import { toBase64 } from "../memory/text.ts";
 import { delayOf, stampAt } from "./delays.ts";
 
 /** Stands for the log in a page, since a restored log has another generation. */
@@ -43,6 +44,8 @@ export interface BackedUpConsumer {
   readonly unfinished: readonly number[];
   /** The unfinished records that are delayed. Absent if there are none. */
   readonly delays?: readonly Delay[];
+  /** A page with the counts of its dead letters, in base64. Earlier releases ignore it here, and would refuse a block. */
+  readonly letters?: string;
 }
 
 export interface BackedUpQueue {
@@ -73,8 +76,14 @@ export function queueOf(
     const dues = [
       ...Array.from(open, ([offset, { isBack, due }]): Due => [offset, isBack ? due : 0]),
       ...listed(queue, tableOf(log, "waiting", name)).filter(([offset]) => offset < next),
-    ];
-    return { name, next, unfinished: dues.map(([offset]) => offset), ...later(dues) };
+    ].sort(([a], [b]) => a - b);
+    return {
+      name,
+      next,
+      unfinished: dues.map(([offset]) => offset),
+      ...later(dues),
+      ...lettersOf(queue, tableOf(log, "letters", name)),
+    };
   });
   const hasJobs = [...queue.rows.tables(log)].some((table) => isPaged(table) && !isListed(queue, table));
   const delays = [...delayedIn(queue, log, first, now), ...listed(queue, tableOf(log, "delays"))];
@@ -93,7 +102,9 @@ export async function* jobPagesOf(
     ...rows[0]!.consumer !== "" && { consumer: rows[0]!.consumer },
     bytes: encodeRows(converted(rows, anyLog, (due) => unixMs(due, times))),
   });
-  for await (const page of queue.rows.pages(log, source, isPaged)) {
+  const isWanted = (table: Table): boolean =>
+    isPaged(table) && (table.kind === "waiting" || !isListed(queue, table));
+  for await (const page of queue.rows.pages(log, source, isWanted)) {
     const rows = isListed(queue, page[0]!) ? page.filter(({ key }) => offsetOf(key) < first) : page;
     if (rows.length > 0) yield pageOf(rows);
   }
@@ -140,12 +151,13 @@ export async function restoreJobs(
 
 /** The ids give the offsets, and attempts start anew after a restore. */
 function isPaged({ kind }: Table): boolean {
-  return kind !== "offsets" && kind !== "reasons";
+  return kind !== "offsets" && kind !== "reasons" && kind !== "endings";
 }
 
 /** Whether `queueOf` lists the table. */
 function isListed({ rows, delays, consumers }: QueuesView, table: Table): boolean {
   const { log, consumer, kind } = table;
+  if (kind === "letters") return rows.size(table) <= rowsPerStep;
   if (kind !== "delays" && kind !== "waiting") return false;
   const others = kind === "delays" ? delays.get(log) : consumers.get(consumerKey(log, consumer))?.open;
   return rows.size(table) + (others?.size ?? 0) <= delayedMax;
@@ -154,6 +166,15 @@ function isListed({ rows, delays, consumers }: QueuesView, table: Table): boolea
 function listed(queue: QueuesView, table: Table): readonly Due[] {
   if (queue.rows.size(table) === 0 || !isListed(queue, table)) return [];
   return Array.from(queue.rows.entries(table), ({ key, numbers }) => [offsetOf(key), numbers[0]!]);
+}
+
+function lettersOf(queue: QueuesView, table: Table): Pick<BackedUpConsumer, "letters"> {
+  if (queue.rows.size(table) === 0 || !isListed(queue, table)) return {};
+  const rows = Array.from(
+    queue.rows.entries(table),
+    (row) => ({ ...table, ...row, log: anyLog, body: new Uint8Array(0) }),
+  );
+  return { letters: toBase64(encodeRows(rows)) };
 }
 
 /** The open jobs whose records are kept aside, as waiting ones. */

@@ -8,6 +8,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { ConsumerInfo, JobLog, Log, LogInfo, LogSettings, Retention } from "../../../services/api.ts";
 import { sameRetention } from "../../../services/machines/log/retention.ts";
+import { fromBase64 } from "../../../services/memory/text.ts";
 import type { JobPage } from "../../../services/queue/backup.ts";
 import type { SavedConsumer, SavedLog, SavedRecord } from "../file/content.ts";
 import { LogWriter, type WriterOptions } from "./write_log.ts";
@@ -88,6 +89,9 @@ export class LogRestore {
     const isPlaced = !keep || await withRetries(() => consumer.info(call).catch(ifAbsent)) === null;
     if (isPlaced) await withRetries(() => consumer.seek(next, { unfinished, delays, ...call }));
     this.#consumers.push({ saved, isPlaced });
+    if (saved.letters !== undefined) {
+      await this.writeJobs({ consumer: name, bytes: fromBase64(saved.letters)! });
+    }
   }
 
   /** A consumer that is kept unchanged gets no jobs back. If all are, neither does the log. */

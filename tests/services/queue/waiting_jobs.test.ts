@@ -1,5 +1,6 @@
 /** Jobs that wait for long: through retention, restarts, moves and backups, and with their ids. */
 import { expect, spyOn, test } from "bun:test";
+import { readFileSync } from "node:fs";
 import type { Consumer, Job, Log } from "../../../services/api.ts";
 import { RowCopy } from "../../../services/machines/queue/row_copy.ts";
 import { fra, iad, twoSites } from "../../edge/cluster/two_sites.ts";
@@ -89,6 +90,23 @@ test("a kept job is backed up while it runs, and is dead-lettered with its recor
   await Promise.all([log.delete(), failed.delete()]);
   await run(cluster, "backup", "restore", file);
   expect(await drain(consumer)).toEqual(["mail"]);
+});
+
+test("delays, retries and dead letters alone need no block that earlier releases refuse", async () => {
+  await using cluster = await twoSites();
+  const log = cluster.node(fra).log("jobs");
+  const consumer = log.consumer("w");
+  await log.create({ group: "fra" });
+  await log.append("", { delayMs: yearMs });
+  await log.appendAll(["", ""]);
+  const [retried, failed] = ids((await consumer.take({ limit: 2 })).jobs);
+  await consumer.settle({ retry: [retried!], afterMs: yearMs, fail: [failed!], reason: "no" });
+  const file = `${cluster.directory(fra)}.backup`;
+  await run(cluster, "backup", "save", file);
+  expect(readFileSync(file).includes("hasJobs")).toBe(false);
+  await Promise.all([log.delete(), cluster.node(fra).log("jobs-failed").delete()]);
+  await run(cluster, "backup", "restore", file);
+  expect(await consumer.info()).toMatchObject({ delayed: 2, deadLetters: 1 });
 });
 
 test("a trim, a seek and the deletion of a consumer end more jobs than one command does", async () => {

@@ -213,6 +213,7 @@ export const queueRoutes: Routes = {
     answers: {
       200: {
         description: "`cancelled` reports whether such a job was waiting.",
+        headers: ["Idempotent-Replayed"],
         body: { json: "Cancelled" },
       },
     },

@@ -117,12 +117,14 @@ test.each(rights)("%s allows its routes, and no others", async (right) => {
   const token = tokenWith(everywhere(right));
   await expectRefused(routes.filter((route) => !suffices(right, route)), token);
   const allowed = routes.filter((route) => suffices(right, route));
-  // A schedule needs `append` as well.
-  const lacking = allowed.find(({ operation }) => right === "logs manage" && operation.id === "setSchedule");
-  if (lacking) {
-    expect(await send(lacking, token)).toMatchObject({ status: 403, problem: { right: "append" } });
+  // Calls that make jobs need `append` as well.
+  const lacking = allowed.filter(({ operation }) =>
+    right === "logs manage" && ["setSchedule", "restoreJobs"].includes(operation.id)
+  );
+  for (const route of lacking) {
+    expect(await send(route, token)).toMatchObject({ status: 403, problem: { right: "append" } });
   }
-  await expectAllowed(allowed.filter((route) => route !== lacking), token);
+  await expectAllowed(allowed.filter((route) => !lacking.includes(route)), token);
 });
 
 test("all other rights together do not add up to admin", async () => {
