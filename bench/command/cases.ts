@@ -13,6 +13,7 @@ export const cases = {
   large: "CPU time per KB of large puts",
   locks: "lock hand-over with thousands of waiting clients",
   queue: "CPU time per job, and the throughput of consume",
+  jobs: "jobs per second and the time to the handler, beside BullMQ and with a backlog",
   "state-machine": "calls of a replicated state machine compared with appends, and a snapshot of 1 GB",
   watches: "put throughput with many open watches and message streams",
   "many-watches": "memory and CPU time of 100 000 watches of the library",

@@ -112,3 +112,9 @@ test("the size case probes, restarts and empties a node", async () => {
   ]);
   expect(Number(measured[0]![7])).toBeGreaterThan(0);
 }, 120_000);
+
+test("the jobs case has a rate for each layout", async () => {
+  const rows = await run("jobs", "--jobs", "100", "--backlog", "2000", "--rounds", "1");
+  const rates = rows.filter(([system]) => /^(one|three) node/.test(system!)).map((row) => parseInt(row[1]!));
+  expect(rates.map((rate) => rate > 0)).toEqual([true, true, true]);
+}, 180_000);
