@@ -34,6 +34,8 @@ export interface InviteResult {
   readonly logMoves?: readonly LogMoveStatus[];
   /** Unfinished jobs, oldest first. Absent if there are none. */
   readonly moveJobs?: readonly MoveJobStatus[];
+  /** Only in the result of `moveKeys` and `moveLogs`: the id for `carillon.erasure`. */
+  readonly erasure?: string;
   /** The latest moves that were cancelled because their copy differed or did not fit, oldest first. */
   readonly failedMoves?: readonly FailedMove[];
   /** Every region that has a node or a policy. Absent in responses of earlier releases. */
@@ -343,6 +345,8 @@ export interface RecoveryResult {
   readonly logMoves?: readonly LogMoveStatus[];
   /** Unfinished jobs, oldest first. Absent if there are none. */
   readonly moveJobs?: readonly MoveJobStatus[];
+  /** Only in the result of `moveKeys` and `moveLogs`: the id for `carillon.erasure`. */
+  readonly erasure?: string;
   /** The latest moves that were cancelled because their copy differed or did not fit, oldest first. */
   readonly failedMoves?: readonly FailedMove[];
   /** Every region that has a node or a policy. Absent in responses of earlier releases. */
