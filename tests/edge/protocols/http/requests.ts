@@ -41,6 +41,7 @@ const bodies: Readonly<Record<string, string>> = {
   runBatch: '{"calls":[{"put":"user/ada","text":"hello"}]}',
   appendToLogs: '{"logs":["audit"],"records":[{"text":"a"}]}',
   delayRecords: '{"delays":[{"offset":0,"untilMs":1769860800000}]}',
+  restoreJobs: "",
   moveConsumer: '{"unfinished":[0]}',
   // The record with this offset is finished, so it does not matter which job this was.
   settleRecords: '{"done":["0-1-1"]}',
