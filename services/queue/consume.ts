@@ -123,6 +123,8 @@ export class JobIterator implements AsyncIterableIterator<LeasedJob> {
         // The await also lets loops that call `next` in the same tick join this request.
         await this.#isolated?.over;
         this.#yieldJobs(await this.#take());
+        // The handlers start first, so that they do not wait while the next request is built.
+        await null;
       } while (this.#callers.length > 0);
     } catch (error) {
       if (!this.#isOver) {

@@ -103,6 +103,10 @@ class WaitQueue {
   }
 
   #check(): void {
+    const applied = this.#log.replica.applied.major;
+    if (sightings.get(this.#queue)?.applied !== applied) {
+      sightings.set(this.#queue, { applied, at: this.#context.mono() });
+    }
     const available = this.#queue.available(this.#log.name, this.#consumer);
     for (const waiter of this.#waiting) {
       if (available <= this.#claimed) break;
@@ -126,9 +130,8 @@ class WaitQueue {
 
   /** At most a day, since timers overflow. One that is early costs an empty take. */
   #msUntil(due: Micros): number {
-    const [applied, now] = [this.#log.replica.applied.major, this.#context.mono()];
-    if (sightings.get(this.#queue)?.applied !== applied) sightings.set(this.#queue, { applied, at: now });
-    return Math.min((due - applied) / 1_000 - (now - sightings.get(this.#queue)!.at), 86_400_000);
+    const { applied, at } = sightings.get(this.#queue)!;
+    return Math.min((due - applied) / 1_000 - (this.#context.mono() - at), 86_400_000);
   }
 
   #wake(waiter: Waiter): void {

@@ -140,7 +140,12 @@ class JobWorker {
     const { signal } = this.#stopping;
     let settling: Promise<void> | undefined;
     while (!signal.aborted && this.#left-- > 0) {
-      const next = await this.#jobs.next().catch((error: unknown) => this.#fail(error));
+      let next: IteratorResult<Job> | undefined;
+      try {
+        next = await this.#jobs.next();
+      } catch (error) {
+        this.#fail(error);
+      }
       if (next === undefined || next.done) break;
       const attempt = this.#hold(next.value);
       // The previous settlement has travelled with the take. This job could crash the process before it arrives.
@@ -266,7 +271,7 @@ class JobWorker {
   }
 
   /** A take has failed for good. The running jobs may still finish. */
-  #fail(error: unknown): undefined {
+  #fail(error: unknown): void {
     if (this.#stopping.signal.aborted) return;
     this.#stopping.abort();
     this.#failure = asError(error);

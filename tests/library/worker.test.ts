@@ -1,6 +1,7 @@
 /** `log.work`, embedded and through the client. */
 import { describe, expect, spyOn, test } from "bun:test";
 import { parseTopology } from "../../core/topology.ts";
+import { RemoteConsumer } from "../../edge/client/queue.ts";
 import { withMeta } from "../../edge/cluster/document/document.ts";
 import { type CarillonError, type JobLog, open, type RunningJob } from "../../mod.ts";
 import { Cluster } from "../harness/cluster.ts";
@@ -141,7 +142,10 @@ describe.each(["embedded", "client"])("%s", (through) => {
     await using q = await queue(through, 0);
     const began = Date.now();
     await q.own.append("later", { delayMs: 2_000 });
-    await q.log.work("c", () => {}, { limit: 1 }).stopped;
+    const worker = q.log.work("c", () => {}, { limit: 1 });
+    await idle(50);
+    await q.own.append("changes no timer", { delayMs: 9_000 });
+    await worker.stopped;
     expect(Date.now() - began).toBeWithin(2_000, 2_100);
   });
 
@@ -235,6 +239,15 @@ test("a job wakes one of twenty idle workers, and the next if that one is paused
     expect([(await q.info()).done, woken]).toEqual(expected);
     stalls = true;
   }
+});
+
+test("a handler starts before the next take is sent", async () => {
+  await using q = await queue("client", 0);
+  using takes = spyOn(RemoteConsumer.prototype, "take");
+  const sent: number[] = [];
+  await using _ = q.log.work("c", () => sent.push(takes.mock.calls.length), { concurrency: 2 });
+  for (let left = 4; left > 0; left--) await q.own.append("job").then(() => idle(50));
+  expect(sent).toEqual([1, 2, 3, 4]);
 });
 
 test("concurrent handlers share their requests", async () => {
