@@ -1,4 +1,4 @@
-/** The program and the commands of docs/building/tenants.md run against three regions, and print what the page shows. */
+/** The programs and commands of the guides about tenants run against three regions, and print what the pages show. */
 import { expect, test } from "bun:test";
 import { exportSPKI } from "jose";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -9,15 +9,15 @@ import { withMeta } from "../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../edge/cluster/regions/input.ts";
 import * as library from "../../mod.ts";
 import { nodesIn } from "../edge/cluster/regional.ts";
+import { hurried } from "../edge/storage/checkpoints/erasure_kit.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { newSigner } from "../harness/provider.ts";
 import { examplesOf, Reader } from "./console.ts";
 import { guideOf, sourceOf } from "./guides.ts";
 
-const path = "docs/building/tenants.md";
-const page = readFileSync(join(import.meta.dir, "../..", path), "utf8");
-
-test("the guide to tenants prints what it shows", async () => {
+test.each(["tenants", "erasure"])("the guide to %s prints what it shows", async (name) => {
+  const path = `docs/building/${name}.md`;
+  const page = readFileSync(join(import.meta.dir, "../..", path), "utf8");
   const cwd = mkdtempSync(join(tmpdir(), "carillon-tenants-"));
   using _folder = { [Symbol.dispose]: () => rmSync(cwd, { recursive: true }) };
   writeFileSync(join(cwd, "provider.pem"), await exportSPKI((await newSigner()).publicKey));
@@ -31,7 +31,7 @@ test("the guide to tenants prints what it shows", async () => {
 
   const regions = [{ name: "fra" }, { name: "iad" }, { name: "sin" }];
   const topology = withMeta(parseCluster({ nodes: nodesIn({ fra: 1, iad: 1, sin: 1 }), regions }));
-  await using cluster = await Cluster.start(topology, { options: () => ({ token: "root" }) });
+  await using cluster = await Cluster.start(topology, { options: hurried({ token: "root" }) });
   await cluster.settled();
   const env = { CARILLON_TOKEN: "root" };
   const printed = new Map<number, string>();

@@ -50,6 +50,7 @@ export const placementCommands: readonly Command[] = [
       { name: "dry-run", help: "check and count, without deleting anything" },
       { name: "several-tenants", help: "allow a prefix that may cover several tenants" },
       { name: "unplace", help: "then return the prefix to the region of the keys around it" },
+      waitForErasure,
     ],
     client: true,
     examples: ["erase tenant/42/ --dry-run", "erase tenant/42/"],

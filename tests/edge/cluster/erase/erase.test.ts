@@ -10,6 +10,7 @@ import { Cluster } from "../../../harness/cluster.ts";
 import { failure } from "../../../harness/failure.ts";
 import { reaching } from "../../../harness/marks.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
+import { hurried, kindsWith } from "../../storage/checkpoints/erasure_kit.ts";
 import { amounts, fill, prefix, start } from "./kit.ts";
 
 onVirtualTime();
@@ -61,8 +62,8 @@ test("every entrance refuses a prefix that may take more than one tenant", async
   await Promise.all(["app/orgs/1/", "shop/7/eu/"].map((one) => node.place(one, "sin")));
   await node.admin.moveKeys("sin", { from: "old/users/m", to: "old/users/n" });
   await cluster.sleep(1_000);
-  const rules = ["*/users/teams/*/", "shop/*/"].map((pattern) => ({ pattern, keys: 9 }));
-  for (const id of cluster.ids) cluster.at(id).context.quotas.setRules(rules);
+  for (const pattern of ["*/users/teams/*/", "shop/*/"]) await node.admin.setQuota(pattern, { keys: 9 });
+  await cluster.sleep(1_000);
   const kinds = {
     "no-separator": ["tenant/4", "tenant/4-", "tenant/4/ "],
     "invalid-value": ["tenant/4/*", "tenant/*/"],
@@ -155,6 +156,25 @@ test("global data is erased too, and the placement stays unless asked", async ()
   expect((await db.erase(prefix, { unplace: true })).returnedTo).toBe("fra");
   expect((await db.locate(prefix)).region).toBe("fra");
   expect((await db.erase("sin/", { unplace: true, severalTenants: true })).returnedTo).toBeNull();
+});
+
+test("erase --wait returns when no disk has the tenant's keys, jobs, reasons or schedules", async () => {
+  await using cluster = await start({ fra: 1 }, { durability: "async", options: hurried() });
+  const [db, secret] = [await cluster.client(1), "ERASE-ME"];
+  await fill(db, prefix, 3, secret);
+  const log = db.log(`${prefix}events`);
+  await log.append(secret, { delayMs: 1e9, id: "later" });
+  await log.schedule("daily", { cron: "0 0 * * *" }, secret);
+  const worker = log.work("mailer", () => Promise.reject(new Error(secret)), {
+    maxTries: 1,
+    onError: () => {},
+  });
+  await cluster.sleep(1_000);
+  await worker.stop();
+  await cluster.node(1).components.checkpoints.makeAll();
+  expect([await amounts(db), kindsWith(cluster, secret, "fra-1").length > 1]).toEqual([[3, 2], true]);
+  expect((await cluster.carillon(1, ["erase", prefix, "--wait"])).stderr).toContain("complete on every node");
+  expect(kindsWith(cluster, secret, "fra-1")).toEqual([]);
 });
 
 test("it erases across groups that no transaction can span", async () => {
