@@ -54,6 +54,7 @@ const subjects: readonly Subject[] = [
   subjectOf("Logs and queues", "logs", [
     "services/api/log.ts",
     "services/api/queue.ts",
+    "services/api/replay.ts",
     "services/api/jobs.ts",
   ]),
   subjectOf("Tenants", "tenants", [
@@ -61,6 +62,7 @@ const subjects: readonly Subject[] = [
     "services/api/erasure.ts",
     "services/api/inventory.ts",
     "services/api/erase.ts",
+    "services/api/quota.ts",
   ]),
   subjectOf("State machines", "state-machines", [
     "state-machine.ts",
