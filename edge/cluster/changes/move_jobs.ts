@@ -44,7 +44,7 @@ import { uncheckedAmong } from "../document/unchecked.ts";
 export const movesPerJob = 16;
 export const moveJobsMax = 1_024;
 /** The jobs that may wait for the same keys. The holder of one prefix must not fill the whole queue that way. */
-const queuedMax = 8;
+export const queuedMax = 8;
 
 export interface MoveRequest extends KeyRange, Pick<MoveJob, "source" | "keepsGlobal" | "keepsShards"> {
   /** A group, or its region. */

@@ -4,6 +4,7 @@ import { type KeyRange, normalized, withoutRange, withRange } from "../../../cor
 import { errorFrom } from "../../../core/reasons.ts";
 import { groupName } from "../../../core/topology.ts";
 import { textBinary } from "../../../services/memory/text.ts";
+import { queuedMax, refuseJob } from "../changes/move_jobs.ts";
 import { type ClusterDocument, isActive, type KeyMove, type MoveJob, movesOf } from "../document/document.ts";
 import { policyOf, shardsOf } from "../document/policy.ts";
 import { prefixRange } from "../document/prefixes.ts";
@@ -22,6 +23,10 @@ export function checkRangeQuota(before: ClusterDocument, after: ClusterDocument,
       const whole = prefixRange(prefix);
       // A move of the whole prefix joins its parts.
       if (limit === undefined || contains(move, whole)) continue;
+      // Parts that go back and forth leave no range, but would fill the queue that all tenants share.
+      if (placementsIn(before).filter((one) => contains(whole, one)).length >= limit + queuedMax) {
+        refuseJob(`${limit + queuedMax} moves of ${quote(prefix)} are in progress or waiting`);
+      }
       const usage = rangesBeside(before, whole, move.target);
       if (rangesBeside(after, whole, move.target) <= Math.max(limit, usage)) continue;
       const where = policyOf(after, move.target)?.name ?? groupName(after, move.target);

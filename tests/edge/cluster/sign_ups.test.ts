@@ -13,6 +13,7 @@ import type { Change } from "../../../edge/cluster/document/change.ts";
 import { prefixRange } from "../../../edge/cluster/document/prefixes.ts";
 import { refuseNeighbours } from "../../../services/call/neighbours.ts";
 import { after, judged, viewOf } from "./documents.ts";
+import { QuotaRules } from "../../../services/call/quotas/rules.ts";
 
 const regions = [{ name: "fra" }, { name: "iad" }, { name: "sin" }];
 
@@ -62,6 +63,14 @@ test("tenants whose moves to a dead region were cancelled can be placed elsewher
     target: iad,
   });
   expect(withoutSin(reclaimed, job("u/", "sin")).moveJobs).toMatchObject([{ started: 0 }]);
+});
+
+test("a tenant with a quota cannot fill the queue by sending its parts back and forth", () => {
+  const quotas = new QuotaRules([{ pattern: "t/*/", ranges: 1 }]);
+  const turn = (at: number) => judged(job(`t/1/${at >> 1}/`, at % 2 === 0 ? "sin" : "fra"), { quotas });
+  const busy = after(empty, ...many(9, turn));
+  expect(() => turn(9)(busy)).toThrow('9 moves of "t/1/" are in progress');
+  expect(judged(job("t/2/a/", "sin"), { quotas })(busy).moveJobs).toHaveLength(10);
 });
 
 test("log moves to a dead region take no room from others", () => {
