@@ -18,6 +18,7 @@ import { ConfigFile } from "../cluster/store/config_file.ts";
 import { ConfigStore } from "../cluster/store/config_store.ts";
 import { ClusterControl } from "../cluster/control.ts";
 import { type ClusterDocument, initialDocument, publicKeysOf } from "../cluster/document/document.ts";
+import { withFormerRoles } from "../cluster/document/former_roles.ts";
 import { announcementOf } from "../cluster/recovery/losses.ts";
 import { advanceJobs } from "../cluster/changes/move_jobs.ts";
 import { withNewGroups } from "../cluster/changes/new_groups.ts";
@@ -155,7 +156,8 @@ export class ClusterAgent {
       complete: (next, before = next) => {
         const level = services.commandLevel();
         const lost = next.moveJobs?.length ? lostIn(view()) : [];
-        return advanceJobs(withLeaseHolders(withNewGroups(before, next, level), level), lost);
+        const completed = advanceJobs(withLeaseHolders(withNewGroups(before, next, level), level), lost);
+        return withFormerRoles(before, completed, level);
       },
       adopt: (_, stored) => this.#adopt(stored),
       after,

@@ -20,6 +20,7 @@ import { defaultFailures } from "../../services/log/names.ts";
 import { type LogSelection, selectionsOverlap } from "../../services/log/selection.ts";
 import { overlap } from "../../services/machines/keys.ts";
 import { type ClusterDocument, movesOf } from "../cluster/document/document.ts";
+import { mayStore } from "../cluster/document/former_roles.ts";
 import { isGlobal } from "../cluster/document/policy.ts";
 import { binaryRange } from "../cluster/document/ranges.ts";
 import { isInvited } from "../cluster/document/refusals.ts";
@@ -157,7 +158,7 @@ export class Erasures implements Erasing {
     };
   }
 
-  /** Any member may once have had a role in the groups, and only it knows. */
+  /** All members are asked, but silence and copies count only at those that may have had the data. */
   async #gather(
     query: ErasureQuery,
     document: ClusterDocument,
@@ -169,9 +170,13 @@ export class Erasures implements Erasing {
     for (const [group, upTo] of reports.flatMap((report) => report?.owed ?? [])) {
       owed.set(group, Math.max(upTo, owed.get(group) ?? 0));
     }
-    return members.flatMap(({ name: node }, at): ErasureRemainder[] => {
+    const untouched = new Set(reports.flatMap((report) => report?.state === null ? report.untouched : []));
+    const holders = query.groups.map(([group]) => group).filter((group) => !untouched.has(group));
+    return members.flatMap(({ id, name: node }, at): ErasureRemainder[] => {
       const report = reports[at];
+      const isConcerned = mayStore(document, id, holders);
       if (!report) {
+        if (!isConcerned) return [];
         return [{
           kind: "unreachable",
           node,
@@ -187,7 +192,7 @@ export class Erasures implements Erasing {
       } in its data directory, which an operator must delete`;
       return [
         ...state === null ? [] : [remainderOf(node, state)],
-        ...copies.length === 0 ? [] : [{ kind: "copy", node, text } as const],
+        ...copies.length === 0 || !isConcerned ? [] : [{ kind: "copy", node, text } as const],
       ];
     });
   }

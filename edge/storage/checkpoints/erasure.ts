@@ -33,7 +33,7 @@ export interface ErasureOptions extends LedgerOptions {
 
 /** One erasure, for the moves and purges of a short time. */
 interface Round {
-  readonly since: Millis;
+  since: Millis;
   isOpen: boolean;
   reason: Reason;
   /** False if it may erase anybody's data, such as that of a group that the node has left. */
@@ -68,6 +68,7 @@ export class Erasure {
   #held: Pick<Round, "since" | "waitsFor"> | null = null;
   /** By group, the `upTo` of the latest advisory whose erasure is complete. */
   #journals = new Map<GroupId, number>();
+  #savedAgeMs: Millis = 0;
   #isClosed = false;
 
   constructor(options: ErasureOptions) {
@@ -78,6 +79,8 @@ export class Erasure {
   /** Call this once the replicas are restored. */
   async open(): Promise<void> {
     await this.#ledger.open();
+    // A node that restarts too often to finish must still become overdue.
+    for (const round of this.#rounds) round.since -= this.#ledger.ageMs;
     if (this.#rounds.every(({ isNamed }) => isNamed)) this.#journals = new Map(this.#ledger.asked);
   }
 
@@ -120,13 +123,23 @@ export class Erasure {
   poll(): void {
     this.#ledger.collect();
     this.#ledger.tellAcceptors();
+    if (this.#ageMs !== this.#savedAgeMs) void this.notice();
     for (const check of [...this.#waiting]) check();
+  }
+
+  /** Rounded down, so that the file is written about once a minute. It needs no wall clock, which may be wrong. */
+  get #ageMs(): Millis {
+    const { forMs = 0, waitsFor } = this.health() ?? {};
+    const stepMs = Math.max(this.#options.limits.eraseAfterMs / 5, 1_000);
+    return waitsFor === "retention" ? 0 : Math.floor(forMs / stepMs) * stepMs;
   }
 
   /** Resolves when the moves so far are noted on disk. A checkpoint waits for that, since a restart replays only what follows it. */
   notice(): Promise<boolean> {
     if (this.#isClosed) return Promise.resolve(false);
+    this.#savedAgeMs = this.#ageMs;
     return this.#ledger.save(() => ({
+      ...this.#ageMs > 0 && { ageMs: this.#ageMs },
       isDue: this.health() !== null,
       isForced: this.#rounds.some(({ reason }) => reason === "forced"),
     }));

@@ -47,6 +47,8 @@ type Owed = KeyRange & { readonly since?: number };
 interface Facts {
   readonly isDue?: boolean;
   readonly isForced?: boolean;
+  /** For how long the oldest erasure has been running, in all incarnations. */
+  readonly ageMs?: number;
   readonly backlogs?: Readonly<Record<GroupId, StoredBacklog>>;
   /** Releases before 0.4.0 omit it, and have left the records of deleted and trimmed logs behind. */
   readonly logs?: Readonly<Record<GroupId, StoredLogBacklog>>;
@@ -65,6 +67,8 @@ const everything: readonly KeyRange[] = [{ from: "", to: null }];
 
 export class ErasureLedger {
   readonly backlogs = new Map<GroupId, Backlog>();
+  /** As the file had it at the start. */
+  ageMs = 0;
   readonly #options: LedgerOptions;
   readonly #begin: Begin;
   /** The counters of each replica at the last poll. */
@@ -103,6 +107,7 @@ export class ErasureLedger {
     for (const [group, upTo] of this.#owed) this.#debts.set(group, [{ upTo, ranges: everything }]);
     this.#asked = new Map(facts?.asked);
     this.#left = new Map(facts?.left);
+    this.ageMs = facts?.ageMs ?? 0;
     this.#follow();
     for (const [group, backlog] of this.backlogs) {
       const { machine } = backlog;
@@ -258,7 +263,7 @@ export class ErasureLedger {
   }
 
   /** Writes the file if it is outdated. Resolves to false if that has failed. */
-  save(erasures: () => Pick<Facts, "isDue" | "isForced">): Promise<boolean> {
+  save(erasures: () => Pick<Facts, "isDue" | "isForced" | "ageMs">): Promise<boolean> {
     const { node: { disk }, crc32, log } = this.#options;
     return this.#saving = this.#saving.then(async () => {
       if (disk === null) return true;

@@ -2,7 +2,8 @@
 import type { GroupId } from "../../../core/ids.ts";
 import { metaId } from "../../../core/topology.ts";
 import { leavesRegion } from "../../../services/call/residency.ts";
-import { encloses, type KeyRange } from "../../../services/machines/keys.ts";
+import { encloses, type KeyRange, overlap } from "../../../services/machines/keys.ts";
+import { mayHaveHad } from "../../../services/machines/log/named_in.ts";
 import type { ErasureHealth } from "../../health/health.ts";
 import type { Pending } from "./backlog.ts";
 import type { ErasureLedger, LedgerOptions } from "./erasure_ledger.ts";
@@ -24,6 +25,8 @@ export interface ErasureReport {
   readonly owed: readonly (readonly [GroupId, number])[];
   /** For each other group that it stores: how far it has erased its journal at the request of the replicas. */
   readonly journals: readonly (readonly [GroupId, number])[];
+  /** After a move: those of its groups that never had keys or logs of the range. */
+  readonly untouched: readonly GroupId[];
   /** What its oldest erasure waits for. */
   readonly oldest: Stage;
 }
@@ -59,6 +62,9 @@ export function reportOn(query: ErasureQuery, sources: Sources): ErasureReport {
   return {
     state: states.find((state) => state !== null) ?? unnamed ?? null,
     owed,
+    untouched: own.filter(([group, major]) => major === 0 && !mayHaveHeld(group, query, sources)).map((
+      [group],
+    ) => group),
     journals: [...stored].filter((group) => group !== metaId && !replicated.has(group))
       .map((group) => [group, journals.get(group) ?? 0]),
     oldest,
@@ -91,4 +97,12 @@ function stateOf(
 function purgedAt(group: GroupId, major: number, range: KeyRange, { machines }: Sources): number | undefined {
   const { purges } = machines.kvs.get(group)!.machine.history.changes.erased;
   return major && purges.find((one) => one.through.major >= major && encloses(one, range))?.through.major;
+}
+
+/** A cancelled move is among the purges. */
+function mayHaveHeld(group: GroupId, range: KeyRange, { ledger }: Sources): boolean {
+  const { machine: { moves, history }, logs } = ledger.backlogs.get(group)!;
+  return moves.foreignIn(range).length > 0 ||
+    history.changes.erased.purges.some((one) => overlap(one, range)) ||
+    logs.machine === undefined || mayHaveHad(logs.machine, logs.moves, range);
 }

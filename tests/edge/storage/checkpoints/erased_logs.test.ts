@@ -103,15 +103,62 @@ test("one log's trimmed records leave the active data file, and its replica stay
   expect((await log.read({ from: 1 })).records[0]!.text()).toBe("k".repeat(70_000));
 });
 
-test("a purge erases the waiting jobs of a deleted queue, with their ids", async () => {
+test("a purge erases the ids, reasons and schedules of a deleted queue", async () => {
   await using cluster = await start({ eu: 1 });
-  const log = cluster.node("eu1").log("t/jobs");
+  const log = (await cluster.client("eu1")).log("t/jobs");
   await log.create({ consumers: ["mail"] });
-  const job = { delayMs: 3_600_000, id: secret };
-  await log.append(secret, job);
+  await log.append("retried");
   await seal(cluster);
+  const { jobs } = await log.consumer("mail").take();
+  // Each gets a data file of its own.
+  const writes = {
+    reason: (reason: string) =>
+      log.consumer("mail").settle({ retry: [jobs[0]!.id], afterMs: 3_600_000, reason }),
+    schedule: (value: string) => log.schedule("yearly", { cron: "0 0 1 7 *" }, value),
+    id: (id: string) => log.append("waiting", { delayMs: 3_600_000, id }),
+  };
+  for (const [name, write] of Object.entries(writes)) {
+    await write(secret + name);
+    await seal(cluster);
+    await until(
+      `the ${name} is in a data file`,
+      () => kindsWith(cluster, secret + name, "eu1").includes("data"),
+    );
+  }
   await log.delete();
   await expectErased(cluster, (await cluster.node("eu1").kv.purge({ key: "t/jobs" })).erasure, "eu1");
+});
+
+test("silence and copies count only at nodes that have or had a role in a group with the data", async () => {
+  await using cluster = await start({ eu: 2, us: 3, za: 1 });
+  const { kv, admin, place } = cluster.node("eu1");
+  await kv.put("t/a", secret);
+  await admin.setGroup("eu", { acceptors: ["eu1"] });
+  const ids = [(await kv.purge({ prefix: "t/" })).erasure, (await place("t/", "za")).erasure];
+  await cluster.sleep(1_000);
+  for (const node of ["eu2", "us3"]) await cluster.kill(node);
+  for (const node of ["eu1", "us2"]) writeFileSync(join(cluster.directory(node), "aside-1"), "");
+  for (const id of ids) {
+    expect((await remainingOf(cluster, id)).filter((one) => one !== "erasing eu1")).toEqual([
+      "copy eu1",
+      "unreachable eu2",
+    ]);
+  }
+});
+
+test("an erasure keeps its age across restarts that keep it from finishing", async () => {
+  await using cluster = await start({ eu: 1 });
+  const { erasure } = await cluster.node("eu1").kv.purge({ prefix: "t/" });
+  for (let restarts = 0; restarts < 3; restarts++) {
+    await cluster.sleep(5_000);
+    await cluster.restart(["eu1"]);
+    await cluster.ready();
+  }
+  expect(pendingAt(cluster, "eu1")?.forMs).toBeGreaterThan(9_000);
+  await expectErased(cluster, erasure, "eu1");
+  await cluster.node("eu1").kv.purge({ prefix: "t/" });
+  await cluster.sleep(1_000);
+  expect(pendingAt(cluster, "eu1")?.forMs).toBeLessThan(2_000);
 });
 
 test("a tenant without keys that leaves the region takes its deleted logs along, unasked", async () => {
