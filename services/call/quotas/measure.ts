@@ -25,6 +25,7 @@ export async function measureUsage(
   group: GroupId,
   prefix: string,
   withLogs = true,
+  pause: () => Promise<void> = () => nextTick(context),
 ): Promise<Amounts> {
   const { replicas, orderer } = context;
   const sum: Amounts = { keys: 0, bytes: 0, keyMemory: 0, logs: 0 };
@@ -34,7 +35,7 @@ export async function measureUsage(
       from = replicas.kv(group).machine.footprints.sum({ from, to: range.to }, keysPerStep, sum);
       if (sum.keys - pausedAt < keysPerStep && ++ranges % logsPerStep !== 0) continue;
       pausedAt = sum.keys;
-      await nextTick(context);
+      await pause();
     }
   }
   if (!withLogs) return sum;
@@ -49,7 +50,7 @@ export async function measureUsage(
       sum.bytes += bytes;
       sum.keyMemory += keyMemory;
     }
-    if (++visited % logsPerStep === 0) await nextTick(context);
+    if (++visited % logsPerStep === 0) await pause();
   }
   return sum;
 }

@@ -54,18 +54,23 @@ export async function measureEach(
   options: CallOptions,
   onMeasured: (one: Measured) => void,
 ): Promise<void> {
+  const pause = pausing(context, options);
   let work = 0;
   for (const prefix of prefixes) {
     if (prefix !== null) {
-      const amounts = await measureUsage(context, group, prefix, withLogs);
+      const amounts = await measureUsage(context, group, prefix, withLogs, pause);
       work += amounts.keys + lookupWeight * (1 + amounts.logs);
       onMeasured({ prefix, ...amounts });
     }
     if ((work += 2) < keysPerStep) continue;
     work = 0;
-    await nextTick(context);
-    checkWanted(context, options, () => "measure these prefixes");
+    await pause();
   }
+}
+
+/** The pause between two steps. It ends a walk whose caller has left, which admission control no longer counts. */
+export function pausing(context: Context, options: CallOptions): () => Promise<void> {
+  return () => nextTick(context).then(() => checkWanted(context, options, () => "measure these keys"));
 }
 
 /** Yields each match once. The state may change between two items. */

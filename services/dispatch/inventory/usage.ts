@@ -23,6 +23,7 @@ import {
   type Measured,
   measureEach,
   type Measuring,
+  pausing,
   type Ranking,
   topOf,
 } from "./matches.ts";
@@ -206,7 +207,7 @@ const prefixCall = peerCall(
     ) {
       await ready(context, replica, { ...options, consistency }, measuring);
     }
-    const amounts = await measureUsage(context, group, prefix, withLogs);
+    const amounts = await measureUsage(context, group, prefix, withLogs, pausing(context, options));
     if (!owns(context, group, shares) || haveLeft(context, group, shares)) throw keysMoving(measuring());
     if (moves !== null && moves !== await logMoves(context, prefix, group)) throw keysMoving(measuring());
     return amounts;

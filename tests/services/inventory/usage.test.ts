@@ -1,9 +1,10 @@
 /** What prefixes store, through every entrance. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import type { Carillon, Largest } from "../../../mod.ts";
+import { keysPerStep } from "../../../services/call/quotas/measure.ts";
 import { nodesIn } from "../../edge/cluster/regional.ts";
 import { Cluster } from "../../harness/cluster.ts";
 
@@ -132,4 +133,19 @@ test("doctor names the tenant that has filled a disk, without any rule", async (
   expect(stdout).toMatch(named);
   const listed = await cluster.carillon(1, named.exec(stdout)![1]!.replaceAll("'", "").split(" "));
   expect(listed.stdout).toStartWith("eu/tenant/42/\tlocal\t9\t");
+});
+
+test("a long walk ends when its caller leaves", async () => {
+  await using cluster = await Cluster.start(one);
+  for (let at = 0; at < keysPerStep; at += 1_000) await fill(cluster.node(1), `t/${at}/`, 1_000);
+  const stop = new AbortController();
+  const { footprints } = cluster.at(1).context.replicas.kv(1).machine;
+  const { sum } = footprints;
+  using _step = spyOn(Object.getPrototypeOf(footprints) as typeof footprints, "sum").mockImplementation(
+    (...args) => {
+      stop.abort();
+      return sum.apply(footprints, args);
+    },
+  );
+  expect(await codeOf(cluster.node(1).usage("t/", { signal: stop.signal }))).toBe("cancelled");
 });
