@@ -26,13 +26,16 @@ export async function createConsumers(
   isNewLog = false,
 ): Promise<void> {
   for (const name of names) {
-    await orderAnywhere<QueueResult>(context, plainName(log.name), {
+    const command = {
       service: queueService,
       isAdmitted: isNewLog,
       encode: () => encodeCreateConsumer(log.name, name),
       what: () => `create consumer "${name}" of log "${plainName(log.name)}"`,
       options: { ...options, generation: generationOf(log.name) },
-    });
+    };
+    while (
+      (await orderAnywhere<QueueResult>(context, plainName(log.name), command)).result.kind === "partial"
+    );
   }
 }
 

@@ -23,7 +23,7 @@ import { logsPerStep } from "../call/stepwise.ts";
 import { queueNames } from "../machines/queue/state.ts";
 import { pause } from "../call/move_steps.ts";
 import type { RowsView } from "../machines/queue/rows.ts";
-import { offsetOf, tableLayouts } from "../machines/queue/tables.ts";
+import { offsetOf } from "../machines/queue/tables.ts";
 
 const concurrentLogs = 256;
 const duesMax = 2_000;
@@ -177,11 +177,12 @@ function* pagesOf(
   isShortened: (due: Micros, begun: Micros) => boolean,
 ): Generator<Page, undefined> {
   for (const table of [...rows.tables(log)].reverse()) {
-    if (!tableLayouts[table.kind].isTimed) continue;
+    if (table.kind !== "delays" && table.kind !== "waiting") continue;
     const dues: Due[] = [];
     let visited = 0;
     for (const { key, numbers } of rows.entries(table)) {
-      if (isShortened(numbers[0]!, numbers[1]!)) dues.push([offsetOf(key), numbers[0]!]);
+      // A job with a fixed time follows the clock.
+      if (numbers[1] !== 0 && isShortened(numbers[0]!, numbers[1]!)) dues.push([offsetOf(key), numbers[0]!]);
       if (++visited % duesMax === 0) yield { consumer: table.consumer, dues: dues.splice(0) };
     }
     if (dues.length > 0) yield { consumer: table.consumer, dues };

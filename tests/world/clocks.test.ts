@@ -312,11 +312,15 @@ for (const nodes of sample(1, [[1], [1, 2, 3]])) {
     async (cluster) => {
       await cluster.start();
       const ended = await cluster.begin(1, 40_000);
+      const fixed = cluster.at(1).log("fixed");
+      await fixed.create();
+      await fixed.append("", { dueAt: cluster.unixMs + dayMs / 2 });
       cluster.step(dayMs, ...nodes);
       await cluster.sleep(20_000);
       expect([await ended(), cluster.hours(1)]).toEqual([[], [24, 0]]);
       await cluster.sleep(18_000);
       expect([await ended(), cluster.hours(1)]).toEqual([[], [0, 0]]);
+      expect((await fixed.consumer("w").take()).jobs).toHaveLength(1);
       await cluster.sleep(4_000);
       expect(await ended()).toEqual(all);
     },

@@ -29,10 +29,14 @@ export class LogRestore {
   #writer: LogWriter | null = null;
   #generation: number | undefined;
   #isHeld = false;
-  /** An earlier restore has left its hold, so its consumers may lack jobs. */
-  #isResumed = false;
+  /** The log lacked records, or an earlier restore has left its hold. Even consumers that are kept may then lack jobs. */
+  #isIncomplete = false;
   #missingJobs = 0;
-  readonly #consumers: { readonly saved: SavedConsumer; readonly isPlaced: boolean }[] = [];
+  readonly #consumers: {
+    readonly saved: SavedConsumer;
+    readonly isPlaced: boolean;
+    readonly isInUse: boolean;
+  }[] = [];
   /** What could not be restored, although the rest of the log was. */
   readonly problems: string[] = [];
 
@@ -50,12 +54,15 @@ export class LogRestore {
   /** Creates or finds the log, in `group` if it is new. Throws `exists-differently`. */
   async open(group: string | undefined): Promise<LogInfo> {
     const { call, withRetries } = this.#options;
+    const { hasJobs = false, next } = this.#saved;
+    this.#isIncomplete = hasJobs &&
+      await withRetries(async () =>
+        ((await this.#log.info(call).catch(ifAbsent))?.next ?? 0) < next ||
+        await this.#log.consumer(holdName).info(call).catch(ifAbsent) !== null
+      );
     const info = await this.#create(group);
     this.#generation = info.generation;
     this.#writer = new LogWriter(this.#log, info, this.#options);
-    const { hasJobs = false } = this.#saved;
-    this.#isResumed = hasJobs &&
-      await withRetries(() => this.#log.consumer(holdName).info(call).catch(ifAbsent)) !== null;
     if (hasJobs || info.retention !== undefined && this.#saved.first < this.#saved.next) {
       await withRetries(() => this.#log.consumer(holdName).seek(0, call));
       this.#isHeld = true;
@@ -86,19 +93,20 @@ export class LogRestore {
     const { keep, call, withRetries } = this.#options;
     const { name, next, unfinished, delays = [] } = saved;
     const consumer = this.#log.consumer(name);
-    const isPlaced = !keep || await withRetries(() => consumer.info(call).catch(ifAbsent)) === null;
+    const kept = keep ? await withRetries(() => consumer.info(call).catch(ifAbsent)) : null;
+    const isPlaced = kept === null;
     if (isPlaced) await withRetries(() => consumer.seek(next, { unfinished, delays, ...call }));
-    this.#consumers.push({ saved, isPlaced });
+    this.#consumers.push({ saved, isPlaced, isInUse: !isPlaced && kept.done + kept.failed > 0 });
     if (saved.letters !== undefined) {
       await this.writeJobs({ consumer: name, bytes: fromBase64(saved.letters)! });
     }
   }
 
-  /** A consumer that is kept unchanged gets no jobs back. If all are, neither does the log. */
+  /** A consumer that is kept, and has finished jobs of this log, gets none back. If that holds for all, neither does the log. */
   async writeJobs({ consumer, bytes }: JobPage): Promise<void> {
     const { call, withRetries } = this.#options;
     const owners = this.#consumers.filter(({ saved }) => saved.name === (consumer ?? saved.name));
-    if (!this.#isResumed && owners.length > 0 && owners.every(({ isPlaced }) => !isPlaced)) return;
+    if (!this.#isIncomplete && owners.length > 0 && owners.every(({ isInUse }) => isInUse)) return;
     const { missing } = await withRetries(() => (this.#log as JobLog).restoreJobs(bytes, call));
     this.#missingJobs += missing;
   }
@@ -150,7 +158,9 @@ export class LogRestore {
       }
       const needed = saved.unfinished.reduce((least, offset) => Math.min(least, offset), saved.next);
       const hasWorked = !isPlaced && found.done + found.failed > 0;
-      if (Math.max(needed, first) < first + deleted && !hasWorked) isHarmless = false;
+      const isKeptAside = found.needed <= needed &&
+        found.waiting + found.leased >= saved.unfinished.length + next - saved.next;
+      if (!isKeptAside && Math.max(needed, first) < first + deleted && !hasWorked) isHarmless = false;
     }
     if (missing === 0 || isHarmless) return;
     this.problems.push(

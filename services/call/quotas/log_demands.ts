@@ -116,7 +116,13 @@ function ofConsumer(
   const consumer = machine.consumer(name, consumerName);
   const delayed = machine.rows.size(tableOf(name, "delays"));
   const waiting = machine.rows.size(tableOf(name, "waiting", consumerName));
-  const created = { group, name, keyMemory: consumer === undefined ? consumerBytes + rowBytes * delayed : 0 };
+  const created = {
+    group,
+    name,
+    keyMemory: consumer === undefined
+      ? consumerBytes + rowBytes * (delayed + machine.rows.size(tableOf(name, "kept")))
+      : 0,
+  };
   if (op === queue.opCreateConsumer) return [created];
   if (op === queue.opSeekV2 || op === queue.opSeekV3) {
     const [isTail, from] = [reader.u8() === 1, reader.u53()];

@@ -34,7 +34,9 @@ export function timeJobs(
   // A log without workers has no takes that would do this.
   jobs.expire(now, 2 * (next - first));
   if (timing.id !== "") jobs.identify(first, timing.id, now);
-  for (let offset = first; offset < next && due > now; offset++) jobs.delay(offset, due, now);
+  for (let offset = first; offset < next && due > now; offset++) {
+    jobs.delay(offset, due, timing.due > 0 ? 0 : now);
+  }
 }
 
 export function cancelJob({ jobs, position }: Target, reader: Reader): QueueResult {
@@ -136,13 +138,15 @@ export function restoreRows(target: Target, reader: Reader): QueueResult {
 
 function restoreRow({ state: { rows, consumers }, logs, log, jobs, position }: Target, row: WholeRow): void {
   const [offset, now, { first, next }] = [offsetOf(row.key), position.major, logs.extent(log)];
-  const consumer = consumers.get(consumerKey(log, row.consumer));
+  const consumer = consumers.edit(consumerKey(log, row.consumer));
   if (row.consumer !== "" && consumer === undefined) return;
   switch (row.kind) {
     case "delays":
       if (offset >= first) jobs.delay(offset, row.numbers[0]!, now);
       return;
     case "waiting":
+      // The program may have created the consumer before the restore.
+      consumer!.next = Math.max(consumer!.next, first);
       if (offset >= consumer!.next || consumer!.open.has(offset) || jobs.isGone(offset)) return;
       return jobs.wait(row.consumer, offset, { due: row.numbers[0]!, lease: 0, tries: 0 }, now);
     case "ids": {

@@ -136,6 +136,45 @@ export class Jobs {
     return true;
   }
 
+  /** For a consumer that starts at `from`. A repeated seek continues where it was. */
+  beginInheriting(name: string, from: number): void {
+    const table = this.#table("inherits", name);
+    if (this.#rows.get(table, "")?.numbers[0] === from) return;
+    if (this.firstIn("kept", from) === Infinity) this.#rows.delete(table, "");
+    else this.#rows.set(table, "", [from, from, this.#extent.first]);
+  }
+
+  /** Gives a consumer the delayed jobs that it would have reached, had retention not passed them. Returns false if it has to be repeated. */
+  inherit(name: string, consumer: Consumer): boolean {
+    const table = this.#table("inherits", name);
+    const [from, next = 0, end = 0] = this.#rows.delete(table, "")?.numbers ?? [];
+    if (from === undefined) return true;
+    const others = [...this.#rows.tables(this.#log)].filter(({ kind }) => kind === "waiting");
+    let steps = rowsPerStep;
+    for (
+      const { key } of this.#rows.entries(
+        this.#table("kept"),
+        orderedKey(next),
+        orderedKey(Math.min(end, consumer.next)),
+      )
+    ) {
+      const offset = offsetOf(key);
+      if (steps-- === 0) {
+        this.#rows.set(table, "", [from, offset, end]);
+        return false;
+      }
+      if (this.#needs(name, consumer, offset)) continue;
+      for (const other of others) {
+        const [due = 0, begun = 0, , tries] = this.#rows.get(other, key)?.numbers ?? [];
+        // Retries and replays belong to one consumer.
+        if (tries !== 0 || due <= begun) continue;
+        this.wait(name, offset, { due, lease: 0, tries }, begun);
+        break;
+      }
+    }
+    return true;
+  }
+
   /** Opens up to `limit` of the waiting jobs that are due, the earliest first. */
   openDue(name: string, consumer: Consumer, now: Micros, limit: number): void {
     const table = this.#table("waiting", name);

@@ -412,6 +412,8 @@ export class QueueMachine implements Machine {
     consumer.next = resumed;
     if (!this.rows.has(log)) consumer.clear();
     else if (!jobs.restart(name, consumer, wanted, now, spared)) return { kind: "partial" };
+    jobs.beginInheriting(name, wanted);
+    if (!jobs.inherit(name, consumer)) return { kind: "partial" };
     for (const [offset, until] of kept) {
       consumer.delete(offset);
       this.rows.delete(tableOf(log, "waiting", name), orderedKey(offset));
@@ -428,7 +430,10 @@ export class QueueMachine implements Machine {
     if (!reader.done) return badRequest;
     if (this.#logs.isDeleted(target.log)) return { kind: "gone" };
     const now = this.#state.lastLease = target.position.major;
-    return { kind: "sought", next: ensureConsumer(target, name, now).next };
+    const consumer = ensureConsumer(target, name, now);
+    return target.jobs.inherit(name, consumer)
+      ? { kind: "sought", next: consumer.next }
+      : { kind: "partial" };
   }
 
   #changed(log: string): void {

@@ -55,7 +55,7 @@ export type QueueResult =
   | { readonly kind: "past-tail"; readonly next: number }
   /** The delays are set, or the log is trimmed as far as its consumers allow. */
   | { readonly kind: "applied" }
-  /** A seek or a deletion has ended only some of the waiting jobs, and must be repeated. */
+  /** The creation, seek or deletion of a consumer has handled only some of the waiting jobs, and must be repeated. */
   | { readonly kind: "partial" }
   /** The numbers of its row. */
   | { readonly kind: "scheduled"; readonly numbers: readonly number[] }

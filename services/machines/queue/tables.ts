@@ -20,7 +20,7 @@ interface Layout {
   readonly isByOffset?: true;
   /** How many numbers a row has, if that is fixed. */
   readonly numbers?: number;
-  /** Its rows begin with the timestamps at which they are due and at which that was set. They are indexed by the first. */
+  /** Its rows begin with the timestamps at which they are due and at which that was set (0 for a fixed time). They are indexed by the first. */
   readonly isTimed?: true;
 }
 
@@ -45,6 +45,8 @@ const layouts = {
   endings: { code: 18, isOfConsumer: true, isByOffset: true, numbers: 4, isTimed: true },
   /** By the name of a dead-letter log; see letters.ts. */
   letters: { code: 19, isOfConsumer: true, numbers: 4 },
+  /** One row, while the consumer takes over kept jobs: the first offset, the next one and the end. See `Jobs.inherit`. */
+  inherits: { code: 20, isOfConsumer: true, numbers: 3 },
 } as const satisfies Record<string, Layout>;
 
 export type TableKind = keyof typeof layouts;

@@ -41,6 +41,7 @@ export function take(target: Target, reader: Reader, name: string, isV2: boolean
   consumer.next = Math.max(consumer.next, first);
   const hasRows = state.rows.has(log);
   if (hasRows) {
+    if (!jobs.inherit(name, consumer)) return { ...taken, isPartial: true };
     jobs.expire(now, rowsPerStep);
     jobs.openDue(name, consumer, now, Math.min(limit, roomOf(state, log, consumer)));
   }
@@ -82,12 +83,13 @@ export function roomOf(state: QueuesView, log: string, consumer: Consumer): numb
 }
 
 /** Returns the consumer, creating it at the oldest record if necessary. */
-export function ensureConsumer({ state, logs, log }: Target, name: string, since: Micros): Consumer {
+export function ensureConsumer({ state, logs, log, jobs }: Target, name: string, since: Micros): Consumer {
   const [{ consumers }, key] = [state, consumerKey(log, name)];
   let consumer = consumers.edit(key);
   if (consumer === undefined) {
     consumer = consumers.add(key, new Consumer(logs.extent(log).first));
     if (generationOf(log) > 0) consumer.since = since;
+    jobs.beginInheriting(name, 0);
   }
   return consumer;
 }

@@ -181,3 +181,15 @@ test("a step that is cut short or damaged never throws", () => {
     target.apply(copy.with(index, copy[index]! ^ 0x81));
   }
 });
+
+test("so do the drafts and final rows of a queue, and the seal", () => {
+  const { steps, section } = JSON.parse(
+    readFileSync(new URL("../../data/log_move_rows_5.json", import.meta.url), "utf8"),
+  );
+  const group = new Group();
+  const offsets = steps.map((step: string) => {
+    group.apply(fromText(step));
+    return group.queues.rows.get(tableOf("jobs", "offsets"), "id")?.numbers[0];
+  });
+  expect([offsets, sectionOf(group.moves.snapshot())]).toEqual([[undefined, 1, 2], section]);
+});

@@ -92,6 +92,27 @@ test("a kept job is backed up while it runs, and is dead-lettered with its recor
   expect(await drain(consumer)).toEqual(["mail"]);
 });
 
+test("a restore gives kept jobs to a consumer that the program has created first, and can be repeated", async () => {
+  await using cluster = await twoSites();
+  const log = (await cluster.client(fra)).log("jobs");
+  await log.create(queue);
+  await log.append("kept", { delayMs: yearMs, id: "a" });
+  await passAll(log);
+  await log.appendAll(["", "", ""], { delayMs: yearMs });
+  await drain(log.consumer("w"));
+  const file = `${cluster.directory(fra)}.backup`;
+  await run(cluster, "backup", "save", file);
+  await log.delete();
+  await log.create(queue);
+  await run(cluster, "backup", "restore", file, "--existing", "keep");
+  expect(await log.consumer("w").info()).toMatchObject({ delayed: 4, needed: 0 });
+  await drain(log.consumer("w"));
+  await until("retention has passed the restored jobs", async () => (await log.info()).first === 4);
+  await run(cluster, "backup", "restore", file, "--existing", "replace");
+  expect(await log.cancel("a")).toMatchObject({ cancelled: true });
+  expect(await log.consumer("w").info()).toMatchObject({ delayed: 3 });
+});
+
 test("delays, retries and dead letters alone need no block that earlier releases refuse", async () => {
   await using cluster = await twoSites();
   const log = cluster.node(fra).log("jobs");
@@ -109,13 +130,18 @@ test("delays, retries and dead letters alone need no block that earlier releases
   expect(await consumer.info()).toMatchObject({ delayed: 2, deadLetters: 1 });
 });
 
-test("a trim, a seek and the deletion of a consumer end more jobs than one command does", async () => {
+test("new consumers, trims, seeks and deletions of consumers handle more jobs than one command does", async () => {
   await using cluster = await twoSites();
   const log = cluster.node(fra).log("jobs");
   const consumer = log.consumer("w");
   await log.create(queue);
   for (let left = 4; left > 0; left--) await log.appendAll(Array(1_000).fill(""), { delayMs: yearMs });
   await passAll(log);
+  await log.create({ ...queue, consumers: ["created"] });
+  await log.consumer("taking").take();
+  await log.consumer("sought").seek(1_500);
+  expect((await log.consumers()).map(({ delayed }) => delayed)).toEqual([4_000, 2_500, 4_000, 4_000]);
+  for (const name of ["created", "sought", "taking"]) await log.consumer(name).forget();
   await log.trim(1_300);
   expect(await consumer.info()).toMatchObject({ delayed: 2_700, needed: 1_300 });
   await consumer.seek(2_600);
@@ -198,6 +224,6 @@ test("a backup with pages of jobs stays readable", async () => {
   const log = (await cluster.client(fra)).log("jobs");
   const file = new URL("../../data/backup-jobs.carillon", import.meta.url).pathname;
   await run(cluster, "backup", "restore", file);
-  expect(await log.consumer("w").info()).toMatchObject({ waiting: 1, delayed: 1, needed: 0 });
+  expect(await log.consumer("w").info()).toMatchObject({ waiting: 1, delayed: 1, needed: 0, deadLetters: 1 });
   expect(await log.cancel("a")).toMatchObject({ cancelled: true });
 });
