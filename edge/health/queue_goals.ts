@@ -41,7 +41,7 @@ export function queueGoals(
       ...common,
       kind: "dead-letters",
       text: `consumer ${name} of queue ${log} has ${count(deadLetters, "dead letter")}`,
-      outlook: "they are not tried again unless you replay them",
+      outlook: "they are not tried again unless you replay them; add --discard to give them up",
       next: `carillon queue replay ${operands(log, name)}`,
     });
   }

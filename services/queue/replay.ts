@@ -54,9 +54,13 @@ class Replay {
     await this.#context.upgraded.check(this.#what, this.#options, 5);
     const { queues, name, replica } = await this.#queue();
     this.#result.position = formatPosition(replica.applied);
-    const all = failures !== undefined
-      ? [parseLogName(failures)]
-      : new Set([defaultFailures(this.#log), ...deadLetterLogsOf(queues.rows, name, this.#consumer)]);
+    const all = failures === undefined
+      ? deadLetterLogsOf(queues.rows, name, this.#consumer)
+      : [parseLogName(failures)];
+    // All its letters are from before level 5.
+    if (all.length === 0 && queues.consumer(name, this.#consumer)?.failed) {
+      all.push(defaultFailures(this.#log));
+    }
     for (const one of all) await this.#pass(one);
     return this.#result;
   }

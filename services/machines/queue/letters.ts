@@ -49,8 +49,9 @@ export function deadLetterLogsOf(rows: RowsView, log: string, name: string): str
 export function countLetter(target: Target, name: string, failures: string, offset: number | null): void {
   const letters = lettersOf(target.state.rows, target.log, name, failures);
   const { total, round, next } = letters;
-  const isRecreated = offset !== null && (offset === 0 || offset < next);
-  const cursor = isRecreated ? { round: round + 1, cleared: total, next: offset, anchor: "" } : letters;
+  // Earlier letters are gone with a deleted log, or are not counted and may have been handled long ago.
+  const isFirst = offset !== null && (offset === 0 || offset < next || total + round === 0);
+  const cursor = isFirst ? { round: round + 1, cleared: total, next: offset, anchor: "" } : letters;
   store(target, name, failures, { ...cursor, total: total + 1 });
 }
 

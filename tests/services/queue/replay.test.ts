@@ -109,7 +109,10 @@ test("the letters of a deleted queue do not repeat the jobs of its successor", a
   await log.create({ group: "eu" });
   await log.append("job");
   await consumer.settle({ done: [(await take())[0]!.id] });
-  expect([await log.replay("w"), await take()]).toMatchObject([{ count: 0, skipped: 1 }, []]);
+  expect([await log.replay("w", { failures: "jobs-failed" }), await take()]).toMatchObject([{
+    count: 0,
+    skipped: 1,
+  }, []]);
 });
 
 test("a job has its effect or a dead letter in another group, never both", async () => {
@@ -145,4 +148,16 @@ test("a restored consumer replays only the letters that were left", async () => 
   expect(await cluster.carillon("eu1", ["backup", "restore", file])).toMatchObject({ code: 0 });
   expect([await consumer.info(), await log.replay("w"), await texts()])
     .toMatchObject([{ deadLetters: 2 }, { count: 2, skipped: 0 }, ["b", "c"]]);
+});
+
+test("a replay leaves the letters that the consumer has not counted", async () => {
+  await using scene = await startQueue("embedded", "eu1");
+  const { log, consumer, texts } = scene;
+  await log.appendAll(["old", "new"]);
+  await failAll(consumer);
+  await consumer.forget();
+  await consumer.seek(1);
+  expect((await log.replay("w")).count).toBe(0);
+  await failAll(consumer);
+  expect([await log.replay("w"), await texts()]).toMatchObject([{ count: 1 }, ["new"]]);
 });
