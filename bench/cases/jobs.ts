@@ -26,7 +26,7 @@ const options = parseFlags(
 interface Subject {
   readonly name: string;
   run(run: Run): Promise<Ran>;
-  readonly rounds: Record<Run["load"], Ran>[];
+  readonly rounds: Record<Run["load"] | "idle", Ran>[];
 }
 
 const dayMs = 86_400_000;
@@ -99,7 +99,8 @@ for (let round = 1; round <= options.rounds; round++) {
     rounds.push({
       flow: await run({ load: "flow", jobs }),
       drain: await run({ load: "drain", jobs }),
-      single: await run({ load: "single", jobs: Math.min(jobs, 200) }),
+      single: await run({ load: "single", jobs: Math.min(jobs, 200), pauseMs: 5 }),
+      idle: await run({ load: "single", jobs: 9, pauseMs: 400 }),
     });
   }
 }
@@ -107,7 +108,16 @@ for (let round = 1; round <= options.rounds; round++) {
 const first = subjects[0]!;
 printLine(`${machine(options.dir)}; medians and ranges of ${options.rounds} rounds\n`);
 printTable(
-  ["system", "added and run/s", "÷ first", "drained/s", "÷ first", "to handler p50 ms", "p99 ms"],
+  [
+    "system",
+    "added and run/s",
+    "÷ first",
+    "drained/s",
+    "÷ first",
+    "to handler p50 ms",
+    "p99 ms",
+    "when idle, p50 ms",
+  ],
   subjects.map(({ name, rounds }) => [
     name,
     ...(["flow", "drain"] as const).flatMap((load) => [
@@ -116,5 +126,6 @@ printTable(
     ]),
     spread(rounds.map(({ single }) => single.p50Ms), decimal),
     spread(rounds.map(({ single }) => single.p99Ms), decimal),
+    spread(rounds.map(({ idle }) => idle.p50Ms), decimal),
   ]),
 );

@@ -13,6 +13,8 @@ export interface Run {
   /** `flow`: jobs are added while the worker runs. `drain`: before it starts. `single`: each after the last has finished. */
   readonly load: "flow" | "drain" | "single";
   readonly jobs: number;
+  /** Before each single job. */
+  readonly pauseMs?: number;
 }
 
 export interface Ran {
@@ -63,7 +65,7 @@ async function connect(): Promise<Queue> {
   };
 }
 
-async function measure(queue: Queue, { load, jobs }: Run): Promise<Ran> {
+async function measure(queue: Queue, { load, jobs, pauseMs }: Run): Promise<Ran> {
   const latencies: number[] = [];
   const add = (): Promise<unknown> => queue.add({ addedAt: performance.now(), text: "x".repeat(100) });
   let left = jobs;
@@ -79,7 +81,7 @@ async function measure(queue: Queue, { load, jobs }: Run): Promise<Ran> {
   const stop = queue.work(({ addedAt }) => void latencies.push(performance.now() - addedAt));
   if (load === "flow") await addAll();
   for (let job = 1; load === "single" && job <= jobs; job++) {
-    await sleep(job === 1 ? 200 : 5);
+    await sleep(job === 1 ? 400 : pauseMs);
     await add();
     await handled(job);
   }

@@ -38,7 +38,8 @@ def post(path: str, body: object = None) -> dict:
             with urlopen(Request(f"{URL}/v1/{path}", data, headers), timeout=30) as response:
                 return json.load(response)
         except HTTPError as error:
-            if error.code == 412:  # The job is finished, or its lease has ended.
+            if error.code == 412:
+                print("The job is already finished, or its lease has ended", file=sys.stderr)
                 return {}
             if error.code < 500 and error.code not in (408, 429):
                 raise Refused(error.read().decode()) from None
