@@ -85,7 +85,10 @@ export async function doctor(call: Call): Promise<number> {
     ...checked,
     ...timeFindings(reports),
     ...memoryFindings(reports),
-    ...await withNode(call, (carillon) => tenantFindings(carillon, reports, urlFlag)),
+    ...await withNode(
+      call,
+      (carillon) => tenantFindings(carillon, reports, urlFlag, () => call.clock.mono()),
+    ),
     ...queues,
     ...historyFindings(reports),
     ...exposureFindings(reports),

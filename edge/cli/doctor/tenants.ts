@@ -19,18 +19,29 @@ const depthMax = 4;
 const nodesMax = 3;
 /** A prefix with this share of the largest ones is divided further. */
 const largeShare = 0.25;
-const timeoutMs = 20_000;
+/** For all listings, since each walks the keys of a node that is already in trouble. */
+const totalMs = 30_000;
 
 export async function tenantFindings(
   carillon: Pick<Inventory, "largest">,
   reports: readonly Node[],
   urlFlag: string,
+  mono: () => number,
 ): Promise<Finding[]> {
   const findings: Finding[] = [];
+  const end = mono() + totalMs;
+  const timeLeft = (): number => {
+    const ms = Math.ceil(end - mono());
+    if (ms > 0) return ms;
+    throw new CarillonError(
+      "timeout",
+      `the search has taken ${totalMs / 1_000} s; continue with carillon usage`,
+    );
+  };
   try {
     for (const by of ["keyMemory", "bytes"] as const) {
       for (const { name } of withDistinctData(reports.filter((report) => isShort(report, by)))) {
-        for await (const [pattern, matches] of levels(carillon, name, by)) {
+        for await (const [pattern, matches] of levels(carillon, name, by, timeLeft)) {
           const sizes = matches.map((one) =>
             `${quote(one.prefix)} (${bytesText(one[by])}, ${count(one.keys, "key")}, ${
               count(one.logs, "log")
@@ -50,7 +61,9 @@ export async function tenantFindings(
   } catch (error) {
     if (!(error instanceof CarillonError)) throw error;
     const why = error.code === "forbidden" ? "that needs the right to read all keys" : error.message;
-    findings.push(warning(what, `the largest are unknown: ${why}`, null));
+    findings.push(
+      warning(what, `${findings.length === 0 ? "the largest" : "further ones"} are unknown: ${why}`, null),
+    );
   }
   return findings;
 }
@@ -77,6 +90,7 @@ async function* levels(
   carillon: Pick<Inventory, "largest">,
   storedAt: string,
   by: Measure,
+  timeLeft: () => number,
 ): AsyncGenerator<readonly [string, readonly Usage[]], void> {
   let [parents, total] = [[""], 0];
   for (let depth = 0; depth < depthMax; depth++) {
@@ -86,7 +100,7 @@ async function* levels(
         by,
         limit: shownMax,
         storedAt,
-        timeoutMs,
+        timeoutMs: timeLeft(),
       });
       if (prefixes.length > 0) yield [pattern, prefixes];
       else if (unavailable.length > 0) {

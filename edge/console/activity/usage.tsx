@@ -8,7 +8,7 @@ import { Empty, ProblemAlert } from "../parts/states.tsx";
 import { Table } from "../parts/table.tsx";
 
 /** Each request walks the keys. */
-const pollMs = 30_000;
+const pollMs = 300_000;
 
 export function usagePath(filter: string): string {
   return filter === "" || filter.includes("*")

@@ -271,6 +271,7 @@ test("a full key index refuses new keys, and nothing else", async () => {
     node,
     [{ name: "local", memory: await memory(), diskFull: false }],
     "",
+    () => 0,
   );
   expect(largest?.text).toMatch(/take the most memory at local: "long\/" \(\d\d[.\d]* Mi?B/);
 
