@@ -21,10 +21,18 @@ export function set(call: Call): Promise<number> {
   if (flagsOf(quota) === "") call.fail("give at least one limit, such as --bytes 100MiB");
   const dryRun = call.on("dry-run");
   return withNode(call, async ({ admin }) => {
+    const { quotas: before } = await admin.quotas(timeoutOf(call));
     const rule = await admin.setQuota(call.operands[0]!, quota, { ...timeoutOf(call), dryRun });
     const what = `the quota of ${JSON.stringify(rule.pattern)} to ${flagsOf(rule)}`;
     if (call.output.format !== "text") await call.output.json(rule);
     else await call.output.note(dryRun ? `Would set ${what}; nothing was changed` : `Set ${what}`);
+    const merged = { ...before.find(({ pattern }) => pattern === rule.pattern), ...rule };
+    const dropped = flagsOf(Object.fromEntries(Object.entries(merged).filter(([name]) => !(name in rule))));
+    if (dropped !== "") {
+      await call.output.note(
+        `warning: this removes the rule's other limits, ${dropped}. To keep them: ${setCommand(merged)}`,
+      );
+    }
     return exits.fine;
   });
 }

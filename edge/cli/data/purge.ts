@@ -14,7 +14,7 @@ export async function purge(connected: Connected): Promise<void> {
   // A warning would come too late, and a scan would not show neighbours whose keys are all deleted.
   if (prefix !== undefined && lacksSeparator(prefix) && !call.on("insist")) {
     call.fail(
-      `${alsoCovered(prefix)}. Nothing was purged. Add the slash, or give the range with --start and --end`,
+      `${alsoCovered(prefix)}. Nothing was purged. Add the slash, or --insist to purge them all`,
     );
   }
   const [key] = call.operands;

@@ -114,6 +114,9 @@ test("a restore brings the rules back, but not into a cluster that is in use", a
   await using target = await standalone();
   expect(await run(target, "backup restore saved")).toContain("restored 1 quota");
   expect(await run(target, "quota ls")).toContain("t/*/\t1\t1536\t2000000");
+  expect(await run(target, "quota set t/*/ --bytes 9")).toContain(
+    "To keep them: carillon quota set --keys 1 --bytes 9 --key-memory",
+  );
   await run(target, "quota rm t/*/");
   expect(await run(target, "backup restore saved --existing keep"))
     .toContain("carillon quota set --keys 1 --bytes 1536 --key-memory 2000000 --local-logs 't/*/'");
