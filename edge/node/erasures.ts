@@ -15,7 +15,7 @@ import { type ErasureId, type MoveId, parseErasureId } from "../../services/call
 import { partitionsOf } from "../../services/call/partitions.ts";
 import { peerCall } from "../../services/call/peers/operations.ts";
 import { ready } from "../../services/call/ready.ts";
-import { leavesRegion } from "../../services/call/residency.ts";
+import { areShards, leavesRegion } from "../../services/call/residency.ts";
 import { defaultFailures } from "../../services/log/names.ts";
 import { type LogSelection, selectionsOverlap } from "../../services/log/selection.ts";
 import { overlap } from "../../services/machines/keys.ts";
@@ -47,6 +47,8 @@ interface NodeReport extends ErasureReport {
 
 const respondMs: Millis = 3_000;
 const pollMs: Millis = 3_000;
+/** Each poll asks every member, so many waiting calls poll less often. */
+const pollMsPerCall: Millis = 100;
 const what = (): string => "check this erasure";
 const backups = {
   kind: "backups",
@@ -103,7 +105,8 @@ export class Erasures implements Erasing {
         const status = await this.#status(id, { signal: call.signal, timeoutMs }).catch(unknownStatus);
         if (call.signal.aborted) break;
         if (status.complete || mono() >= until) return status;
-        await sleep(after, Math.min(pollMs, until - mono()), call.signal);
+        const pauseMs = Math.max(pollMs, this.#calls.size * pollMsPerCall);
+        await sleep(after, Math.min(pauseMs, until - mono()), call.signal);
       }
     } finally {
       this.#calls.delete(call);
@@ -134,12 +137,17 @@ export class Erasures implements Erasing {
     const { groups, regions = [], moveJobs = [], logMoves = [] } = document;
     const hasKeys = kind === "keys" || kind === "prefix";
     const logs = kind === "keys" ? null : kind === "log" ? { name: from } : { prefix: from };
+    const region = regions.find(({ name }) => name === id.target)?.group;
+    const target = region ?? groups.find(({ name }) => name === id.target)?.id;
+    // The balancer may keep moving the data between the shards of its new region.
+    const matters = (move: { readonly source?: GroupId; readonly target: GroupId }): boolean =>
+      region === undefined ||
+      ![move.source ?? 0, move.target].every((one) => areShards(document, one, region));
     if (
-      hasKeys && [...movesOf(document), ...moveJobs].some((move) => overlap(binaryRange(move), id)) ||
-      logs !== null && logMoves.some(({ selection }) => selectionsOverlap(selection, logs))
+      hasKeys &&
+        [...movesOf(document), ...moveJobs].filter(matters).some((move) => overlap(binaryRange(move), id)) ||
+      logs !== null && logMoves.filter(matters).some(({ selection }) => selectionsOverlap(selection, logs))
     ) return "The move has not ended yet";
-    const target = regions.find(({ name }) => name === id.target)?.group ??
-      groups.find(({ name }) => name === id.target)?.id;
     const owners = hasKeys ? partitionsOf(document).within(from, to, false) : [];
     const homes = (logs === null ? [] : await this.#options.homesOf(logs, options))
       .filter((home) => source === undefined || groupName(document, home) === source);
@@ -209,7 +217,13 @@ export class Erasures implements Erasing {
 
 function remainderOf(node: string, state: NonNullable<ErasureReport["state"]>): ErasureRemainder {
   if (state === "behind") return { kind: state, node, text: `${node} has yet to catch up with its groups` };
-  if (state === "lost") return { kind: state, node, text: `${node} has no record of this purge; repeat it` };
+  if (state === "lost") {
+    return {
+      kind: state,
+      node,
+      text: `${node} has no record of this purge; repeat the call, and use its new id`,
+    };
+  }
   return {
     kind: "erasing",
     node,

@@ -1,8 +1,11 @@
 /** One node's part of the status of an erasure (docs/design/store.md#knowing-that-it-is-complete). */
 import type { GroupId } from "../../../core/ids.ts";
+import type { Position } from "../../../core/position.ts";
 import { metaId } from "../../../core/topology.ts";
 import { leavesRegion } from "../../../services/call/residency.ts";
 import { encloses, type KeyRange, overlap } from "../../../services/machines/keys.ts";
+import { purgesMax } from "../../../services/machines/kv/erased.ts";
+import type { KvMachine } from "../../../services/machines/kv/machine.ts";
 import { mayHaveHad } from "../../../services/machines/log/named_in.ts";
 import type { ErasureHealth } from "../../health/health.ts";
 import type { Pending } from "./backlog.ts";
@@ -47,9 +50,7 @@ export function reportOn(query: ErasureQuery, sources: Sources): ErasureReport {
   const states = own.map(([group, major]) => stateOf(group, major, query, sources));
   const owed = own.flatMap(([home, major]) => {
     const groups = new Set(tracked.flatMap(({ replica }) => replica.home === home ? replica.groups : []));
-    return [...groups].map((group) =>
-      [group, ledger.owedFor(group, query, purgedAt(home, major, query, sources) ?? 0)] as const
-    );
+    return [...groups].map((group) => [group, ledger.owedFor(group, query, major)] as const);
   });
   const replicated = new Set(owed.map(([group]) => group));
   const stored = new Set(
@@ -84,19 +85,24 @@ function stateOf(
   if (own.some(({ isInstalling, isInvalid, replica }) => isInstalling || isInvalid || replica.isLost)) {
     return "behind";
   }
-  const upTo = purgedAt(group, major, query, sources);
-  if (upTo === undefined) return replica.applied.major > major && replica.parking.isEmpty ? "lost" : "behind";
+  if (major > 0 && !hasApplied(backlog.machine, { major, group, minor: 0 }, query)) {
+    return replica.applied.major > major && replica.parking.isEmpty ? "lost" : "behind";
+  }
   const { logsAt = group, owners = [] } = query;
   if (logsAt !== group && leavesRegion(topology, group, logsAt)) backlog.logs.onLeft(query);
-  const [pending] = backlog.unerased(query, upTo, owners);
+  const [pending] = backlog.unerased(query, major, owners);
   if (pending !== undefined) return stageOf(pending) ?? backlog.holderOf(pending) ?? "watches";
   return query.logsAt !== undefined && backlog.logs.has(query) ? oldest : null;
 }
 
-/** The major of the purge, or of one that has repeated it. Passing its position proves nothing, since a recovery may have lost it. */
-function purgedAt(group: GroupId, major: number, range: KeyRange, { machines }: Sources): number | undefined {
-  const { purges } = machines.kvs.get(group)!.machine.history.changes.erased;
-  return major && purges.find((one) => one.through.major >= major && encloses(one, range))?.through.major;
+/** Passing the position of a purge proves nothing, since a recovery may have lost it. Nor does a later one, which repeats no deletion. */
+export function hasApplied({ history, losses }: KvMachine, purge: Position, range: KeyRange): boolean {
+  const { purges } = history.changes.erased;
+  if (purges.some((one) => one.through.major === purge.major && encloses(one, range))) return true;
+  // The oldest entry of a full list stands for all earlier purges, and for the keys between them.
+  return purges.length === purgesMax && purges[0]!.through.major > purge.major &&
+    encloses(purges[0]!, range) &&
+    losses.between(purge) === undefined;
 }
 
 /** A cancelled move is among the purges. */

@@ -12,7 +12,7 @@ export interface ErasedRange extends KeyRange {
 }
 
 /** Beyond this, the two oldest count as one. That only makes a node rewrite more files. */
-const purgesMax = 256;
+export const purgesMax = 256;
 
 export class Erased {
   /** The latest purges and cancelled moves, oldest first. They outlast eviction, because a node that installs a checkpoint has their values too. */

@@ -1,6 +1,6 @@
 /** Finds logs by a range of keys, which is how purges and moves name them. */
 import { contains, type KeyRange } from "../keys.ts";
-import { plainName } from "./command.ts";
+import { logName, plainName } from "./command.ts";
 import type { LogMachine } from "./machine.ts";
 import type { LogMoves } from "./moves.ts";
 
@@ -30,12 +30,20 @@ export function mayHaveHad(
   moves: LogMoves | undefined,
   range: KeyRange,
 ): boolean {
-  if (logs === undefined) return false;
+  if (logs === undefined || !mayNameLog(range)) return false;
   // A sweep has removed the names of deleted logs.
   if (logs.floor > 0 || !namedIn((from) => logs.names(from), range).next().done) return true;
   if (moves === undefined) return false;
   return movingIn(moves, range).length > 0 ||
     !namedIn((from) => moves.state.residences.keys(from), range).next().done;
+}
+
+/** False if no name of a log can begin with what all keys of the range have in common. */
+function mayNameLog({ from, to }: KeyRange): boolean {
+  let length = 0;
+  while (length < from.length && from[length] === to?.[length]) length++;
+  const common = from.slice(0, length);
+  return logName.test(common) || logName.test(`${common}a`);
 }
 
 /** The logs in the range of which the group has a copy, while another group may trim or delete them. `number` is their batch. */
