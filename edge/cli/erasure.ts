@@ -1,11 +1,13 @@
 /** carillon erasure, and the flag --wait of the commands that begin one. */
 import { CarillonError } from "../../core/errors.ts";
 import type { Erasing, ErasureStatus } from "../../services/api.ts";
+import { sleep } from "../util/timer.ts";
 import { type Call, exits } from "./command.ts";
 import { timeoutOf, withNode } from "./connect.ts";
 import { interruptible } from "./io/interruptible.ts";
 
 const progressMs = 60_000;
+const retryMs = 1_000;
 
 export function erasure(call: Call): Promise<number> {
   const { output, operands: [id] } = call;
@@ -45,8 +47,19 @@ function untilErased(call: Call, carillon: Erasing, id: string): Promise<Erasure
   const wait = async (): Promise<ErasureStatus> => {
     let told: string[] = [];
     for (let waitMs = 0;; waitMs = progressMs) {
-      const status = await carillon.erasure(id, { waitMs });
+      const status = await carillon.erasure(id, { ...timeoutOf(call), waitMs }).catch(
+        async (error: unknown) => {
+          if (waitMs === 0 || !(error instanceof CarillonError) || !error.retryable) throw error;
+          await sleep(call.clock, retryMs);
+          return null;
+        },
+      );
+      if (status === null) continue;
       if (status.complete) return status;
+      const final = status.remaining.find(({ kind }) => kind === "lost" || kind === "superseded");
+      if (final !== undefined) {
+        throw new CarillonError("check-failed", `Cannot wait for this erasure. ${final.text}`);
+      }
       const texts = status.remaining.map(({ text }) => text);
       for (const text of texts) if (!told.includes(text)) await call.output.note(`… ${text}`);
       told = texts;

@@ -120,19 +120,19 @@ export class Erasures implements Erasing {
   async #status(id: ErasureId, options: { signal: AbortSignal; timeoutMs: Millis }): Promise<ErasureStatus> {
     const document = await this.#options.document(options.signal);
     const query = id.kind === "purge" ? id : await this.#queryOf(id, document, options);
-    const remaining = typeof query === "string"
-      ? [{ kind: "move", text: query } as const]
+    const { remaining, copies } = "text" in query
+      ? { remaining: [query], copies: [] }
       : await this.#gather(query, document, options);
-    const elsewhere = document.departures?.length ? [backups, removed] : [backups];
+    const elsewhere = [backups, ...document.departures?.length ? [removed] : [], ...copies];
     return { complete: remaining.length === 0, remaining, elsewhere };
   }
 
-  /** Returns a sentence instead unless the move is complete. */
+  /** Returns the obstacle instead unless the move is complete. */
   async #queryOf(
     id: MoveId,
     document: ClusterDocument,
     options: CallOptions,
-  ): Promise<ErasureQuery | string> {
+  ): Promise<ErasureQuery | ErasureRemainder> {
     const { kind, from, to, source } = id;
     const { groups, regions = [], moveJobs = [], logMoves = [] } = document;
     const hasKeys = kind === "keys" || kind === "prefix";
@@ -147,14 +147,16 @@ export class Erasures implements Erasing {
       hasKeys &&
         [...movesOf(document), ...moveJobs].filter(matters).some((move) => overlap(binaryRange(move), id)) ||
       logs !== null && logMoves.filter(matters).some(({ selection }) => selectionsOverlap(selection, logs))
-    ) return "The move has not ended yet";
+    ) return { kind: "move", text: "The move has not ended yet" };
     const owners = hasKeys ? partitionsOf(document).within(from, to, false) : [];
     const homes = (logs === null ? [] : await this.#options.homesOf(logs, options))
       .filter((home) => source === undefined || groupName(document, home) === source);
     const holders = [...new Set([...owners.map(({ group }) => group), ...homes])]
       .filter((group) => group !== target && group !== regions.find(isGlobal)?.group);
     if (target === undefined || holders.some((group) => leavesRegion(document, group, target))) {
-      return `Some of the data is not in ${id.target}: the move was cancelled, or another one has followed it`;
+      const text =
+        `Some of the data is not in ${id.target}: the move was cancelled, or another one has followed it`;
+      return { kind: "superseded", text };
     }
     return {
       from,
@@ -171,7 +173,7 @@ export class Erasures implements Erasing {
     query: ErasureQuery,
     document: ClusterDocument,
     options: CallOptions,
-  ): Promise<ErasureRemainder[]> {
+  ): Promise<{ remaining: ErasureRemainder[]; copies: ErasureStatus["elsewhere"] }> {
     const members = document.nodes.filter((node) => !isInvited(node));
     const reports = await Promise.all(members.map(({ id }) => this.#ask(id, query, options)));
     const owed = new Map<GroupId, number>();
@@ -180,7 +182,8 @@ export class Erasures implements Erasing {
     }
     const untouched = new Set(reports.flatMap((report) => report?.state === null ? report.untouched : []));
     const holders = query.groups.map(([group]) => group).filter((group) => !untouched.has(group));
-    return members.flatMap(({ id, name: node }, at): ErasureRemainder[] => {
+    const unrelated: { kind: "copy"; text: string }[] = [];
+    const remaining = members.flatMap(({ id, name: node }, at): ErasureRemainder[] => {
       const report = reports[at];
       const isConcerned = mayStore(document, id, holders);
       if (!report) {
@@ -198,11 +201,14 @@ export class Erasures implements Erasing {
       const text = `${node} has set aside ${
         copies.join(", ")
       } in its data directory, which an operator must delete`;
+      // The copy may be of an earlier cluster, or of the node that this one has replaced.
+      if (copies.length > 0 && !isConcerned) unrelated.push({ kind: "copy", text });
       return [
         ...state === null ? [] : [remainderOf(node, state)],
         ...copies.length === 0 || !isConcerned ? [] : [{ kind: "copy", node, text } as const],
       ];
     });
+    return { remaining, copies: unrelated };
   }
 
   async #ask(node: NodeId, query: ErasureQuery, options: CallOptions): Promise<NodeReport | null> {

@@ -22,8 +22,11 @@ export interface ErasureStatus {
   readonly complete: boolean;
   /** Why it is not complete. Empty if it is. */
   readonly remaining: readonly ErasureRemainder[];
-  /** Copies that the cluster can neither see nor erase. They do not affect `complete`. */
-  readonly elsewhere: readonly { readonly kind: "backups" | "removed-nodes"; readonly text: string }[];
+  /** Copies that the cluster cannot erase, and which may have the values. They do not affect `complete`. */
+  readonly elsewhere: readonly {
+    readonly kind: "backups" | "removed-nodes" | "copy";
+    readonly text: string;
+  }[];
 }
 
 export interface ErasureRemainder {
@@ -32,10 +35,11 @@ export interface ErasureRemainder {
    * - `behind`: the node has yet to learn of it.
    * - `unreachable`: the node does not respond, or runs a release before 0.4.0.
    * - `copy`: the node has files that were set aside, which only an operator deletes.
-   * - `move`: the move is unfinished, was cancelled, or was followed by another.
+   * - `move`: the move is unfinished.
+   * - `superseded`: it was cancelled, or followed by another.
    * - `lost`: a recovery has lost the purge, which must be repeated.
    */
-  readonly kind: "erasing" | "behind" | "unreachable" | "copy" | "move" | "lost";
+  readonly kind: "erasing" | "behind" | "unreachable" | "copy" | "move" | "superseded" | "lost";
   readonly node?: string;
   readonly text: string;
 }

@@ -1,4 +1,5 @@
 /** carillon kv purge and log purge: erase deleted and replaced values. */
+import { CarillonError } from "../../../core/errors.ts";
 import type { Purged, PurgingKv } from "../../../services/api.ts";
 import { alsoCovered, lacksSeparator } from "../../../services/call/neighbours.ts";
 import { parseLogName } from "../../../services/log/names.ts";
@@ -31,12 +32,17 @@ export async function purge(connected: Connected): Promise<void> {
 }
 
 export async function purgeLog(connected: Connected): Promise<void> {
-  const { kv, operands: [name], options: { timeoutMs } } = connected;
-  const key = parseLogName(name);
-  await report(
-    connected,
-    await (kv as PurgingKv).purge({ key }, timeoutMs === undefined ? {} : { timeoutMs }),
+  const { kv, operands: [name], options: { timeoutMs }, output } = connected;
+  const result = await (kv as PurgingKv).purge(
+    { key: parseLogName(name) },
+    timeoutMs === undefined ? {} : { timeoutMs },
   );
+  await output.note(`This has also purged the old values of the key ${JSON.stringify(name)}, if it had any`);
+  if (result.erasure === undefined) {
+    const why = "the node runs a release before 0.4.0; upgrade all nodes, and repeat the command";
+    throw new CarillonError("joining", `Cannot erase the records of log "${name}": ${why}`);
+  }
+  await report(connected, result);
 }
 
 async function report({ call, carillon, output }: Connected, result: Purged): Promise<void> {

@@ -116,15 +116,15 @@ export const clusterSchemas = {
     complete: about(flag, "No member of the cluster has the values in its data directory."),
     remaining: list(
       object({
-        kind: one("erasing", "behind", "unreachable", "copy", "move", "lost"),
+        kind: one("erasing", "behind", "unreachable", "copy", "move", "superseded", "lost"),
         node: maybe(text),
         text,
       }),
       "Why it is not complete.",
     ),
     elsewhere: list(
-      object({ kind: one("backups", "removed-nodes"), text }),
-      "Copies that the cluster can neither see nor erase.",
+      object({ kind: one("backups", "removed-nodes", "copy"), text }),
+      "Copies that the cluster cannot erase, and which may have the values.",
     ),
   }),
   Located: object({

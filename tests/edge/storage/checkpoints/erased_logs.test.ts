@@ -138,6 +138,9 @@ test("silence and copies count only at nodes that have or had a role in a group 
   await cluster.sleep(1_000);
   for (const node of ["eu2", "us3"]) await cluster.kill(node);
   for (const node of ["eu1", "us2"]) writeFileSync(join(cluster.directory(node), "aside-1"), "");
+  expect((await cluster.node("eu1").erasure(ids[0]!)).elsewhere.at(-1)!.text).toStartWith(
+    "us2 has set aside",
+  );
   for (const id of ids) {
     expect((await remainingOf(cluster, id)).filter((one) => one !== "erasing eu1")).toEqual([
       "copy eu1",
@@ -172,7 +175,8 @@ test("a tenant without keys that leaves the region takes its deleted logs along,
   await cluster.sleep(20_000);
   expect([kindsWith(cluster, secret, "eu1"), await remainingOf(cluster, erasure)]).toEqual([[], []]);
   await cluster.node("eu1").place("t/", "eu");
-  expect(await remainingOf(cluster, erasure)).toEqual(["move"]);
+  expect((await cluster.carillon("eu1", ["erasure", erasure!, "--wait"])).code).toBe(4);
+  expect(await remainingOf(cluster, erasure)).toEqual(["superseded"]);
 });
 
 test("a purge reaches the logs of a spanned group, and the journals of the spanning one", async () => {
