@@ -10,6 +10,7 @@ import { rangeFrom } from "../../machines/sorted_ranges.ts";
 import type { Replicas } from "../../replica/replicas.ts";
 import { logsPerStep } from "../stepwise.ts";
 import { type Amounts, footprintOfLog, keysPerStep } from "./measure.ts";
+import { addTo, modeAt, partial, pendingAt, rowLength, type RowOwner, unchecked, usedAt } from "./table.ts";
 
 export type Resource = keyof Amounts;
 export const resources: readonly Resource[] = ["keys", "bytes", "keyMemory", "logs"];
@@ -33,24 +34,16 @@ interface Logs {
 /** A log is measured when the next write is checked, or when this many have changed. */
 const changedMax = 256;
 
-export class Account implements Footprint {
+export class Account implements RowOwner {
   readonly prefix: string;
   readonly group: GroupId;
-  /** The next account with the same hash. */
-  next: Account | undefined = undefined;
+  cells: Float64Array = new Float64Array(rowLength);
+  at = 0;
   /** The version of the rules and the topology for which `limits` and `siblings` were found. */
   epoch = -1;
   limits: Quota = noLimits;
   /** No name under the prefix has a second quota. */
   isOnly = false;
-  keys = 0;
-  bytes = 0;
-  keyMemory = 0;
-  /** What this node has admitted, and the replica may not have applied. */
-  pendingKeys = 0;
-  pendingBytes = 0;
-  pendingMemory = 0;
-  pendingLogs = 0;
   /** Null if no other group of the region has any of the prefix. */
   siblings: Map<GroupId, Sibling> | null = null;
   logs: Logs | null = null;
@@ -60,6 +53,7 @@ export class Account implements Footprint {
   counting: Promise<void> | null = null;
   /** The count has yet to reach the keys from this one on. */
   #uncounted: string | null = "";
+  #pendingLogs = 0;
   #waiters: (() => void)[] | null = null;
 
   constructor(prefix: string, group: GroupId, ranges: readonly KeyRange[] | null) {
@@ -74,15 +68,17 @@ export class Account implements Footprint {
     let work = 0;
     for (const range of ranges) {
       for (let from: string | null = range.from; from !== null;) {
-        const before = this.keys;
-        from = footprints.sum({ from, to: range.to }, keysPerStep, this);
+        const sum = { keys: 0, bytes: 0, keyMemory: 0 };
+        from = footprints.sum({ from, to: range.to }, keysPerStep, sum);
+        addTo(this.cells, this.at + usedAt, sum.keys, sum.bytes, sum.keyMemory);
         this.#uncounted = from ?? range.to;
-        if ((work += 8 + this.keys - before) < keysPerStep) continue;
+        if ((work += 8 + sum.keys) < keysPerStep) continue;
         work = 0;
         yield;
       }
     }
     this.#uncounted = null;
+    this.#distrustRow();
     work = 0;
     for (const { name } of catalogOf(replicas)?.under(this.prefix) ?? []) {
       this.onLog(replicas, plainName(name));
@@ -90,9 +86,25 @@ export class Account implements Footprint {
     }
   }
 
-  /** Whether `counts` is true for every key of the prefix. */
-  get countsAll(): boolean {
-    return this.ranges === null && this.#uncounted === null;
+  /** In this group. */
+  get used(): Footprint {
+    return this.#read(usedAt);
+  }
+
+  /** Whether its row and its limits suffice to judge a put. */
+  get isPlain(): boolean {
+    return this.isOnly && this.ranges === null && this.counting === null && this.siblings === null &&
+      this.#waiters === null;
+  }
+
+  #read(field: number): Footprint {
+    const [{ cells }, at] = [this, this.at + field];
+    return { keys: cells[at]!, bytes: cells[at + 1]!, keyMemory: cells[at + 2]! };
+  }
+
+  /** The next put must ask the account. */
+  #distrustRow(): void {
+    this.cells[this.at + modeAt] = this.ranges === null && this.#uncounted === null ? unchecked : partial;
   }
 
   /** Whether a change of this key changes the counters. A move's copies count where they are served. */
@@ -107,6 +119,7 @@ export class Account implements Footprint {
     this.logs ??= { rows: new Map(), byHome: new Map(), changed: new Set(), trimmed: new Set() };
     if (this.logs.changed.size >= changedMax) this.measureLogs(replicas);
     this.logs.changed.add(name);
+    this.#distrustRow();
   }
 
   /** Brings the counters up to date with the logs that have changed. */
@@ -117,8 +130,7 @@ export class Account implements Footprint {
     for (const name of changed) {
       const [old, log] = [rows.get(name), catalogOf(replicas)?.find(name)];
       const { bytes = 0, keyMemory = 0 } = log ? footprintOfLog(replicas, this.group, log.name) : {};
-      this.bytes += bytes - (old?.bytes ?? 0);
-      this.keyMemory += keyMemory - (old?.keyMemory ?? 0);
+      addTo(this.cells, this.at + usedAt, 0, bytes - (old?.bytes ?? 0), keyMemory - (old?.keyMemory ?? 0));
       if (log === undefined) rows.delete(name);
       else rows.set(name, { home: log.home, bytes, keyMemory });
       if (bytes > 0 && machine!.begin(log!.name) === null) trimmed.add(name);
@@ -152,16 +164,16 @@ export class Account implements Footprint {
   /** In the whole region. */
   usage(resource: Resource): number {
     const logsIn = (group: GroupId): number => this.logs?.byHome.get(group) ?? 0;
-    let sum = resource === "logs" ? logsIn(this.group) : this[resource];
+    let sum = resource === "logs" ? logsIn(this.group) : this.used[resource];
     for (const [group, { usage }] of this.siblings ?? []) {
       sum += resource === "logs" ? logsIn(group) : usage[resource];
     }
     return sum;
   }
 
+  /** What this node has admitted, and the replica may not have applied. */
   get pending(): Amounts {
-    const { pendingKeys: keys, pendingBytes: bytes, pendingMemory: keyMemory, pendingLogs: logs } = this;
-    return { keys, bytes, keyMemory, logs };
+    return { ...this.#read(pendingAt), logs: this.#pendingLogs };
   }
 
   get isIdle(): boolean {
@@ -170,10 +182,8 @@ export class Account implements Footprint {
 
   /** Negative amounts end a reservation. */
   reserve(keys: number, bytes: number, keyMemory: number, logs: number): void {
-    this.pendingKeys += keys;
-    this.pendingBytes += bytes;
-    this.pendingMemory += keyMemory;
-    this.pendingLogs += logs;
+    addTo(this.cells, this.at + pendingAt, keys, bytes, keyMemory);
+    this.#pendingLogs += logs;
     if (this.#waiters === null) return;
     for (const waiter of this.#waiters) waiter();
     this.#waiters = null;
@@ -181,6 +191,7 @@ export class Account implements Footprint {
 
   /** Resolves when a reservation next begins or ends. */
   changed(): Promise<void> {
+    this.#distrustRow();
     return new Promise((resolve) => (this.#waiters ??= []).push(resolve));
   }
 }

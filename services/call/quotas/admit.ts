@@ -6,7 +6,6 @@ import { metaId } from "../../../core/topology.ts";
 import { prefixEnd } from "../../machines/keys.ts";
 import { fingerprintBytes, headerBytes, keyedBit, kvService, readKey } from "../../machines/command.ts";
 import { ifAtVersion, opPut, opPutFor } from "../../machines/kv/command.ts";
-import { keyMemoryOf } from "../../machines/kv/footprint.ts";
 import type { Reply } from "../../machines/machine.ts";
 import { type Claim, keysOf, logOf, rangeClaim } from "../../machines/parking/claims.ts";
 import { positionBytes, Reader } from "../../memory/bytes.ts";
@@ -80,18 +79,7 @@ function reservePut({ quotas }: Context, { service, group, bytes }: Command): Re
   if (bytes[at] !== opPut && bytes[at] !== opPutFor) return null;
   at += bytes[at + 1] === ifAtVersion ? 4 + positionBytes : 4;
   const length = bytes[at - 2]! | bytes[at - 1]! << 8;
-  const account = quotas.ledgerOf(group)?.onlyAccountOf(bytes, at, length);
-  if (account === undefined || account.counting !== null || account.siblings !== null) return null;
-  const { limits } = account;
-  const size = bytes.length - at;
-  const memory = keyMemoryOf(length, true);
-  if (
-    account.keys + account.pendingKeys >= (limits.keys ?? Infinity) ||
-    account.bytes + account.pendingBytes + size > (limits.bytes ?? Infinity) ||
-    account.keyMemory + account.pendingMemory + memory > (limits.keyMemory ?? Infinity)
-  ) return null;
-  account.reserve(1, size, memory, 0);
-  return () => account.reserve(-1, -size, -memory, 0);
+  return quotas.ledgerOf(group)?.reserveKey(bytes, at, length, bytes.length - at) ?? null;
 }
 
 /** Later commands on its prefixes wait behind it, because programs rely on the order of writes that they have not awaited. */

@@ -4,8 +4,9 @@
  */
 import type { GroupId } from "../../../core/ids.ts";
 import { hasGroup } from "../../../core/topology.ts";
+import type { Quota } from "../../api/quota.ts";
 import { type KeyRange, prefixEnd } from "../../machines/keys.ts";
-import type { FootprintObserver } from "../../machines/kv/footprint.ts";
+import { type FootprintObserver, keyMemoryOf } from "../../machines/kv/footprint.ts";
 import type { KvMachine } from "../../machines/kv/machine.ts";
 import { plainName } from "../../machines/log/command.ts";
 import type { QueueMachine } from "../../machines/queue/machine.ts";
@@ -16,20 +17,21 @@ import { type Partition, partitionsOf } from "../partitions.ts";
 import { nextTick } from "../stepwise.ts";
 import { Account, noLimits } from "./account.ts";
 import { regionOfUsage } from "./measure.ts";
-
-const slash = 0x2f;
+import { addTo, modeAt, partial, pendingAt, rowLength, Table, unchecked, usedAt } from "./table.ts";
+import type { Release } from "./verdict.ts";
 
 export class Ledger implements FootprintObserver {
   readonly replica: Replica;
-  /** The number of accounts. */
-  size = 0;
   readonly #context: Context;
   readonly #kv: KvMachine;
   readonly #queues: QueueMachine | undefined;
-  /** By a hash of the prefix, so that a put makes no string. */
-  readonly #accounts = new Map<number, Account>();
-  /** Keeps callers from choosing prefixes that collide. */
-  readonly #seed: number;
+  #table: Table<Account>;
+  /** The limits of the rows whose mode is `#firstMode` plus their index. A new epoch outdates all modes. */
+  #limits: Quota[] = [];
+  #firstMode: number = unchecked + 1;
+  #epoch = -1;
+  /** The row at which eviction continues. */
+  #hand = 0;
   /** Bit N is set if an account's prefix has N + 1 segments. */
   #depths = 0;
 
@@ -37,7 +39,7 @@ export class Ledger implements FootprintObserver {
     this.#context = context;
     ({ machine: this.#kv, replica: this.replica } = context.replicas.kvs.get(group)!);
     this.#queues = context.replicas.queues.get(group)?.machine;
-    this.#seed = context.platform.entropy() | 0;
+    this.#table = new Table(context.platform.entropy);
     this.#kv.footprints.observer = this;
     if (this.#queues) this.#queues.onChange = (log) => this.onLog(log);
   }
@@ -47,21 +49,25 @@ export class Ledger implements FootprintObserver {
     return this.#kv.footprints.observer === this;
   }
 
+  /** The number of accounts. */
+  get size(): number {
+    return this.#table.size;
+  }
+
   close(): void {
     this.#kv.footprints.observer = null;
     if (this.#queues) this.#queues.onChange = null;
-    this.#accounts.clear();
-    this.size = 0;
+    this.#table = new Table(this.#context.platform.entropy);
   }
 
   onEntry(key: Uint8Array, at: number, length: number, keys: number, bytes: number, keyMemory: number): void {
+    const table = this.#table;
     for (let depths = this.#depths; depths !== 0; depths &= depths - 1) {
-      const account = this.#find(key, at, length, depths);
-      if (account === undefined) continue;
-      if (!account.countsAll && !account.counts(binaryString(key, at, at + length))) continue;
-      account.keys += keys;
-      account.bytes += bytes;
-      account.keyMemory += keyMemory;
+      const row = table.find(table.idOf(key, at, length, depths));
+      if (row < 0) continue;
+      const isPartial = table.cells[row * rowLength + modeAt] === partial;
+      if (isPartial && !table.owners[row]!.counts(binaryString(key, at, at + length))) continue;
+      addTo(table.cells, row * rowLength + usedAt, keys, bytes, keyMemory);
     }
   }
 
@@ -70,50 +76,86 @@ export class Ledger implements FootprintObserver {
     if (log === null) return this.close();
     const bytes = binaryBytes(log);
     for (let depths = this.#depths; depths !== 0; depths &= depths - 1) {
-      this.#find(bytes, 0, log.length, depths)?.onLog(this.#context.replicas, plainName(log));
+      this.#find(this.#table.idOf(bytes, 0, log.length, depths))?.onLog(
+        this.#context.replicas,
+        plainName(log),
+      );
     }
   }
 
-  /** The key's account, if it has just one, which is open and up to date. */
-  onlyAccountOf(key: Uint8Array, at: number, length: number): Account | undefined {
+  /** Reserves room for the key as if it were new. Null if there is none, or unless the key has just one plain, open account. */
+  reserveKey(key: Uint8Array, at: number, length: number, bytes: number): Release | null {
+    const table = this.#table;
+    const { cells } = table;
     for (let depths = this.#depths; depths !== 0; depths &= depths - 1) {
-      const account = this.#find(key, at, length, depths);
-      account?.measureLogs(this.#context.replicas);
-      if (account?.isOnly && account.epoch === this.#context.quotas.epoch) return account;
+      const row = table.find(table.idOf(key, at, length, depths));
+      const limits = row < 0 ? null : this.#limitsOf(row);
+      if (limits === null) continue;
+      const used = row * rowLength + usedAt;
+      const pending = row * rowLength + pendingAt;
+      const memory = keyMemoryOf(length, true);
+      if (
+        cells[used]! + cells[pending]! >= (limits.keys ?? Infinity) ||
+        cells[used + 1]! + cells[pending + 1]! + bytes > (limits.bytes ?? Infinity) ||
+        cells[used + 2]! + cells[pending + 2]! + memory > (limits.keyMemory ?? Infinity)
+      ) return null;
+      addTo(cells, pending, 1, bytes, memory);
+      const account = table.owners[row]!;
+      return () => {
+        const isPlain = table.owners[row] === account && table.cells[row * rowLength + modeAt]! > unchecked;
+        if (isPlain) addTo(table.cells, pending, -1, -bytes, -memory);
+        else account.reserve(-1, -bytes, -memory, 0);
+      };
     }
+    return null;
   }
 
-  /** The open account of the name's prefix at the least of `depths`. */
-  #find(name: Uint8Array, at: number, length: number, depths: number): Account | undefined {
-    let hash = this.#seed;
-    for (let i = 0; i < length; i++) {
-      const byte = name[at + i]!;
-      hash = mixed(hash, byte);
-      if (byte !== slash) continue;
-      if (depths & 1) {
-        let account = this.#accounts.get(hash >> 2);
-        while (account !== undefined && !isSame(account.prefix, name, at, i + 1)) account = account.next;
-        return account;
-      }
-      depths >>= 1;
+  /** Null unless the row's account is plain and up to date. */
+  #limitsOf(row: number): Quota | null {
+    const { quotas: { epoch }, replicas } = this.#context;
+    if (epoch !== this.#epoch) {
+      this.#epoch = epoch;
+      this.#firstMode += this.#limits.length;
+      this.#limits = [];
     }
+    const { cells, owners } = this.#table;
+    const mode = cells[row * rowLength + modeAt]!;
+    if (mode >= this.#firstMode) return this.#limits[mode - this.#firstMode]!;
+    const account = owners[row]!;
+    account.measureLogs(replicas);
+    if (account.epoch !== epoch || !account.isPlain) return null;
+    const { keys, bytes, keyMemory } = account.limits;
+    let index = this.#limits.findIndex((one) =>
+      one.keys === keys && one.bytes === bytes && one.keyMemory === keyMemory
+    );
+    if (index < 0) index = this.#limits.push({ keys, bytes, keyMemory }) - 1;
+    cells[row * rowLength + modeAt] = this.#firstMode + index;
+    return this.#limits[index]!;
+  }
+
+  #find(id: number): Account | undefined {
+    const row = this.#table.find(id);
+    return row < 0 ? undefined : this.#table.owners[row];
   }
 
   /** Opens the account if necessary, and brings it up to date. */
   accountOf(prefix: string): Account {
     const { quotas, replicas, orderer: { topology } } = this.#context;
     const { home } = this.replica;
-    let account = this.#accounts.get(this.#hashOf(prefix));
-    while (account !== undefined && account.prefix !== prefix) account = account.next;
+    const depth = 1 << prefix.split("/").length - 2;
+    const id = this.#table.idOf(binaryBytes(prefix), 0, prefix.length, depth);
+    let account = this.#find(id);
     account?.measureLogs(replicas);
-    if (account?.epoch === quotas.epoch) return account;
+    if (account?.prefix === prefix && account.epoch === quotas.epoch) return account;
     const whole = { from: prefix, to: prefixEnd(prefix) };
     const parts = partitionsOf(topology).within(whole.from, whole.to, false);
     const owned = parts.filter(({ group }) => group === home);
-    if (account === undefined || !areEqual(account.ranges ?? [whole], owned)) {
-      if (account !== undefined) this.#remove(account);
+    if (account?.prefix !== prefix || !areEqual(account.ranges ?? [whole], owned)) {
+      if (account !== undefined) this.#table.remove(account);
       account = new Account(prefix, home, areEqual([whole], owned) ? null : owned);
-      this.#open(account, owned);
+      this.#table.add(id, account);
+      this.#depths |= depth;
+      this.#count(account, owned);
     }
     account.limits = quotas.rules.of(prefix)?.limits ?? noLimits;
     account.isOnly = quotas.rules.isOnly(prefix);
@@ -122,22 +164,19 @@ export class Ledger implements FootprintObserver {
     return account;
   }
 
-  /** Closes up to `count` of the oldest accounts. */
+  /** Closes up to `count` idle accounts. An odd stride visits all rows, and keeps the table evenly filled. */
   evict(count: number): void {
-    for (const account of this.#accounts.values()) {
-      if (!account.isIdle) continue;
-      this.#remove(account);
-      if (--count === 0) return;
+    const { owners } = this.#table;
+    for (let left = owners.length; left > 0 && count > 0; left--) {
+      const account = owners[this.#hand = (this.#hand + 40_503) % owners.length];
+      if (!account?.isIdle) continue;
+      this.#table.remove(account);
+      count--;
     }
   }
 
-  #open(account: Account, owned: readonly KeyRange[]): void {
+  #count(account: Account, owned: readonly KeyRange[]): void {
     const context = this.#context;
-    const hash = this.#hashOf(account.prefix);
-    account.next = this.#accounts.get(hash);
-    this.#accounts.set(hash, account);
-    this.#depths |= 1 << account.prefix.split("/").length - 2;
-    this.size++;
     const steps = account.count(context.replicas, owned);
     const finish = async (): Promise<void> => {
       do await nextTick(context); while (this.isCurrent && !steps.next().done);
@@ -145,17 +184,6 @@ export class Ledger implements FootprintObserver {
     };
     if (!steps.next().done) account.counting = finish();
     account.measureLogs(context.replicas);
-  }
-
-  #remove(account: Account): void {
-    const hash = this.#hashOf(account.prefix);
-    let before = this.#accounts.get(hash)!;
-    this.size--;
-    if (before !== account) {
-      while (before.next !== account) before = before.next!;
-      before.next = account.next;
-    } else if (account.next === undefined) this.#accounts.delete(hash);
-    else this.#accounts.set(hash, account.next);
   }
 
   #siblingsOf({ group, logs, siblings }: Account, parts: readonly Partition[]): Account["siblings"] {
@@ -171,22 +199,6 @@ export class Ledger implements FootprintObserver {
     const unknown = { usage: { keys: 0, bytes: 0, keyMemory: 0 }, askedMs: -Infinity, asking: null };
     return near.length === 0 ? null : new Map(near.map((id) => [id, siblings?.get(id) ?? { ...unknown }]));
   }
-
-  #hashOf(prefix: string): number {
-    let hash = this.#seed;
-    for (let i = 0; i < prefix.length; i++) hash = mixed(hash, prefix.charCodeAt(i));
-    return hash >> 2;
-  }
-}
-
-function mixed(hash: number, byte: number): number {
-  return Math.imul(hash ^ hash >>> 15 ^ byte, 0x2c1b3c6d);
-}
-
-function isSame(prefix: string, name: Uint8Array, at: number, length: number): boolean {
-  if (prefix.length !== length) return false;
-  for (let i = 0; i < length; i++) if (prefix.charCodeAt(i) !== name[at + i]) return false;
-  return true;
 }
 
 function areEqual(a: readonly KeyRange[], b: readonly KeyRange[]): boolean {

@@ -155,7 +155,7 @@ export function leasesWithinQuotas({ quotas }: Context, { name, home }: log.Home
     const account = keyMemory === undefined ? undefined : quotas.ledgerOf(home)?.accountOf(prefix);
     if (account === undefined) continue;
     const room = allowed(keyMemory!, "keyMemory", "lease") - account.usage("keyMemory") -
-      account.pendingMemory;
+      account.pending.keyMemory;
     limit = account.counting === null ? Math.min(limit, Math.floor(room / 2 / leaseBytes)) : 1;
   }
   return Math.max(1, limit);

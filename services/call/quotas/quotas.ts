@@ -6,7 +6,7 @@ import type { Context } from "../context.ts";
 import { Ledger } from "./ledger.ts";
 import { QuotaRules } from "./rules.ts";
 
-/** Of all ledgers. Each takes about 250 bytes. */
+/** Of all ledgers. Each takes about 400 bytes. */
 export const accountsMax = 100_000;
 const evictedAtOnce = 1_024;
 

@@ -45,7 +45,7 @@ const usageCall = peerCall(
     await account?.counting;
     await account?.readTrimmed(replicas);
     account?.measureLogs(replicas);
-    const { keys, bytes, keyMemory } = account ?? await measureUsage(context, group, prefix);
+    const { keys, bytes, keyMemory } = account?.used ?? await measureUsage(context, group, prefix);
     return { keys, bytes, keyMemory };
   },
 );
