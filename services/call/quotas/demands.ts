@@ -109,10 +109,10 @@ function ofTxn(context: Context, group: GroupId, operations: readonly Operation[
         break;
       }
       case "enqueue":
-        demands.push(...ofAppend(context, group, key, 1, one.content.bytes.length, one.timing));
+        demands.push(...ofAppend(context, group, key, 1, sizeOf(one.content) - 1, one.timing));
         break;
       case "append":
-        demands.push(...ofAppend(context, group, key, 1, one.content.bytes.length));
+        demands.push(...ofAppend(context, group, key, 1, sizeOf(one.content) - 1));
     }
   }
   for (const [name, { before, after }] of written) demands.push(change(group, name, before, after));

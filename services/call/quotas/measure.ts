@@ -67,7 +67,8 @@ export function footprintOfLog({ logs, queues }: Replicas, group: GroupId, name:
   const { first, next } = log.extent(name);
   return {
     keys: 0,
-    bytes: log.roughBytes(name) + recordHeaderBytes * (next - first) + queue.bytesOf(name),
+    bytes: log.roughBytes(name) + log.longTypeBytes(name) + recordHeaderBytes * (next - first) +
+      queue.bytesOf(name),
     keyMemory: (next === 0 ? 0 : log.heldBytesOf(name)) + queue.heldBytesOf(name),
   };
 }

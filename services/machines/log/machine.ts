@@ -301,6 +301,11 @@ export class LogMachine implements Machine {
     return this.#logs.get(name)?.roughBytes ?? 0;
   }
 
+  /** See `Records.longTypeBytes`. */
+  longTypeBytes(name: string): number {
+    return this.#logs.get(name)?.longTypeBytes ?? 0;
+  }
+
   /** Major of the oldest record's position; see `Records.begin`. */
   begin(name: string): number | null {
     return this.#logs.get(name)?.begin ?? null;

@@ -48,6 +48,8 @@ export interface LogExtract {
 }
 
 const headBytes = 2 + 1 + 7 + 4 + 4 + 7 + 7;
+/** Enough for a date and a common type. */
+const usualTypeBytes = 16;
 const writer = new Writer(0);
 const noBytes = new Uint8Array(0);
 
@@ -71,6 +73,8 @@ export class Records {
   #trimmed: number | null;
   /** Major of the oldest record's position, if that is in the middle of a run and `#trimmed` is known. */
   #begin: number;
+  /** The part of `longTypeBytes` that is in runs. */
+  #longTypes: number;
 
   /** A new log's row has only its number. */
   constructor(host: RecordsHost, name: string, row: Row) {
@@ -83,6 +87,7 @@ export class Records {
     this.#trimmed = row[4] === 0 ? null : (row[4] ?? 1) - 1;
     this.#begin = row[5] ?? 0;
     this.firstAddress = (row[6] ?? 0) - 1;
+    this.#longTypes = row[7] ?? 0;
   }
 
   /** All of its state except the tail. */
@@ -96,6 +101,7 @@ export class Records {
       trimmed + 1,
       this.#begin,
       this.firstAddress + 1,
+      ...this.#longTypes > 0 ? [this.#longTypes] : [],
     ];
   }
 
@@ -139,6 +145,11 @@ export class Records {
   /** Like `bytes`, but reads nothing, so it may be up to one run too high. */
   get roughBytes(): number {
     return this.#payload - (this.#trimmed ?? 0);
+  }
+
+  /** What content types take beyond their usual size, for quotas. It may include trimmed records of one run. */
+  get longTypeBytes(): number {
+    return this.#longTypes + longTypesIn(this.#tail.used, this.#tail);
   }
 
   get runs(): Iterable<Run> {
@@ -202,6 +213,7 @@ export class Records {
     writeHead(writer.reset(files.bytes, files.at), this.name, run);
     copyPart(tail.data, start, tail.used, files.bytes, writer.at);
     setRun(runs, this.#id, run);
+    this.#longTypes += longTypesIn(records, run);
     if (trimmed > 0) {
       this.#payload -= trimmed;
       this.#trimmed = 0;
@@ -314,10 +326,11 @@ export class Records {
   }
 
   /** Restores a run, in any order. Returns false if another one has the same end. */
-  loadRun(run: Run, mayExtend: boolean): boolean {
+  loadRun(run: Run, mayExtend: boolean, itemBytes: number): boolean {
     const end = run.first + run.count;
     if (mayExtend && this.#tail.count === 0 && end > this.next) this.#tail = new TailRun(end);
     this.#payload += run.payload;
+    this.#longTypes += longTypesIn(itemBytes - headBytes - this.name.length, run);
     return setRun(this.#host.runs, this.#id, run);
   }
 
@@ -338,9 +351,15 @@ export class Records {
   }
 
   #dropRuns(offset: number): void {
-    dropRuns(this.#host.runs, this.#id, offset, ({ payload, address }) => {
-      this.#payload -= payload;
-      this.#host.files.free(address);
+    dropRuns(this.#host.runs, this.#id, offset, (run) => {
+      this.#payload -= run.payload;
+      if (this.#longTypes > 0) {
+        this.#longTypes -= longTypesIn(
+          this.#host.files.size(run.address) - headBytes - this.name.length,
+          run,
+        );
+      }
+      this.#host.files.free(run.address);
     });
   }
 
@@ -349,6 +368,10 @@ export class Records {
     if (!files.locate(address)) return files.read(address);
     return files.bytes.subarray(files.at, files.at + files.size(address));
   }
+}
+
+function longTypesIn(storedBytes: number, { count, payload }: Pick<Run, "count" | "payload">): number {
+  return Math.max(0, storedBytes - payload - count * (recordHeaderBytes + usualTypeBytes));
 }
 
 /** The extract of a log without a tail, from `Records.row`. */

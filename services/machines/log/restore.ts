@@ -73,7 +73,7 @@ export class LogLoader implements ItemLoader {
     return true;
   }
 
-  takeItem(head: Reader, address: number): void {
+  takeItem(head: Reader, address: number, size: number): void {
     const run = {
       first: head.u53(),
       count: head.u32(),
@@ -84,7 +84,7 @@ export class LogLoader implements ItemLoader {
     };
     const log = this.#find(head.binary(head.left));
     const isValid = head.ok && run.count > 0 && run.begin <= run.major && run.major <= this.#position.major;
-    if (!isValid || !log?.loadRun(run, this.#hasMetadata)) throw corrupt("a run of records is invalid");
+    if (!isValid || !log?.loadRun(run, this.#hasMetadata, size)) throw corrupt("a run of records is invalid");
     this.#ends[log.id] = this.#ends[log.id] === run.first ? run.first + run.count : -1;
     this.#table.put(log);
   }

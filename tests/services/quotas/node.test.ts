@@ -210,6 +210,21 @@ test("a schedule stops at the limit, and a write beside an acknowledgement is ch
   expect((await node.txn().done(job!).commit()).ok).toBe(true);
 });
 
+test("long content types of records count, also after a restart, until they are trimmed", async () => {
+  await using cluster = await startAlone({ durability: "sync" });
+  await limit(cluster, { bytes: 100_000 });
+  const log = () => cluster.node("a").log("t/1/log");
+  const fill = () =>
+    burst(500, () => log().append({ bytes: new Uint8Array(0), type: "a/".padEnd(250, "b") }));
+  await log().create();
+  expect(await fill()).toEqual({ ok: 399, bytes: 101 });
+  await cluster.restart(["a"]);
+  await cluster.settled();
+  expect(await fill()).toEqual({ bytes: 500 });
+  await log().trim(399);
+  expect(await fill()).toEqual({ ok: 399, bytes: 101 });
+});
+
 test("both adapters obey quotas", async () => {
   await using cluster = await startAlone({ options: () => ({ etcd: { host: "127.0.0.1", port: 2_371 } }) });
   const node = cluster.node("a");
