@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import type { Log } from "../../../services/api.ts";
+import type { JobLog, Log } from "../../../services/api.ts";
 import { measureUsage } from "../../../services/call/quotas/measure.ts";
 import { packed, sumOf } from "../../edge/protocols/facades/deno/kit.ts";
 import type { Cluster } from "../../harness/cluster.ts";
@@ -200,7 +200,7 @@ test("a schedule stops at the limit, and a write beside an acknowledgement is ch
   await using cluster = await startAlone();
   await limit(cluster, { bytes: 3_500 });
   const node = cluster.node("a");
-  const [log, value] = [node.log("t/1/jobs"), "v".repeat(1_000)];
+  const [log, value] = [node.log("t/1/jobs") as JobLog, "v".repeat(1_000)];
   await log.create();
   await log.schedule("tick", { everyMs: 1_000 }, value);
   await cluster.sleep(6_000);
@@ -242,7 +242,7 @@ test("both adapters obey quotas", async () => {
   expect(await etcd("lease/revoke", { ID: "7" })).toContain("revision");
 
   await limit(cluster, { keys: 1 }, "deno/*/");
-  const sum = (key: string): Promise<Response> =>
+  const sum = (key: string) =>
     node.fetch(
       new Request("http://localhost/v1/deno/app/atomic_write", {
         method: "POST",
