@@ -30,6 +30,7 @@ import { restoreJobs } from "./queue/backup.ts";
 import { replay } from "./queue/replay.ts";
 import { infoOf } from "./queue/info.ts";
 import { parseJobOptions } from "./queue/times.ts";
+import { expectRecords } from "./queue/waiting.ts";
 import { within } from "./call/ready.ts";
 import { passedByAll } from "./call/strict.ts";
 import { encodeAppend, encodeTrim, generationOf, type Homed } from "./machines/log/command.ts";
@@ -71,8 +72,11 @@ export class OneLog implements Omit<Log, "create" | "retain" | "delete" | "tail"
     const expect = options?.expect === undefined ? null : parseOffset(options.expect, "expect");
     const what = () => `append to log "${this.name}"`;
     const times = parseTimes(options?.appendedAtMs, records.length);
-    const encode = (log: Homed) => encodeAppend([log], records, expect, times);
     const job = parseJobOptions(options, records.length);
+    const encode = (log: Homed): Uint8Array => {
+      if (job === undefined && expect === null) expectRecords(context, log);
+      return encodeAppend([log], records, expect, times);
+    };
     const { log, reply } =
       await (job === undefined
         ? orderFor(context, this.name, { encode, what, options })

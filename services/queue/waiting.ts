@@ -7,7 +7,7 @@ import { formatPosition } from "../../core/position.ts";
 import type { Taken, TakeOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { findToRead, type Found } from "../log/find.ts";
-import { generationOf } from "../machines/log/command.ts";
+import { generationOf, type Homed } from "../machines/log/command.ts";
 import type { QueueMachine } from "../machines/queue/machine.ts";
 
 interface Waiter {
@@ -27,8 +27,17 @@ const comeBackMs = 100;
 /** When a group's latest timestamp was first seen here. It does not advance while the group is idle. */
 const sightings: WeakMap<QueueMachine, { readonly applied: Micros; readonly at: Millis }> = new WeakMap();
 
-/** By "log consumer". An entry exists while it has waiters. */
-const waitQueues: WeakMap<QueueMachine, Map<string, WaitQueue>> = new WeakMap();
+/** By log and consumer. An entry exists while it has waiters. */
+const waitQueues: WeakMap<QueueMachine, Map<string, Map<string, WaitQueue>>> = new WeakMap();
+
+/**
+ * Call this when proposing an append. A waiter's take then follows it in the same tick, and one sync serves both. If the append fails
+ * or comes later, that take finds nothing and waits again.
+ */
+export function expectRecords({ replicas }: Context, { name, home }: Homed): void {
+  const queue = replicas.queues.get(home)?.machine;
+  if (queue !== undefined) waitQueues.get(queue)?.get(name)?.forEach((waiters) => waiters.wakeAhead());
+}
 
 class WaitQueue {
   readonly #context: Context;
@@ -48,11 +57,12 @@ class WaitQueue {
 
   static of(context: Context, log: Found, consumer: string): WaitQueue {
     const queue = context.replicas.queue(log.home).machine;
-    const ofQueue = waitQueues.get(queue) ?? new Map<string, WaitQueue>();
-    const key = `${log.name} ${consumer}`;
-    const waiters = ofQueue.get(key) ??
-      new WaitQueue(context, log, queue, consumer, () => ofQueue.delete(key));
-    waitQueues.set(queue, ofQueue.set(key, waiters));
+    const ofQueue = waitQueues.get(queue) ?? new Map<string, Map<string, WaitQueue>>();
+    const ofLog = ofQueue.get(log.name) ?? new Map<string, WaitQueue>();
+    const waiters = ofLog.get(consumer) ?? new WaitQueue(context, log, queue, consumer, () => {
+      if (ofLog.delete(consumer) && ofLog.size === 0) ofQueue.delete(log.name);
+    });
+    waitQueues.set(queue, ofQueue.set(log.name, ofLog.set(consumer, waiters)));
     return waiters;
   }
 
@@ -72,6 +82,11 @@ class WaitQueue {
   enter(waiter: Waiter): void {
     this.#waiting.add(waiter);
     this.#checkSoon();
+  }
+
+  wakeAhead(): void {
+    const [first] = this.#waiting;
+    if (first !== undefined && this.#woken.size === 0) this.#wake(first);
   }
 
   leave(waiter: Waiter): void {

@@ -224,6 +224,18 @@ test("a stop that crosses the response of another node costs no attempt", async 
   expect(await triesIn(own)).toEqual([1]);
 });
 
+test("a waiting worker has its job after one round of consensus", async () => {
+  const topology = withMeta(parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }, { name: "n3" }] }));
+  await using cluster = await Cluster.start(topology, { delayMs: (from, to) => from === to ? 0 : 20 });
+  await cluster.settled();
+  const log = cluster.at(1).log("jobs");
+  await log.create({ consumers: ["c"] });
+  const { promise, resolve } = Promise.withResolvers();
+  await using _ = log.work("c", resolve);
+  await idle(200);
+  expect(await cluster.time(() => Promise.all([log.append("job"), promise]))).toBeWithin(40, 60);
+});
+
 test("a job wakes one of twenty idle workers, and the next if that one is paused", async () => {
   let [woken, stalls] = [0, false];
   await using q = await queue("client", 0, async (request, pass) => {
