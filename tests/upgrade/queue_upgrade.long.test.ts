@@ -1,9 +1,10 @@
-/** A queue of c2bd5cb continues after an upgrade, and gets the new commands. */
+/** A queue of an earlier release continues after an upgrade, and gets the new commands. */
 import { expect } from "bun:test";
 import { open } from "../../mod.ts";
+import { failure } from "../harness/failure.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { RealCluster } from "../harness/real_cluster.ts";
-import { restart } from "./kit.ts";
+import { reachesLevel, restart } from "./kit.ts";
 
 needsRelease("c2bd5cb")("a consumer keeps working through an upgrade", async () => {
   await using older = await OlderRelease.of("c2bd5cb");
@@ -29,3 +30,31 @@ needsRelease("c2bd5cb")("a consumer keeps working through an upgrade", async () 
   expect([job.text(), job.tries]).toEqual(["later", 1]);
   expect(await log.consumer("c").info()).toMatchObject({ done: 3, failed: 1, waiting: 0, retried: 0 });
 }, 120_000);
+
+needsRelease("1c42a026")(
+  "a worker runs beside 0.3.0, and schedules are refused until all nodes are upgraded",
+  async () => {
+    await using older = await OlderRelease.of("1c42a026");
+    await using cluster = await RealCluster.start({ nodes: 2, command: older.command });
+    await using carillon = await open(cluster.nodes[0]!.url, { nearest: false, discover: false });
+    const log = carillon.log("jobs");
+    await log.create({ consumers: ["c"] });
+    const schedule = (timeoutMs: number) => log.schedule("s", { everyMs: 1_000 }, "slot", { timeoutMs });
+    for (const node of cluster.nodes) {
+      expect(await failure(schedule(3_000))).toMatchObject({ code: "joining", outcome: "none" });
+      // The back-off outlasts the request that leases, so the worker sends one that only waits.
+      const worker = log.work("c", ({ tries }) => tries === 1 && Promise.reject(new Error("no")), {
+        limit: 2,
+        onError() {},
+      });
+      await log.append("job");
+      await worker.stopped;
+      await restart([node]);
+    }
+    await reachesLevel(cluster.nodes[0]!, 5);
+    await schedule(30_000);
+    await log.work("c", () => {}, { limit: 1 }).stopped;
+    expect(await log.consumer("c").info()).toMatchObject({ done: 3, retried: 2, failed: 0 });
+  },
+  120_000,
+);
