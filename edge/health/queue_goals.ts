@@ -1,4 +1,4 @@
-/** When a consumer needs attention. */
+/** When a consumer or a schedule needs attention. */
 import type { Millis } from "../../core/ids.ts";
 import type { ConsumerInfo } from "../../services/api.ts";
 import { quoted } from "../cluster/document/refusals.ts";
@@ -10,7 +10,7 @@ export const overdueMs: Millis = 5 * 60_000;
 
 /** The kinds, each with its text for a caller that may not learn the names. */
 export const anonymousQueueTexts: Readonly<Record<string, string>> = {
-  "jobs-overdue": "a consumer of a queue has a due job that no worker has taken",
+  "jobs-overdue": "a queue has a due job that no worker has taken, or that its schedule cannot append",
   "dead-letters": "a consumer of a queue has dead letters",
 };
 
@@ -20,8 +20,6 @@ export function queueGoals(
   const goals: UnmetReason[] = [];
   if (oldestDueMs < overdueMs && deadLetters === 0) return goals;
   const common = { subject: log, key: name, needsOperator: true };
-  const operands = (...names: string[]): string =>
-    (names.some((one) => one.startsWith("-")) ? "-- " : "") + names.map((one) => quoted(one)).join(" ");
   if (oldestDueMs >= overdueMs) {
     goals.push({
       ...common,
@@ -46,4 +44,23 @@ export function queueGoals(
     });
   }
   return goals;
+}
+
+/** For a slot that has been due for `dueMs`, which is at least `overdueMs`. */
+export function scheduleGoal(log: string, name: string, dueMs: Millis): UnmetReason {
+  return {
+    kind: "jobs-overdue",
+    subject: log,
+    key: `schedule ${name}`,
+    needsOperator: true,
+    text: `schedule ${name} of queue ${log} has not appended the job that was due ${span(dueMs)} ago`,
+    outlook:
+      "it continues when the log accepts appends, so check its quota, and the disks and memory of its group",
+    next: `carillon queue schedules ${operands(log)}`,
+    ageMs: dueMs - overdueMs,
+  };
+}
+
+function operands(...names: string[]): string {
+  return (names.some((one) => one.startsWith("-")) ? "-- " : "") + names.map((one) => quoted(one)).join(" ");
 }

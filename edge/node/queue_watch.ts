@@ -1,13 +1,15 @@
-/** Finds the consumers with overdue jobs or dead letters among this node's replicas. It reads only memory, in bounded passes. */
+/** Finds the consumers with overdue jobs or dead letters, and the overdue schedules, among this node's replicas. It reads only memory, in bounded passes. */
 import type { GroupId } from "../../core/ids.ts";
 import type { NodeView } from "../../core/view.ts";
 import type { ConsumerInfo } from "../../services/api.ts";
 import type { Context } from "../../services/call/context.ts";
 import { plainName } from "../../services/machines/log/command.ts";
+import { progressOf } from "../../services/machines/queue/schedules.ts";
 import { logOfKey } from "../../services/machines/queue/state.ts";
 import { infoOf } from "../../services/queue/info.ts";
+import { scheduleTimeMs } from "../../services/queue/schedule/slots.ts";
 import type { UnmetReason } from "../cluster/document/unmet.ts";
-import { overdueMs, queueGoals } from "../health/queue_goals.ts";
+import { overdueMs, queueGoals, scheduleGoal } from "../health/queue_goals.ts";
 import { currentGroups } from "./partitions.ts";
 
 interface Address {
@@ -57,7 +59,24 @@ export class QueueWatch {
     return [
       ...overdue.flatMap(({ info }) => queueGoals({ ...info, deadLetters: 0 })),
       ...failed.flatMap(({ info }) => queueGoals({ ...info, oldestDueMs: 0 })),
+      ...this.#overdueSchedules(current),
     ];
+  }
+
+  #overdueSchedules(current: ReadonlySet<GroupId>): UnmetReason[] {
+    const [{ replicas }, nowMs] = [this.#context, scheduleTimeMs(this.#context)];
+    const goals: UnmetReason[] = [];
+    for (const home of current) {
+      let left = this.#limits.goalsMax;
+      for (const [log, row] of replicas.queues.get(home)?.machine.rows.schedules() ?? []) {
+        const dueMs = nowMs - progressOf(row).nextMs;
+        if (dueMs < overdueMs || left-- === 0) break;
+        if (replicas.logs.get(home)?.machine.refusal(log) === null) {
+          goals.push(scheduleGoal(plainName(log), row.key, dueMs));
+        }
+      }
+    }
+    return goals.sort((a, b) => b.ageMs! - a.ageMs!).slice(0, this.#limits.goalsMax);
   }
 
   *#walk(current: ReadonlySet<GroupId>): Generator<Address, void> {

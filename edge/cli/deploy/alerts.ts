@@ -271,7 +271,7 @@ export function alertsOf(job: string): readonly Alert[] {
       unmet("jobs-overdue", 600),
       "1m",
       "Due jobs of a queue wait for over 5 minutes",
-      "Run carillon doctor, which names the queue. Start or add workers.",
+      "Run carillon doctor, which names the queue. Start or add workers, or make room for its schedule.",
     ),
     warning(
       "DeadLetters",

@@ -166,7 +166,7 @@ test("a log takes 1 000 schedules, all of which run, and which end with it", asy
   expect(await log.schedules()).toEqual([]);
 });
 
-test("a schedule at its quota waits, delays no other, and can be declared again", async () => {
+test("a schedule at its quota waits, delays no other, is reported, and can be declared again", async () => {
   await using cluster = await start();
   const [full, { admin }] = [cluster.at(1).log("t/a/jobs"), await cluster.client(1)];
   await full.create();
@@ -181,8 +181,17 @@ test("a schedule at its quota waits, delays no other, and can be declared again"
     next,
     1_000,
   ]);
+  await cluster.stop(1);
+  await cluster.sleep(360_000);
+  await cluster.open(1);
+  await cluster.sleep(6_000);
+  expect((await cluster.carillon(1, ["doctor"])).stdout).toMatch(
+    /^!\tqueues\tschedule s of queue t\/a\/jobs .* due 6 min/m,
+  );
+  expect(await admin.metrics()).toContain('carillon_unmet_goals{kind="jobs-overdue"} 1');
   await admin.deleteQuota("t/*/");
-  await grows(full, 1);
+  await until("the goal is met", async () => (await admin.unmet()).unmet.length === 0);
+  expect((await cluster.at(1).log(full.name).info()).next).toBeGreaterThan(next);
 });
 
 test("a schedule from the command line continues after a restore", async () => {
