@@ -29,7 +29,8 @@ export interface JobLog extends Log {
   /**
    * Starts a worker that calls `handler` for each job of the consumer, and renews the job's lease meanwhile. If the handler
    * returns, the job is acknowledged. If it throws, the job is retried with back-off, and dead-lettered after `maxTries`
-   * attempts. Delivery is at-least-once. The worker retries through outages.
+   * attempts. Delivery is at-least-once. The worker retries through outages. A return counts as a failure if the handler's
+   * transaction with `done(job)` has not committed, or if it has read `job.signal` and that has aborted.
    */
   work(consumer: string, handler: (job: RunningJob) => unknown, options?: WorkOptions): Worker;
   /**

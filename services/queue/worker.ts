@@ -28,6 +28,8 @@ interface Attempt {
   readonly job: RunningJob;
   renewedAt: Millis;
   isRenewing: boolean;
+  /** The handler has asked for the signal. */
+  isWatching: boolean;
   /** Created on first use, since most handlers never ask for the signal. */
   abort: AbortController | null;
 }
@@ -157,7 +159,7 @@ class JobWorker {
       }
       try {
         await this.#handler.call(undefined, attempt.job);
-        settling = this.#finish(attempt, "done", "");
+        settling = this.#complete(attempt);
       } catch (thrown) {
         settling = this.#retry(attempt, thrown);
       }
@@ -167,7 +169,13 @@ class JobWorker {
 
   #hold(taken: Job): Attempt {
     const job = taken as RunningJob;
-    const attempt: Attempt = { job, renewedAt: this.#host.mono(), isRenewing: false, abort: null };
+    const attempt: Attempt = {
+      job,
+      renewedAt: this.#host.mono(),
+      isRenewing: false,
+      isWatching: false,
+      abort: null,
+    };
     Object.assign(job, {
       done: () => this.#settle(attempt, "done", ""),
       retry: async (afterMs?: number, reason?: string) =>
@@ -175,7 +183,12 @@ class JobWorker {
       release: () => this.#settle(attempt, "release", ""),
       fail: (reason: string) => this.#settle(attempt, "fail", reason),
     });
-    Object.defineProperty(job, "signal", { get: () => (attempt.abort ??= new AbortController()).signal });
+    Object.defineProperty(job, "signal", {
+      get() {
+        attempt.isWatching = true;
+        return (attempt.abort ??= new AbortController()).signal;
+      },
+    });
     this.#held.add(attempt);
     this.#checkLater();
     return attempt;
@@ -189,6 +202,22 @@ class JobWorker {
   #drop(attempt: Attempt): void {
     this.#held.delete(attempt);
     this.#jobs.forget(attempt.job.id);
+  }
+
+  /** A handler may also return because its transaction has failed, or because its signal has aborted. */
+  async #complete(attempt: Attempt): Promise<void> {
+    const committing = this.#dropIfAcknowledged(attempt);
+    if (committing !== undefined) await committing;
+    if (!this.#held.has(attempt)) return;
+    const { job, abort, isWatching } = attempt;
+    if (isWatching && abort!.signal.aborted) return await this.#retry(attempt, abort!.signal.reason);
+    if (committing === undefined) return await this.#finish(attempt, "done", "");
+    const why = "the transaction with its done() is not known to have committed";
+    const message = `Cannot acknowledge record ${job.offset} of log "${this.#log}": ${why}`;
+    await this.#retry(
+      attempt,
+      new CarillonError("check-failed", message, { facts: { log: this.#log, job: job.id } }),
+    );
   }
 
   #retry(attempt: Attempt, thrown: unknown): Promise<void> {

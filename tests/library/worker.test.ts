@@ -111,6 +111,17 @@ describe.each(["embedded", "client"])("%s", (through) => {
     expect(await q.reasons()).toEqual([expect.stringContaining("no route")]);
   });
 
+  test("a job whose transaction has failed is retried, although its handler returns", async () => {
+    await using q = await queue(through, 1);
+    await q.carillon.kv.put("1", "fails the check of the first attempt");
+    const options = { limit: 1, backoff: { firstMs: 0 }, onError() {} };
+    for (const done of [0, 1]) {
+      await q.log.work("c", (job) => q.carillon.txn().check(`${job.tries}`, null).done(job).commit(), options)
+        .stopped;
+      expect(await q.info()).toMatchObject({ done, waiting: 1 - done });
+    }
+  });
+
   test("a lost lease aborts the job's signal, is reported once, and the worker continues", async () => {
     await using q = await queue(through, 2);
     const codes: string[] = [];
@@ -185,7 +196,7 @@ test.each([true, false])(
       }
       isCut = false;
     }, { leaseMs: 1_000, limit: 1, abortOnOutage, onError() {} }).stopped;
-    expect([seen, (await q.info()).done]).toEqual([[false, abortOnOutage], 1]);
+    expect([seen, (await q.info()).done]).toEqual([[false, abortOnOutage], abortOnOutage ? 0 : 1]);
   },
 );
 
