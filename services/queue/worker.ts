@@ -4,6 +4,7 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { Millis } from "../../core/ids.ts";
+import { reworded } from "../../core/reasons.ts";
 import type { Consumer, Job, RunningJob, Worker, WorkOptions } from "../api.ts";
 import { backoffMs, isTemporary, policies } from "../call/retry.ts";
 import { acknowledgementOf } from "./acknowledgements.ts";
@@ -19,6 +20,7 @@ const checksPerLease = 10;
 /** How long a stop that has timed out waits for its releases. */
 const releaseWithinMs = 3_000;
 const warnEveryMs = 30_000;
+const causesMax = 4;
 const reasonLengthMax = 1_000;
 
 type Handler = (job: RunningJob) => unknown;
@@ -227,7 +229,7 @@ class JobWorker {
     // A handler that ends because its signal has aborted tells nothing new.
     const isAbort = abort?.signal.aborted && [error, error.cause].includes(abort.signal.reason);
     if (!isAbort) this.#report(error, job);
-    const reason = String(error.message || error.name).slice(0, reasonLengthMax);
+    const reason = reasonOf(error);
     if (job.tries >= maxTries) return this.#finish(attempt, "fail", reason);
     const afterMs = backoffMs(backoff, Math.min(job.tries - 1, 64), this.#host.platform.entropy());
     return this.#finish(attempt, "retry", Math.ceil(afterMs), reason);
@@ -303,7 +305,9 @@ class JobWorker {
   #fail(error: unknown): void {
     if (this.#stopping.signal.aborted) return;
     this.#stopping.abort();
-    this.#failure = asError(error);
+    // Advice on repeating a write is of no use here: a lost take only redelivers its jobs.
+    const isUnknown = error instanceof CarillonError && error.outcome !== "none";
+    this.#failure = isUnknown ? reworded(error, { remark: "" }, { outcome: "none" }) : asError(error);
     if (this.#options.onError !== undefined) this.#report(this.#failure);
     else this.#warn(`has stopped: ${this.#failure.message}`);
   }
@@ -327,6 +331,16 @@ class JobWorker {
 }
 
 type Action = [kind: JobAction["kind"], more: JobAction["more"], reason?: string | undefined];
+
+/** With its causes, since a message such as "fetch failed" tells nothing. They may form a cycle. */
+function reasonOf(error: Error): string {
+  let reason = String(error.message || error.name);
+  for (let { cause } = error, left = causesMax; cause instanceof Error && left-- > 0; { cause } = cause) {
+    const text = String(cause.message || (cause as { code?: unknown }).code || cause.name);
+    if (!reason.includes(text)) reason += `: ${text}`;
+  }
+  return reason.slice(0, reasonLengthMax);
+}
 
 /** A handler may throw anything, also an error of another realm, or an object that has no text. */
 function asError(thrown: unknown): Error {

@@ -74,14 +74,14 @@ describe.each(["embedded", "client"])("%s", (through) => {
     const options = { concurrency: 8, limit: 32, maxTries: 4, backoff: { maxMs: 2_000 }, onError() {} };
     await q.log.work("c", ({ offset, tries }) => {
       times[offset]!.push(Date.now());
-      throw offset === 0 ? { status: 500 } : new Error(`attempt ${tries}`);
+      throw offset === 0 ? { status: 500 } : new Error(`attempt ${tries}`, { cause: new Error("refused") });
     }, options).stopped;
     for (const [at, ms] of [1_000, 2_000, 2_000].entries()) {
       const pauses = times.map((one) => one[at + 1]! - one[at]!);
       for (const pause of pauses) expect(pause).toBeWithin(ms / 2, ms + 100);
       expect(Math.max(...pauses) - Math.min(...pauses)).toBeGreaterThan(ms / 20);
     }
-    expect((await q.reasons()).sort()).toEqual([...Array(7).fill("attempt 4"), '{"status":500}']);
+    expect((await q.reasons()).sort()).toEqual([...Array(7).fill("attempt 4: refused"), '{"status":500}']);
   });
 
   test("a job that its handler settles is not acknowledged", async () => {
@@ -245,6 +245,22 @@ test("a waiting worker has its job after one round of consensus", async () => {
   await using _ = log.work("c", resolve);
   await idle(200);
   expect(await cluster.time(() => Promise.all([log.append("job"), promise]))).toBeWithin(40, 60);
+});
+
+test("a revoked token stops its worker, without advice on a write", async () => {
+  await using node = await open({ token: "root", http: { host: "127.0.0.1", port: 0 } });
+  await node.log("jobs").create();
+  const { token } = await node.admin.createToken("w", {
+    grants: [{ kind: "logs", name: "jobs", rights: ["consume"] }],
+  });
+  await using client = await open(node.url!, { token: token! });
+  const worker = client.log("jobs").work("c", () => {}, { onError() {} });
+  await idle(100);
+  await node.admin.revokeCredential("w");
+  expect(await failure(worker.stopped)).toMatchObject({
+    code: "unauthenticated",
+    message: expect.stringMatching(/has been revoked(?!.*applied)/),
+  });
 });
 
 test("a job wakes one of twenty idle workers, and the next if that one is paused", async () => {

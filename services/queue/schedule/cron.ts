@@ -15,7 +15,9 @@ export function cronSlots(
     const years = `${year - horizonYears}-${year + horizonYears}`;
     const pattern = length === 1 ? cron : `${length === 5 ? "0 " : ""}${cron} ${years}`;
     try {
-      return search(new Cron(pattern, { timezone: timeZone, fixedTimeRule: "no-wildcard" }))?.getTime() ??
+      return search(
+        new Cron(pattern, { timezone: timeZone, fixedTimeRule: "no-wildcard", sloppyRanges: true }),
+      )?.getTime() ??
         null;
     } catch (error) {
       checkZone(timeZone);
