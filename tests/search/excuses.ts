@@ -360,6 +360,11 @@ export const excuses = {
     page: "design/placement.md",
     sentence: "and prefers in this order: 1. a host that the group does not use yet;",
   },
+  "long-erase": {
+    covers: "A timeout of `erase` after it has been recorded. It must still end after healing.",
+    page: "building/erasure.md",
+    sentence: "The cluster records the erase before it deletes anything, and finishes it",
+  },
   "long-placement": {
     covers: "A timeout of `place` after its move has begun. The move must still end after healing.",
     page: "building/tenants.md",

@@ -8,7 +8,7 @@ export const placements: Feature = {
   traits: ["timestamps", "independent groups"],
   favours: ["small-files", "short-logs", "votes", "replicas"],
   apply: (plan, prng) => ({
-    ...withClients(plan, { placements: prng.between(2, 3) }),
+    ...withClients(plan, { placements: prng.between(1, 2) }),
     checkpoints: {
       ...plan.checkpoints,
       eraseAfterMs: prng.pick([600, 1_200]),

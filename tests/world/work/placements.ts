@@ -3,7 +3,7 @@
  * tenant's region has one of its values, and none has a purged one. A tenant that stays must keep its history meanwhile.
  */
 import type { NodeId } from "../../../core/ids.ts";
-import { allGroups, hasRole } from "../../../core/topology.ts";
+import { allGroups } from "../../../core/topology.ts";
 import type { ClusterDocument } from "../../../edge/cluster/document/document.ts";
 import { isGlobal } from "../../../edge/cluster/document/policy.ts";
 import { holdMs } from "../../../edge/storage/checkpoints/provider.ts";
@@ -14,6 +14,7 @@ import { validReason } from "../check/refusals.ts";
 import { ownerOf } from "../check/residency.ts";
 import type { Client } from "../client.ts";
 import { homesOf } from "../features/feature.ts";
+import { Erasures, isHomeOf } from "./erasures.ts";
 import type { Kit, Users } from "./kit.ts";
 
 interface Written {
@@ -22,8 +23,8 @@ interface Written {
   readonly version: string;
 }
 
-const prefixes = ["b-home1/", "y-home2/", "b-home3/"];
-/** It lies between two of them. */
+const prefixes = ["b-home1/", "y-home2/"];
+/** It lies between those of other tenants. */
 const staying = "b-home2/k";
 const erasedWithinMs = 12_000;
 const stillMoving = / within [\d.]+ ms\. The move continues/;
@@ -31,6 +32,7 @@ const stillMoving = / within [\d.]+ ms\. The move continues/;
 export class Placements implements Users {
   readonly counts = { placements: 0, purges: 0, purgedValues: 0, valuesLookedFor: 0 };
   readonly #kit: Kit;
+  readonly #erasures: Erasures;
   /** The key of each value that was sent. */
   readonly #sent = new Map<string, string>();
   readonly #purged = new Set<string>();
@@ -40,12 +42,14 @@ export class Placements implements Users {
 
   constructor(kit: Kit) {
     this.#kit = kit;
+    this.#erasures = new Erasures(kit, (client, prefix) => this.#place(client, prefix));
   }
 
   begin(count: number): Promise<void>[] {
     return [
       ...prefixes.slice(0, count).map((prefix) => this.#live(this.#kit.client(`tenant ${prefix}`), prefix)),
       this.#stay(this.#kit.client("staying tenant")),
+      ...this.#erasures.begin(),
     ];
   }
 
@@ -71,12 +75,13 @@ export class Placements implements Users {
         await this.#write(client, prefix + prng.int(3), replaced);
       }
       if (prng.chance(0.4)) await this.#purge(client, prefix, replaced);
-      await this.#place(client, prefix, prng.pick(homesOf(world.plan.topology)));
+      await this.#place(client, prefix);
     }
   }
 
-  async #place(client: Client, prefix: string, target: string): Promise<void> {
+  async #place(client: Client, prefix: string): Promise<string | undefined> {
     const { world } = this.#kit;
+    const target = client.prng.pick(homesOf(world.plan.topology));
     const before = { ...world.topology };
     const options = { timeoutMs: client.timeoutMs };
     // Cancelling the move of a range also cancels that of a tenant inside it.
@@ -89,7 +94,10 @@ export class Placements implements Users {
       ...mayBeCancelled ? [/the move was cancelled/] : [],
       "bad-request",
     ]);
-    if (reply.ok) return void (reply.value.from.length > 0 && this.counts.placements++);
+    if (reply.ok) {
+      if (reply.value.from.length > 0) this.counts.placements++;
+      return reply.value.erasure;
+    }
     const message = reply.error?.message ?? "";
     const isValid = reply.code === "bad-request"
       ? [before, world.topology].some((one) => mayRefuse(message, one as ClusterDocument, prefix, target))
@@ -171,7 +179,8 @@ export class Placements implements Users {
       incarnation?.checkpoints?.stats().served
     );
     const deadline = world.loop.queue.now + erasedWithinMs + (hasServed ? holdMs : 0);
-    for (let left = this.#left(); left !== null; left = this.#left()) {
+    const find = async () => await this.#erasures.incomplete() ?? this.#left();
+    for (let left = await find(); left !== null; left = await find()) {
       demand(world.loop.queue.now < deadline, "erasure", () => left!);
       await world.loop.sleep(250);
     }
@@ -181,7 +190,6 @@ export class Placements implements Users {
   #left(): string | null {
     const { world } = this.#kit;
     const { topology } = world;
-    const regionOf = (node: NodeId) => topology.nodes.find(({ id }) => id === node)?.region;
     for (const node of world.reachable()) {
       const { disk, incarnation } = world.machines.get(node)!;
       const checkpoints = incarnation?.checkpoints;
@@ -190,8 +198,7 @@ export class Placements implements Users {
         for (const value of new Set(disk.text(file).match(/<home \d+>/g))) {
           const key = this.#sent.get(value)!;
           const owner = topology.groups.find(({ id }) => id === ownerOf(topology, key))!;
-          const isHome = hasRole(owner, node) || regionOf(node) !== "local" &&
-              [...owner.acceptors, ...owner.learners].some((member) => regionOf(member) === regionOf(node));
+          const isHome = isHomeOf(topology, key, node);
           if (isHome && !this.#purged.has(value)) continue;
           const why = isHome ? "was purged" : `has moved to ${owner.name}`;
           const state = JSON.stringify(checkpoints?.erasure());
