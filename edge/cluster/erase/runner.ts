@@ -57,10 +57,10 @@ export class JobRunner {
   readonly #context: Context;
   readonly #closing: AbortSignal;
   readonly #runs = new Map<string, Run>();
-  /** Attempts that wait for one of the others to end. */
-  readonly #queued: (() => void)[] = [];
+  readonly #sweeps = limited(attemptsMax);
+  /** These wait while any region is down, which must not keep new jobs from deleting. */
+  readonly #conclusions = limited(attemptsMax);
   readonly #onFailure: (error: unknown) => void;
-  #attempts = 0;
   #pollsAt = 0;
 
   constructor(options: RunnerOptions, jobs: Jobs, closing: AbortSignal) {
@@ -180,7 +180,14 @@ export class JobRunner {
       try {
         const stored = await this.#jobs.read(prefix, { signal });
         if (stored === null || stored.job.result !== undefined) break;
-        if (await this.#inTurn(() => this.#attempt(stored))) break;
+        const terms = {
+          services: this.#options.services,
+          prefix,
+          signal,
+          confirm: () => this.#confirm(prefix),
+        };
+        await this.#sweeps(() => sweep(terms));
+        if (await this.#conclusions(() => this.#conclude(stored, terms))) break;
       } catch (error) {
         run.failure = error;
         if (!signal.aborted) this.#onFailure(error);
@@ -191,23 +198,10 @@ export class JobRunner {
     for (const onEnd of run.onEnd) onEnd();
   }
 
-  async #inTurn<T>(attempt: () => Promise<T>): Promise<T> {
-    if (this.#attempts++ >= attemptsMax) await new Promise<void>((resolve) => this.#queued.push(resolve));
-    try {
-      return await attempt();
-    } finally {
-      this.#attempts--;
-      this.#queued.shift()?.();
-    }
-  }
-
   /** Returns false if the job has been replaced or finished meanwhile. */
-  async #attempt(stored: StoredJob): Promise<boolean> {
+  async #conclude(stored: StoredJob, terms: Sweep): Promise<boolean> {
     const { prefix, keys, logs, unplace } = stored.job;
-    const { services } = this.#options;
-    const signal = this.#closing;
-    const terms = { services, prefix, signal, confirm: () => this.#confirm(prefix) };
-    await sweep(terms);
+    const { services, signal } = terms;
     // The second sweep takes what was in flight during the first, such as a dead letter, or what `async` has lost of it.
     const { groups } = this.#context.orderer.topology;
     const syncs = await Promise.all(groups.map(({ id }) => beginSync(this.#context, id, { signal })));
@@ -248,4 +242,19 @@ export class JobRunner {
       );
     }
   }
+}
+
+/** Returns a function that runs at most `max` tasks at a time, in order. */
+function limited(max: number): <T>(task: () => Promise<T>) => Promise<T> {
+  const queued: (() => void)[] = [];
+  let count = 0;
+  return async (task) => {
+    if (count++ >= max) await new Promise<void>((resolve) => queued.push(resolve));
+    try {
+      return await task();
+    } finally {
+      count--;
+      queued.shift()?.();
+    }
+  };
 }

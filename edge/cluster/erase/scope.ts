@@ -11,15 +11,13 @@ import { prefixRange } from "../document/prefixes.ts";
 import { quote, quoted } from "../document/refusals.ts";
 import { jobKeys } from "./jobs.ts";
 
-/** A zero byte ends a part of a Deno KV key. */
-const separators = ["/", ":", "\0"];
 /** What the adapters put before an application's keys. A whole Deno KV database may be one tenant's. */
 const adapterPrefix = /^(etcd\/keys\/|deno\/[^/]+\/(?=.))/s;
 
 export function checkPrefix(prefix: string): void {
   parseBound(prefix, defaultServiceLimits.keyBytesMax - jobKeys.from.length);
   if (prefix.endsWith("*")) refuseWildcard(prefix);
-  if (!separators.includes(prefix.at(-1)!)) {
+  if (namesIn(prefix).at(-1) !== "") {
     refuse(prefix, {
       kind: "no-separator",
       text: `the prefix does not end with "/" or ":", so it also covers names such as ${
@@ -69,22 +67,29 @@ export function surroundingGroup(document: ClusterDocument, prefix: string): str
 function signOfSeveral(document: ClusterDocument, quotas: readonly string[], prefix: string): string | null {
   const { regions = [], placedPrefixes = [], groups } = document;
   const together = regions.flatMap((policy) => policy.together ?? []);
-  const rests = [...quotas, ...together].filter((one) => one.includes("*")).map((one) => restOf(one, prefix));
-  if (rests.some((rest) => rest?.includes("*"))) {
+  const patterns = [...quotas, ...together].filter((one) => one.includes("*"));
+  if (patterns.some((one) => restOf(one, prefix)?.includes("*"))) {
     return "a quota or a rule for shards applies to each name below it";
   }
+  const isLonger = (one: string): boolean => one !== prefix && one.startsWith(prefix);
+  if (quotas.some(isLonger)) return "longer prefixes have a quota of their own";
+  const region = regions.map(({ name }) => defaultPrefix(name)).find((one) => prefix.startsWith(one)) ?? "";
+  // A rule that matches every top-level prefix may be meant for applications or regions, so it proves nothing here.
+  const names = namesIn(prefix.slice(region.length).replace(adapterPrefix, "")).filter(Boolean);
+  if (names.length < 2) return "it is a top-level prefix";
   // An operator's rule names it as one tenant, whatever that tenant has placed.
-  if (rests.includes("")) return null;
-  if ([...placedPrefixes, ...quotas].some((one) => one !== prefix && one.startsWith(prefix))) {
-    return "longer prefixes have a placement or a quota of their own";
-  }
+  if (patterns.some((one) => /[^*/]/.test(one) && restOf(one, prefix) === "")) return null;
+  if (placedPrefixes.some(isLonger)) return "longer prefixes have a placement of their own";
   const [first, ...others] = groups.filter(({ id, keys }) =>
     id !== globalGroupOf(document) && overlapsAny(keys, prefixRange(prefix))
   );
-  if (others.some(({ id }) => !areShards(document, first!.id, id))) return "its keys have several homes";
-  const region = regions.map(({ name }) => defaultPrefix(name)).find((one) => prefix.startsWith(one)) ?? "";
-  const names = prefix.slice(region.length).replace(adapterPrefix, "").split(/[/:\0]/).filter(Boolean);
-  return names.length < 2 ? "it is a top-level prefix" : null;
+  return others.some(({ id }) => !areShards(document, first!.id, id)) ? "its keys have several homes" : null;
+}
+
+/** A zero byte ends a part of a Deno KV key. Beside other separators, a dot is part of a name, as in `site/acme.com/`. */
+function namesIn(prefix: string): string[] {
+  const names = prefix.split(/[/:\0]/);
+  return names.length > 1 ? names : prefix.split(".");
 }
 
 /** What is left of a pattern whose first segments match the prefix; null if they do not. */

@@ -62,14 +62,26 @@ test("every entrance refuses a prefix that may take more than one tenant", async
   await Promise.all(["app/orgs/1/", "shop/7/eu/"].map((one) => node.place(one, "sin")));
   await node.admin.moveKeys("sin", { from: "old/users/m", to: "old/users/n" });
   await cluster.sleep(1_000);
-  for (const pattern of ["*/users/teams/*/", "shop/*/"]) await node.admin.setQuota(pattern, { keys: 9 });
+  for (const pattern of ["x/users/teams/*/", "shop/*/", "*/"]) {
+    await node.admin.setQuota(pattern, { keys: 9 });
+  }
   await cluster.sleep(1_000);
   const kinds = {
-    "no-separator": ["tenant/4", "tenant/4-", "tenant/4/ "],
+    "no-separator": ["tenant/4", "tenant/4-", "site/acme.", "tenant/4/ "],
     "invalid-value": ["tenant/4/*", "tenant/*/"],
     "etcd-keys": ["etcd/", "etcd/leases/"],
     "several-tenants": [
-      ...["/", "tenant/", "user:", "fra/", "sin/tenant/", "app/orgs/", "old/users/", "x/users/teams/"],
+      ...[
+        "/",
+        "tenant/",
+        "user:",
+        "user.",
+        "fra/",
+        "sin/tenant/",
+        "app/orgs/",
+        "old/users/",
+        "x/users/teams/",
+      ],
       ...["deno/", "deno/app/\x02users\0", "etcd/keys/", "etcd/keys//app/"],
     ],
   };
@@ -90,6 +102,7 @@ test("every entrance refuses a prefix that may take more than one tenant", async
   }
   const single = [
     "user:4:",
+    "user.4.",
     "sin/tenant/4/",
     "shop/7/",
     "deno/app/",

@@ -145,3 +145,17 @@ test("a tenant that has filled the disks can be erased", async () => {
   await db.erase(prefix);
   expect([await amounts(db), (await failure(db.kv.put("other", "x"))).code]).toEqual([[0, 0], "disk-full"]);
 });
+
+test("jobs that cannot purge yet keep no other from deleting", async () => {
+  await using cluster = await start({ fra: 1 });
+  const [db, { kv }, released] = [cluster.node(1), cluster.at(1), Promise.withResolvers<void>()];
+  const purge = kv.purge.bind(kv);
+  kv.purge = (...args) => released.promise.then(() => purge(...args));
+  const prefixes = Array.from({ length: 20 }, (_, at) => `tenant/${at}/`);
+  await Promise.all(prefixes.map((one) => fill(db, one)));
+  const erased = Promise.all(prefixes.map((one) => db.erase(one)));
+  await cluster.sleep(1_000);
+  expect(await amounts(db, "tenant/")).toEqual([0, 0]);
+  released.resolve();
+  await erased;
+});

@@ -1,0 +1,177 @@
+/**
+ * Short-lived tenants, each of which ends with an erase, a purge or a move. At the moment when a node reports that erasure
+ * complete, no member's disk may have a value that it covers, from keys or from logs.
+ */
+import type { NodeId } from "../../../core/ids.ts";
+import { hasRole, type Topology } from "../../../core/topology.ts";
+import type { LocalNode } from "../../../edge/node/node.ts";
+import { prefixEnd } from "../../../services/machines/keys.ts";
+import { excused } from "../../search/excusing.ts";
+import { demand } from "../../sim/oracle/violation.ts";
+import { ownerOf } from "../check/residency.ts";
+import { Client } from "../client.ts";
+import type { Kit } from "./kit.ts";
+
+const endings = ["erase", "move", "purge"] as const;
+const tenantsMax = 6;
+const stillErasing = /has not finished in time.*\. The erase continues/;
+
+interface Claim {
+  readonly id: string;
+  readonly ending: typeof endings[number];
+  readonly prefix: string;
+  readonly values: readonly string[];
+}
+
+/** Moves a prefix to a random group. Returns the id of its erasure, if that has succeeded. */
+type Place = (client: Client, prefix: string) => Promise<string | undefined>;
+
+export class Erasures {
+  readonly #kit: Kit;
+  readonly #place: Place;
+  /** Those that no node has reported complete. */
+  readonly #claims = new Set<Claim>();
+  #tenants = 0;
+
+  constructor(kit: Kit, place: Place) {
+    this.#kit = kit;
+    this.#place = place;
+  }
+
+  begin(): Promise<void>[] {
+    const client = (name: string): Client => this.#kit.client(name);
+    this.#kit.versions.unreportedDeletions(["b-home4/", "y-home4/"]);
+    return [
+      ...["b-home4/", "y-home4/"].map((parent) => this.#live(client(`tenants ${parent}`), parent)),
+      this.#audit(client("auditor")),
+    ];
+  }
+
+  /** Describes an erasure that should be complete by now, or null. */
+  async incomplete(): Promise<string | null> {
+    const { world, prng } = this.#kit;
+    const client = new Client(world, "last auditor", prng.split("last auditor"), 9_000);
+    client.moveOn();
+    let found: string | null = null;
+    for (const claim of this.#claims) found = await this.#ask(client, claim) ?? found;
+    return found;
+  }
+
+  async #live(client: Client, parent: string): Promise<void> {
+    const { world } = this.#kit;
+    while (!world.isHealed && this.#tenants < tenantsMax) {
+      await client.pause(100);
+      const ending = endings[this.#tenants % endings.length]!;
+      const prefix = `${parent}${this.#tenants++}/`;
+      const values = await this.#fill(client, prefix);
+      const moved = ending === "move" || client.prng.chance(0.5)
+        ? await this.#place(client, prefix)
+        : undefined;
+      const id = ending === "move"
+        ? moved
+        : await (ending === "erase" ? this.#erase(client, prefix) : this.#purge(client, prefix));
+      if (id !== undefined) this.#claims.add({ id, ending, prefix, values });
+    }
+  }
+
+  /** Returns the acknowledged values. One is replaced, and one may be in a log that is deleted. */
+  async #fill(client: Client, prefix: string): Promise<string[]> {
+    const options = { timeoutMs: client.timeoutMs };
+    const values: string[] = [];
+    const write = async (name: string, act: (node: LocalNode, value: string) => Promise<unknown>) => {
+      const value = `<${prefix} ${name}>`;
+      if ((await client.askEmbedded((node) => act(node, value))).ok) values.push(value);
+    };
+    for (const name of ["old", "current"]) {
+      await write(name, ({ kv }, value) => kv.put(`${prefix}k`, value, options));
+    }
+    const log = `${prefix}log`;
+    if (!(await client.askEmbedded((node) => node.log(log).create(options))).ok) return values;
+    await write("record", (node, value) => node.log(log).append(value, options));
+    if (client.prng.chance(0.3)) await client.askEmbedded((node) => node.log(log).delete(options));
+    return values;
+  }
+
+  async #erase(client: Client, prefix: string): Promise<string> {
+    // With this timeout, one node may still run the job when the next is asked.
+    const options = { timeoutMs: client.timeoutMs, idempotencyKey: prefix, severalTenants: true };
+    this.#kit.world.retention.purging({ from: prefix, to: prefixEnd(prefix) });
+    for (;; await client.pause(20)) {
+      const reply = await client.askEmbedded((node) => node.erase(prefix, options), [stillErasing]);
+      if (reply.ok) return reply.value.erasure!;
+      const message = reply.error?.message ?? "";
+      demand(!stillErasing.test(message) || excused("long-erase"), "erasure", () => message);
+    }
+  }
+
+  async #purge(client: Client, prefix: string): Promise<string | undefined> {
+    const options = { timeoutMs: client.timeoutMs };
+    if (!(await client.askEmbedded(({ kv }) => kv.delete(`${prefix}k`, options))).ok) return;
+    if (!(await client.askEmbedded((node) => node.log(`${prefix}log`).delete(options))).ok) return;
+    const purgedAt = this.#kit.world.retention.purging({ from: prefix, to: prefixEnd(prefix) });
+    const reply = await client.askEmbedded(({ kv }) => kv.purge({ prefix }, options));
+    if (!reply.ok) return;
+    purgedAt(reply.value.position);
+    return reply.value.erasure;
+  }
+
+  async #audit(client: Client): Promise<void> {
+    while (!client.closing) {
+      await client.pause(100);
+      client.moveOn();
+      if (this.#claims.size > 0) await this.#ask(client, client.prng.pick([...this.#claims]));
+    }
+  }
+
+  /** Returns what remains, unless only the operator can remove that. */
+  async #ask(client: Client, claim: Claim): Promise<string | null> {
+    const { world } = this.#kit;
+    const reply = await client.askEmbedded(async (node) => {
+      const status = await node.erasure(claim.id, { timeoutMs: Math.ceil(client.timeoutMs / 3) });
+      if (status.complete && this.#claims.delete(claim)) this.#search(claim);
+      return status;
+    });
+    const name = `the ${claim.ending} of ${claim.prefix}`;
+    const isWhole = world.topology.nodes.every(({ id }) => world.reachable().includes(id));
+    if (!reply.ok) return isWhole ? `no node tells about ${name}` : null;
+    if (this.#mayMoveAgain(claim) && reply.value.remaining[0]?.kind === "move") return null;
+    const left = reply.value.remaining.filter(({ kind }) =>
+      kind !== "copy" && (kind !== "unreachable" || isWhole)
+    );
+    return left.length === 0 ? null : `${name} is not complete: ${JSON.stringify(left)}`;
+  }
+
+  /** The operator's changes can take current values to further nodes. */
+  #mayMoveAgain({ ending }: Claim): boolean {
+    return ending === "move" && this.#kit.world.plan.orders.length > 0;
+  }
+
+  #search(claim: Claim): void {
+    const { ending, prefix, values } = claim;
+    const { topology, machines, coverage, isHealed } = this.#kit.world;
+    if (this.#mayMoveAgain(claim)) return;
+    for (const { id } of topology.nodes) {
+      if (ending === "move" && isHomeOf(topology, prefix, id)) continue;
+      const { disk } = machines.get(id)!;
+      for (const file of disk.names) {
+        const text = disk.text(file);
+        const found = values.find((value) => text.includes(value));
+        demand(
+          found === undefined,
+          "erasure",
+          () => `the ${ending} is complete, but n${id} has ${found} in ${file}`,
+        );
+      }
+    }
+    coverage.add(`erasures: searched after a complete ${ending}`);
+    if (!isHealed) coverage.add("erasures: complete before healing");
+  }
+}
+
+/** Whether the node is in a region of the key's owner. Without regions, it needs a role in that group. */
+export function isHomeOf(topology: Topology, key: string, node: NodeId): boolean {
+  const regionOf = (node: NodeId) => topology.nodes.find(({ id }) => id === node)?.region;
+  const owner = topology.groups.find(({ id }) => id === ownerOf(topology, key))!;
+  return hasRole(owner, node) || regionOf(node) !== "local" &&
+      [...owner.acceptors, ...owner.learners].some((member) => regionOf(member) === regionOf(node));
+}
