@@ -11,7 +11,9 @@ import { explainMissingRoute } from "./missing_route.ts";
 import type { Transport } from "./transport.ts";
 
 /** Long enough to begin between distant regions, and short enough that a frozen node leaves time for the others. */
-const pollMs = 10_000;
+const firstPollMs = 10_000;
+/** The longest time that a node waits in one request. */
+const pollMsMax = 60_000;
 
 export function remoteErase(transport: Transport): PrefixErasing["erase"] {
   return checkedErase((prefix, options = {}) => erase(transport, prefix, options));
@@ -28,6 +30,7 @@ async function erase(transport: Transport, prefix: string, options: EraseOptions
     ...options.severalTenants && { "several-tenants": "1" },
     ...options.unplace && { unplace: "1" },
   });
+  let pollMs = firstPollMs;
   let begun: CarillonError | undefined;
   for (;;) {
     const waitMs = Math.min(pollMs, Math.max(1, Math.ceil(until - clock.mono())));
@@ -49,6 +52,8 @@ async function erase(transport: Transport, prefix: string, options: EraseOptions
       if (!(error instanceof CarillonError)) throw error;
       const { code, outcome, facts } = error;
       if (facts["isErasing"] || outcome !== "none" && begun === undefined) begun = error;
+      // Each poll counts anew until the erase has begun.
+      if (code === "timeout" && outcome === "none") pollMs = pollMsMax;
       const continues = code === "timeout" || outcome !== "none" && ["unreachable", "closed"].includes(code);
       if (continues && clock.mono() < until) continue;
       // The last poll may have been too short to learn what an earlier one knew.

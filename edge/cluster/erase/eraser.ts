@@ -13,7 +13,7 @@ import { checkOneTenant, checkPrefix, hasGlobalData, refuseWildcard } from "./sc
 import { countUnder } from "./sweep.ts";
 
 const eraseTimeoutMs = 30_000;
-export const unfinishedErasesMax = 1_024;
+const unfinishedErasesMax = 1_024;
 
 /** Runs the write that starts a job, and records it with what the prefix has. */
 type Audit = (found: Erased, start: () => Promise<void>) => Promise<void>;

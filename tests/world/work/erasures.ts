@@ -5,7 +5,7 @@
 import type { NodeId } from "../../../core/ids.ts";
 import { hasRole, type Topology } from "../../../core/topology.ts";
 import type { LocalNode } from "../../../edge/node/node.ts";
-import { prefixEnd } from "../../../services/machines/keys.ts";
+import { contains, prefixEnd } from "../../../services/machines/keys.ts";
 import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import { ownerOf } from "../check/residency.ts";
@@ -74,7 +74,7 @@ export class Erasures {
     }
   }
 
-  /** Returns the acknowledged values. One is replaced, and one may be in a log that is deleted. */
+  /** Returns the acknowledged values. One is replaced, one is a waiting job, and their log may be trimmed or deleted. */
   async #fill(client: Client, prefix: string): Promise<string[]> {
     const options = { timeoutMs: client.timeoutMs };
     const values: string[] = [];
@@ -88,6 +88,10 @@ export class Erasures {
     const log = `${prefix}log`;
     if (!(await client.askEmbedded((node) => node.log(log).create(options))).ok) return values;
     await write("record", (node, value) => node.log(log).append(value, options));
+    await write("job", (node, value) => node.log(log).append(value, { ...options, delayMs: 3_600_000 }));
+    if (values.length === 4 && client.prng.chance(0.5)) {
+      await client.askEmbedded((node) => node.log(log).trim(1, options));
+    }
     if (client.prng.chance(0.3)) await client.askEmbedded((node) => node.log(log).delete(options));
     return values;
   }
@@ -135,15 +139,19 @@ export class Erasures {
     const isWhole = world.topology.nodes.every(({ id }) => world.reachable().includes(id));
     if (!reply.ok) return isWhole ? `no node tells about ${name}` : null;
     if (this.#mayMoveAgain(claim) && reply.value.remaining[0]?.kind === "move") return null;
+    const hasCopies = [...world.machines.values()].some(({ disk }) =>
+      disk.names.some((name) => /^(aside|damaged)-/.test(name))
+    );
     const left = reply.value.remaining.filter(({ kind }) =>
-      kind !== "copy" && (kind !== "unreachable" || isWhole)
+      (kind !== "copy" || !hasCopies) && (kind !== "unreachable" || isWhole)
     );
     return left.length === 0 ? null : `${name} is not complete: ${JSON.stringify(left)}`;
   }
 
   /** The operator's changes can take current values to further nodes. */
-  #mayMoveAgain({ ending }: Claim): boolean {
-    return ending === "move" && this.#kit.world.plan.orders.length > 0;
+  #mayMoveAgain({ ending, prefix }: Claim): boolean {
+    return ending === "move" &&
+      this.#kit.world.plan.orders.some((order) => order.kind !== "move-keys" || contains(order, prefix));
   }
 
   #search(claim: Claim): void {

@@ -113,19 +113,22 @@ async function expectAllowed(some: readonly Described[], token: string): Promise
   }
 }
 
-test.each(rights)("%s allows its routes, and no others", async (right) => {
-  const token = tokenWith(everywhere(right));
-  await expectRefused(routes.filter((route) => !suffices(right, route)), token);
-  const allowed = routes.filter((route) => suffices(right, route));
-  // Calls that make jobs need `append` as well.
-  const lacking = allowed.filter(({ operation }) =>
-    right === "logs manage" && ["setSchedule", "restoreJobs"].includes(operation.id)
-  );
-  for (const route of lacking) {
-    expect(await send(route, token)).toMatchObject({ status: 403, problem: { right: "append" } });
-  }
-  await expectAllowed(allowed.filter((route) => !lacking.includes(route)), token);
-});
+test.each(rights.filter((right) => right !== "cluster admin"))(
+  "%s allows its routes, and no others",
+  async (right) => {
+    const token = tokenWith(everywhere(right));
+    await expectRefused(routes.filter((route) => !suffices(right, route)), token);
+    const allowed = routes.filter((route) => suffices(right, route));
+    // Calls that make jobs need `append` as well.
+    const lacking = allowed.filter(({ operation }) =>
+      right === "logs manage" && ["setSchedule", "restoreJobs"].includes(operation.id)
+    );
+    for (const route of lacking) {
+      expect(await send(route, token)).toMatchObject({ status: 403, problem: { right: "append" } });
+    }
+    await expectAllowed(allowed.filter((route) => !lacking.includes(route)), token);
+  },
+);
 
 test("all other rights together do not add up to admin", async () => {
   const token = tokenWith(...rights.filter((right) => right !== "cluster admin").map(everywhere));
@@ -171,3 +174,6 @@ test("rights on the requests' own names allow all of them", async () => {
     named(["user/*", "jobs/*", "hits/ada", "tenant/42/*"], ["aud*", "old"], ["main"]),
   );
 });
+
+// It comes last: the changes that it begins continue in the background, and would alter the others' digests.
+test("cluster admin allows every route", () => expectAllowed(routes, tokenWith("cluster admin")));
