@@ -183,6 +183,12 @@ test("unfinished jobs fill a node, and their queue can still be drained", async 
     expect(jobs.map((job) => job.offset)).toEqual([offset]);
     await log.consumer("idle").settle({ done: [jobs[0]!.id] });
   }
+  // Retries always pass, so a consumer with a job in back-off gets only that one.
+  const idle = log.consumer("idle");
+  await idle.settle({ retry: [(await idle.take()).jobs[0]!.id], afterMs: 300 });
+  expect(await failureOf(idle.take())).toMatchObject(refused("queues", "overloaded"));
+  await cluster.sleep(400);
+  expect((await idle.take()).jobs).toMatchObject([{ offset: 2, tries: 2 }]);
   for (const name of ["c0", "c1", "c2"]) await log.consumer(name).forget();
   await cluster.sleep(400);
   await log.append("job");

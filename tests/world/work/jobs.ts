@@ -16,6 +16,7 @@ import { homesOf } from "../features/feature.ts";
 import type { Api } from "../fronts.ts";
 import { outsideClock } from "../runtime.ts";
 import type { Kit, Users } from "./kit.ts";
+import { Reminders } from "./reminders.ts";
 
 /** Moves select the two logs separately. */
 const [log, failures, consumer] = ["jobs", "failed-jobs", "workers"];
@@ -30,6 +31,7 @@ export class Jobs implements Users {
   readonly #group: string;
   /** Then every job must have its effect in the end. */
   readonly #replays: boolean;
+  readonly #reminders: Reminders;
   #made = 0;
   /** A declaration without a response may be applied at any time. */
   #isDeclaring = false;
@@ -38,6 +40,7 @@ export class Jobs implements Users {
   constructor(kit: Kit) {
     const prng = kit.prng.split("jobs");
     this.#kit = kit;
+    this.#reminders = new Reminders(kit);
     this.#group = prng.pick(homesOf(kit.world.plan.topology));
     this.#replays = prng.chance(0.4) && kit.world.plan.durability !== "async";
   }
@@ -47,6 +50,7 @@ export class Jobs implements Users {
     const created = this.#create(producer);
     return [
       created.then(() => this.#produce(producer)),
+      created.then(() => this.#reminders.run(this.#kit.client("setter of reminders"), this.#group)),
       ...Array.from(
         { length: count },
         (_, at) => created.then(() => this.#supervise(this.#kit.client(`job worker ${at + 1}`))),
@@ -181,6 +185,7 @@ export class Jobs implements Users {
 
   async #audit(client: Client): Promise<void> {
     await this.#create(client);
+    await this.#reminders.audit(client);
     const records = await readAll(client, log);
     for (;; await client.pause(100)) {
       if (this.#replays) await this.#replay(client);
