@@ -213,6 +213,7 @@ const queues = byOp(queue, {
   opSettleV3: (reader) => ({ kind: "settle", ...consumerOf(reader) }),
   opReplay: (reader) => ({ kind: "replay", ...consumerOf(reader) }),
   opSeekV3: (reader) => ({ kind: "seek", ...consumerOf(reader) }),
+  opDropKept: (reader) => ({ kind: "trim", logs: [logName(reader)] }),
   opTrimKeeping: (reader) => ({ kind: "trim", logs: [logName(reader)] }),
   opCancel: (reader) => ({ kind: "delay", logs: [logName(reader)] }),
   opDelayJobs: (reader) => ({ kind: "delay", logs: [logName(reader)] }),

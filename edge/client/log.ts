@@ -50,6 +50,7 @@ import {
   withContent,
 } from "./items.ts";
 import { laneOfAll, laneOfLog } from "./lanes.ts";
+import { explainMissingRoute } from "./missing_route.ts";
 import { iteratorIn, workerIn } from "./part.ts";
 import type { Parts } from "./parts.ts";
 import { consumerOf, deletedOf, hostOf, RemoteConsumer } from "./queue.ts";
@@ -281,6 +282,9 @@ class RemoteLog implements JobLog {
         position: textOf(result, "position"),
         ...replayedOf(result),
       }),
+    }).catch((error) => {
+      // A missing log is named in the facts.
+      throw error?.facts?.log === undefined ? explainMissingRoute(error, "cancel a job", "joining") : error;
     });
   }
 

@@ -6,11 +6,13 @@ import { parseScopedKey } from "../call/idempotency.ts";
 import { type Command, order } from "../call/order.ts";
 import { ready } from "../call/ready.ts";
 import { checkStrict } from "../call/strict.ts";
-import { headerBytes, logService, readKey, withKey } from "../machines/command.ts";
+import { headerBytes, logService, queueService, readKey, withKey } from "../machines/command.ts";
 import { plainKey } from "../machines/idempotency/tenant.ts";
 import { encodeTrim, type Homed } from "../machines/log/command.ts";
 import type { LogResult } from "../machines/log/outcome.ts";
 import { piecesPerTrim } from "../machines/log/retention.ts";
+import { encodeDropKept } from "../machines/queue/command.ts";
+import type { QueueResult } from "../machines/queue/result.ts";
 import { Reader } from "../memory/bytes.ts";
 import type { Replica } from "../replica/replica.ts";
 
@@ -26,7 +28,7 @@ export function firstStep({ replicas }: Context, { name, home }: Homed, end: Tri
   if (machine === undefined) return null;
   const { first, next } = machine.extent(name);
   const offset = end === "all" ? next : end;
-  if (offset > next) return null;
+  if (offset > next || end !== "all" && offset <= first) return null;
   const kept = offset - first <= piecesPerTrim
     ? offset
     : machine.firstKept(name, { records: next - offset }, 0);
@@ -47,13 +49,16 @@ export async function trimAhead(
   options: CallOptions | undefined,
 ): Promise<void> {
   const { group, what } = command;
-  const { replica } = context.replicas.log(group);
+  const { replica, machine } = context.replicas.log(group);
   checkStrict(context, command.options);
   await ready(context, replica, options, what);
   if (isRepeated(replica, command)) return;
   for (let offset; (offset = firstStep(context, log, end)) !== null;) {
-    const step = { service: logService, group, bytes: encodeTrim(log, offset), what, options };
-    if ((await order<LogResult>(context, step)).result.kind !== "trimmed") return;
+    const step = offset > machine.extent(log.name).first
+      ? { service: logService, bytes: encodeTrim(log, offset) }
+      : { service: queueService, bytes: encodeDropKept(log.name, offset) };
+    const { result } = await order<LogResult | QueueResult>(context, { ...step, group, what, options });
+    if (result.kind !== "trimmed" && result.kind !== "applied") return;
   }
 }
 

@@ -66,7 +66,7 @@ export function parseId(id: string): string {
 function parseDueAt(dueAt: Date | number): number {
   const ms = dueAt instanceof Date || typeof dueAt === "number" ? Math.ceil(+dueAt) : NaN;
   if (ms >= dueAtMin && ms <= dueAtMax) return ms;
-  throw refusal("dueAt", "it must be a date or Unix milliseconds, between the years 1974 and 2200");
+  throw refusal("dueAt", "it must be a Date object or Unix milliseconds, between the years 1974 and 2200");
 }
 
 function refusal(parameter: string, why: string): CarillonError {

@@ -469,7 +469,7 @@ export class LogMachine implements Machine {
     if (refusal !== null) return refusal;
     const { next } = this.extent(name);
     if (offset > next) return { kind: "past-tail", tail: next };
-    this.onTrim(name, offset);
+    if (offset > this.extent(name).first) this.onTrim(name, offset);
     this.trimTo(name, offset);
     return { kind: "trimmed", extent: this.extent(name) };
   }

@@ -35,6 +35,7 @@
  *   trim:     19 · as 9 · the rows that keep waiting records aside
  *   restore:  20 · log · rows
  *   seek:     21 · as 7
+ *   drop:     22 · as 9. Deletes the kept jobs below the offset, as a step of a large trim
  *   timing:   delay in µs, due timestamp 7 bytes each · id (length u8 · UTF-8)
  *
  * Logs are identified by their stored names.
@@ -66,6 +67,7 @@ export const opPostponeJobs = 18;
 export const opTrimKeeping = 19;
 export const opRestoreRows = 20;
 export const opSeekV3 = 21;
+export const opDropKept = 22;
 /** See letters.ts. */
 export const opReplay = 24;
 /** See schedules.ts. */
@@ -234,6 +236,10 @@ export function writeTiming(writer: Writer, { micros, due, id }: Timing): Writer
 
 export function readTiming(reader: Reader): Timing {
   return { micros: reader.u53(), due: reader.u53(), id: reader.binary(reader.u8()) };
+}
+
+export function encodeDropKept(log: string, offset: number): Uint8Array {
+  return beginForLog(opDropKept, log, 7).u53(offset).out;
 }
 
 export function encodeCancel(log: string, id: string): Uint8Array {

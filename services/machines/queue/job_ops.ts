@@ -120,6 +120,13 @@ export function trimFinished(
   return applied;
 }
 
+export function dropKept({ logs, log, jobs }: Target, reader: Reader): QueueResult {
+  const offset = reader.u53();
+  if (!reader.done) return badRequest;
+  jobs.trim(0, Math.min(offset, logs.extent(log).first));
+  return applied;
+}
+
 /** Adds rows of a backup. They come from a client, so those that would break an invariant of `Jobs` are skipped. */
 export function restoreRows(target: Target, reader: Reader): QueueResult {
   const rows = readRows(reader, target.log);

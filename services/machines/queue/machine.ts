@@ -27,6 +27,7 @@ import {
   appendJobs,
   cancelJob,
   delayJobs,
+  dropKept,
   oldestActive,
   postponeJobs,
   restoreRows,
@@ -72,6 +73,7 @@ const handlers: Readonly<Record<number, (target: Target, reader: Reader) => Queu
   [command.opDelayJobs]: delayJobs,
   [command.opPostponeJobs]: postponeJobs,
   [command.opTrimKeeping]: (target, reader) => trimFinished(target, reader, true),
+  [command.opDropKept]: dropKept,
   [command.opRestoreRows]: restoreRows,
 };
 
@@ -399,7 +401,8 @@ export class QueueMachine implements Machine {
     if (!isTail && from > next) return { kind: "past-tail", next };
     const consumer = ensureConsumer(target, name, isV2 ? now : 0);
     const delays = delaysAfter(this.#state, log, now);
-    const wanted = Math.max(0, isTail ? next - from : from);
+    // A seek to the first offset asks for all that the log has, which includes the kept jobs.
+    const wanted = isTail ? Math.max(0, next - from) : from === first ? 0 : from;
     this.#state.lastLease = now;
     const resumed = Math.max(first, wanted);
     const kept = new Map(
@@ -408,13 +411,15 @@ export class QueueMachine implements Machine {
       ),
     );
     const spared = new Set(kept.keys());
-    if (!jobs.skipIds(consumer, resumed, spared)) return { kind: "partial" };
-    consumer.next = resumed;
+    let isWhole = jobs.skipIds(consumer, resumed, spared);
+    if (isWhole) consumer.next = resumed;
     if (!this.rows.has(log)) consumer.clear();
-    else if (!jobs.restart(name, consumer, wanted, now, spared)) return { kind: "partial" };
-    jobs.beginInheriting(name, wanted);
-    if (!jobs.inherit(name, consumer)) return { kind: "partial" };
+    else isWhole &&= jobs.restart(name, consumer, wanted, now, spared);
+    if (isWhole) jobs.beginInheriting(name, wanted);
+    isWhole &&= jobs.inherit(name, consumer);
+    // Also between the steps, or retention could pass these.
     for (const [offset, until] of kept) {
+      if (offset >= consumer.next) continue;
       consumer.delete(offset);
       this.rows.delete(tableOf(log, "waiting", name), orderedKey(offset));
       const due = Math.max(now, until, jobs.dueOf(offset), delays?.keyOf(offset) ?? 0);
@@ -422,7 +427,7 @@ export class QueueMachine implements Machine {
       if (due > now && op === command.opSeekV3) jobs.wait(name, offset, open, now);
       else consumer.set(offset, open);
     }
-    return { kind: "sought", next: consumer.next };
+    return isWhole ? { kind: "sought", next: consumer.next } : { kind: "partial" };
   }
 
   /** Leaves an existing consumer unchanged. */

@@ -180,7 +180,7 @@ test("every job is delivered when it is due, until it is finished, cancelled or 
         const to = random.below(next + 1);
         apply(encodeTrim(homed, to), "logs");
         for (const one of model.values()) {
-          for (const offset of one.keys()) if (offset < to) one.delete(offset);
+          for (const offset of one.keys()) if (offset < to && to > first) one.delete(offset);
         }
       } else if (dice < 96) {
         // A job that is delivered again has lost its id if all had finished it.
@@ -191,7 +191,7 @@ test("every job is delivered when it is due, until it is finished, cancelled or 
           ) ids.delete(id);
         }
         const to = first + random.below(next - first + 1);
-        apply(command.encodeSeek(log, name, { offset: to }, []));
+        apply(command.encodeSeek(log, name, { last: next - to }, []));
         jobs.clear();
         for (const [offset, due] of dues.entries()) {
           if (offset >= to && due < Infinity) jobs.set(offset, { due, tries: 0, lease: 0 });

@@ -142,10 +142,14 @@ test("new consumers, trims, seeks and deletions of consumers handle more jobs th
   await log.consumer("sought").seek(1_500);
   expect((await log.consumers()).map(({ delayed }) => delayed)).toEqual([4_000, 2_500, 4_000, 4_000]);
   for (const name of ["created", "sought", "taking"]) await log.consumer(name).forget();
-  await log.trim(1_300);
-  expect(await consumer.info()).toMatchObject({ delayed: 2_700, needed: 1_300 });
+  const { first, next } = await log.info();
+  await log.trim(first);
+  await consumer.seek(first);
+  expect(await consumer.info()).toMatchObject({ delayed: 4_000, needed: 0 });
   await consumer.seek(2_600);
   expect(await consumer.info()).toMatchObject({ delayed: 1_400, needed: 2_600 });
+  await log.trim(next);
+  expect(await consumer.info()).toMatchObject({ waiting: 0 });
   expect(await consumer.forget()).toMatchObject({ existed: true });
   expect(await log.consumers()).toEqual([]);
 });
