@@ -108,6 +108,7 @@ function nextFor(error: CarillonError, words: readonly string[], operands: reado
       if (words.join(" ") === "log append") {
         return `carillon log create ${word(error.facts["log"] as string | undefined ?? operands[0])}`;
       }
+      if (words[0] === "queue" && "consumer" in error.facts) return `carillon queue ls ${word(operands[0])}`;
       if (words[0] === "journal") return "carillon config show --origin   (node.data is the data directory)";
       return words[0] === "log" || words[0] === "queue"
         ? "carillon log ls"

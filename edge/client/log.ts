@@ -53,6 +53,7 @@ import { laneOfAll, laneOfLog } from "./lanes.ts";
 import { explainMissingRoute } from "./missing_route.ts";
 import { iteratorIn, workerIn } from "./part.ts";
 import type { Parts } from "./parts.ts";
+import { explainMissingRoute } from "./missing_route.ts";
 import { consumerOf, deletedOf, hostOf, RemoteConsumer } from "./queue.ts";
 import { type Body, type DataRequest, headersOf, jsonBody, polled, type Recorded, send } from "./request.ts";
 import type { Transport } from "./transport.ts";
@@ -323,6 +324,10 @@ class RemoteLog implements JobLog {
         skipped: numberOf(result, "skipped"),
         position: textOf(result, "position"),
       }),
+    }).catch((error: CarillonError) => {
+      throw error.facts?.["log"] === undefined
+        ? explainMissingRoute(error, "replay dead letters", "joining")
+        : error;
     });
   }
 

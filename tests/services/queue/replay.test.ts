@@ -72,6 +72,9 @@ test("a dead letter returns to its own consumer, once, also after a trim and a r
     deadLetters: 0,
   }]);
   expect((await failure(log.replay("nobody"))).code).toBe("not-found");
+  expect((await cluster.carillon("eu1", ["queue", "replay", "jobs", "nobody"])).stderr).toContain(
+    "carillon queue ls jobs",
+  );
 });
 
 test("concurrent replays share the letters", async () => {

@@ -6,6 +6,7 @@ import { open } from "../../../mod.ts";
 import { wipe } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
 import { startRegional } from "../../harness/regional_cluster.ts";
+import { startServer } from "../../harness/server.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { moveLog, startQueue } from "../queue/job_kit.ts";
 
@@ -179,4 +180,19 @@ test("during an upgrade, these steps and replays are refused", async () => {
       () => client.log("jobs").replay("w", options),
     ]
   ) expect(await failure(call())).toMatchObject({ code: "joining", outcome: "none" });
+});
+
+test("a node that knows neither the fields nor the route is named as an earlier release", async () => {
+  await using server = await startServer(({ url }) => {
+    const problem = url.includes("/v1/txn")
+      ? { status: 400, code: "bad-request", field: "delay" }
+      : { status: 404, code: "not-found" };
+    return Response.json({ ...problem, detail: "Cannot", outcome: "none" }, {
+      status: problem.status,
+      headers: { "content-type": "application/problem+json" },
+    });
+  });
+  await using client = await open(server.url);
+  expect((await failure(client.txn().append("l", "", { delayMs: 1 }).commit())).code).toBe("joining");
+  expect((await failure(client.log("l").replay("w"))).code).toBe("joining");
 });
