@@ -142,6 +142,7 @@ export type {
   JobRef,
   Jobs,
   JobTransaction,
+  JobTxn,
   Key,
   KeyBounds,
   Kv,

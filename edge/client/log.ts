@@ -53,7 +53,6 @@ import { laneOfAll, laneOfLog } from "./lanes.ts";
 import { explainMissingRoute } from "./missing_route.ts";
 import { iteratorIn, workerIn } from "./part.ts";
 import type { Parts } from "./parts.ts";
-import { explainMissingRoute } from "./missing_route.ts";
 import { consumerOf, deletedOf, hostOf, RemoteConsumer } from "./queue.ts";
 import { type Body, type DataRequest, headersOf, jsonBody, polled, type Recorded, send } from "./request.ts";
 import type { Transport } from "./transport.ts";

@@ -4,7 +4,7 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import { extended } from "../../core/reasons.ts";
-import type { CheckOptions, JobOptions, Key, KeyBounds, Txn, TxnResult } from "../../services/api.ts";
+import type { CheckOptions, JobOptions, JobTxn, Key, KeyBounds, Txn, TxnResult } from "../../services/api.ts";
 import { parseDuration } from "../../services/call/duration.ts";
 import { parseOperandText } from "../../services/machines/txn/numbers.ts";
 import { fromBase64 } from "../../services/memory/text.ts";
@@ -148,7 +148,10 @@ const verbs: Readonly<Record<string, Verb>> = {
     hasValue: true,
     add: (txn, log, item) => txn.append(log as string, item.value(), jobOptionsOf(item)),
   },
-  cancel: { fields: ["id"], add: (txn, _, item) => txn.cancel(item.text("cancel"), item.text("id")) },
+  cancel: {
+    fields: ["id"],
+    add: (txn, _, item) => (txn as JobTxn).cancel(item.text("cancel"), item.text("id")),
+  },
   get: { fields: [], add: (txn, key) => txn.get(key) },
   list: { fields: ["limit"], add: (txn, prefix, item) => txn.list(prefix, item.number("limit")) },
 };
@@ -184,7 +187,11 @@ function addOperation(txn: Txn, item: Item): void {
 function addCheck(txn: Txn, item: Item): void {
   if (item.has("done")) {
     item.refuseOthers("done", ["log", "consumer"]);
-    return void txn.done({ id: item.text("done"), log: item.text("log"), consumer: item.text("consumer") });
+    return void (txn as JobTxn).done({
+      id: item.text("done"),
+      log: item.text("log"),
+      consumer: item.text("consumer"),
+    });
   }
   if (item.has("range")) {
     item.refuseOthers("range", ["since", "unrenewedSince"]);

@@ -314,11 +314,11 @@ class Run implements api.JobTransaction {
   }
 
   cancel(log: string, id: string): void {
-    this.#writes.other({ addTo: this.#try((txn) => txn.cancel(log, id)) });
+    this.#writes.other({ addTo: this.#try((txn) => (txn as api.JobTxn).cancel(log, id)) });
   }
 
   done(job: api.JobRef): void {
-    this.#writes.other({ addTo: this.#try((txn) => txn.done(job)) });
+    this.#writes.other({ addTo: this.#try((txn) => (txn as api.JobTxn).done(job)) });
     this.#jobs.push(job);
   }
 

@@ -89,9 +89,9 @@ function checkedSession(carillon: api.Session): api.JobCalls & api.Session & api
       const log = new CheckedLog(checkedCall(carillon, handles.log, args), refusal);
       return bound(bound(log, logOperations), { consumer: handles.consumer, work: workSignature });
     },
-    txn(...args) {
+    txn(...args: []) {
       const refusal = deferredRefusal(handles.txn, args);
-      return checkedTxn(checkedCall(carillon, handles.txn, args), refusal);
+      return checkedTxn(checkedCall(carillon, handles.txn, args), refusal) as never;
     },
     logs: (...args) => checker.invoke(carillonOperations.logs, args),
     append: (...args) => checker.invoke(carillonOperations.append, args),
@@ -187,7 +187,7 @@ function checkedTxn(txn: api.Txn, deferred: Error | null): api.NewTxn {
     deferred ??= refusal;
     return checked as never;
   };
-  const checked: api.Txn = {
+  const checked: api.JobTxn = {
     check: (...args) => add(steps.check, args),
     checkValue: (...args) => add(steps.checkValue, args),
     checkRange: (...args) => add(steps.checkRange, args),

@@ -3,11 +3,13 @@ import type { CallOptions, IdempotentOptions, ReadOptions, Value, Version } from
 import type { Log } from "./log.ts";
 import type { Cancelled, ConsumeOptions, JobsRestored, LeasedJob } from "./queue.ts";
 import type { Replayed, ReplayOptions } from "./replay.ts";
-import type { JobTransaction } from "./txn.ts";
+import type { JobTransaction, JobTxn, NewTxn } from "./txn.ts";
 
 /** What the handle that `open` returns, and each of its sessions, has besides `Session`. */
 export interface JobCalls {
   log(name: string): JobLog;
+  /** As `Carillon.txn`. Call `txn<JobTxn>()` to acknowledge or cancel jobs. */
+  txn<T extends JobTxn = never>(): [T] extends [never] ? NewTxn : JobTxn;
   /** As `Carillon.transact`. The function can also acknowledge and cancel jobs. */
   transact<T>(body: (tx: JobTransaction) => T | Promise<T>, options?: CallOptions): Promise<T>;
 }

@@ -45,13 +45,6 @@ export interface Txn<Results extends Outcomes = Outcomes> {
   max: Adds<this, [key: Key, value: number | bigint], "number">;
   /** Appends a record to a log, which must exist. A delay begins at the commit. */
   append: Adds<this, [log: string, value: Value, options?: JobOptions], "append">;
-  /** Drops the waiting job that was appended with this id, if there is one. Its result has the kind `delete`. */
-  cancel: Adds<this, [log: string, id: string], "delete">;
-  /**
-   * Acknowledges a job together with the writes, which thus happen at most once for it. It counts as a check: the job must be
-   * unfinished, and this attempt's lease must still run. If it fails, do not try again.
-   */
-  done(job: JobRef): this;
   /** Reads an entry, including the effects of earlier operations in this transaction. */
   get: Adds<this, [key: Key], "get">;
   /** Reads the entries with this key prefix: at most `limit` (default 100, at most 1 000). */
@@ -94,6 +87,20 @@ export interface JobTransaction extends Transaction {
    * and throws `check-failed` without running the function again.
    */
   done(job: JobRef): void;
+}
+
+/**
+ * What `carillon.txn<JobTxn>()` returns. Every transaction has these methods, but `Txn` does not declare them, so that programs' own
+ * implementations of that stay valid. Narrow its results by their `kind`.
+ */
+export interface JobTxn extends Txn {
+  /** Drops the waiting job that was appended with this id, if there is one. Its result has the kind `delete`. */
+  cancel(log: string, id: string): this;
+  /**
+   * Acknowledges a job together with the writes, which thus happen at most once for it. It counts as a check: the job must be
+   * unfinished, and this attempt's lease must still run. If it fails, do not try again.
+   */
+  done(job: JobRef): this;
 }
 
 /** A job as it was delivered, or these three fields of it. */

@@ -111,7 +111,7 @@ function ofOperation(store: Store, operation: Operation): Growths {
     case "enqueue":
       return ofNewEntry;
     case "append":
-      return ofAppend;
+      return operation.isLetter ? [] : ofAppend;
     default:
       return [];
   }

@@ -1,5 +1,5 @@
 /** The methods that add a step to a transaction. Its rights and scope follow from the steps when it is committed. */
-import type { CheckOptions, JobOptions, PutOptions, Txn } from "../api.ts";
+import type { CheckOptions, JobOptions, JobTxn, PutOptions } from "../api.ts";
 import { bounds, deletedRange } from "./kv.ts";
 import type { Parameter, Signature } from "./operation.ts";
 import type { Known, Names } from "./options.ts";
@@ -12,7 +12,7 @@ const ttl: Known<Omit<PutOptions, "keepTtl">> = { ttlMs: true };
 const timing: Known<JobOptions> = { delayMs: true, dueAt: true, id: true };
 const unrenewed: Known<CheckOptions> = { unrenewedSince: true };
 
-export const stepSignatures: Readonly<Record<Exclude<keyof Txn, "commit">, StepSignature>> = {
+export const stepSignatures: Readonly<Record<Exclude<keyof JobTxn, "commit">, StepSignature>> = {
   check: step("check", "reads", ["key", "other"], unrenewed),
   checkValue: step("checkValue", "reads", ["key", "value"]),
   checkRange: step("checkRange", "reads", [bounds, "version"], unrenewed),
@@ -32,7 +32,7 @@ export const stepSignatures: Readonly<Record<Exclude<keyof Txn, "commit">, StepS
 };
 
 function step(
-  method: keyof Txn,
+  method: keyof JobTxn,
   effect: "reads" | "writes" | "deletes",
   parameters: readonly Parameter[],
   options: Names = {},

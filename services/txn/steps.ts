@@ -65,10 +65,10 @@ export type Step =
     | { readonly kind: "number"; readonly how: How; readonly value: number; readonly micros: number }
     | { readonly kind: "update"; readonly rule: RuleName; readonly micros: number; readonly content: Content }
     | { readonly kind: "etcd"; readonly action: EtcdAction }
-    | { readonly kind: "append"; readonly content: Content }
+    | { readonly kind: "append"; readonly content: Content; readonly isLetter?: true }
     | { readonly kind: "enqueue"; readonly content: Content; readonly options: ParsedJobOptions }
     | { readonly kind: "cancel"; readonly id: string }
-    /** Only a node sets `failures`, when it dead-letters the job. */
+    /** Only a node sets `failures` and `isLetter`, when it dead-letters the job. */
     | { readonly kind: "done"; readonly consumer: string; readonly job: string; readonly failures?: string }
     | { readonly kind: "list"; readonly limit: number }
   );

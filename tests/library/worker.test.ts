@@ -1,5 +1,6 @@
 /** `log.work`, embedded and through the client. */
 import { describe, expect, spyOn, test } from "bun:test";
+import type { JobTxn } from "../../services/api.ts";
 import { parseTopology } from "../../core/topology.ts";
 import { RemoteConsumer } from "../../edge/client/queue.ts";
 import { withMeta } from "../../edge/cluster/document/document.ts";
@@ -116,7 +117,11 @@ describe.each(["embedded", "client"])("%s", (through) => {
     await q.carillon.kv.put("1", "fails the check of the first attempt");
     const options = { limit: 1, backoff: { firstMs: 0 }, onError() {} };
     for (const done of [0, 1]) {
-      await q.log.work("c", (job) => q.carillon.txn().check(`${job.tries}`, null).done(job).commit(), options)
+      await q.log.work(
+        "c",
+        (job) => (q.carillon.txn() as JobTxn).check(`${job.tries}`, null).done(job).commit(),
+        options,
+      )
         .stopped;
       expect(await q.info()).toMatchObject({ done, waiting: 1 - done });
     }

@@ -1,6 +1,6 @@
 /** carillon txn: commits a transaction given in a file or as flags. */
 import { CarillonError } from "../../../core/errors.ts";
-import type { Txn, TxnOutcome, TxnResult } from "../../../services/api.ts";
+import type { JobTxn, Txn, TxnOutcome, TxnResult } from "../../../services/api.ts";
 import { parseOperandText } from "../../../services/machines/txn/numbers.ts";
 import { parseJobOptions } from "../../../services/queue/times.ts";
 import { outcomeData } from "../../formats/documents.ts";
@@ -121,7 +121,7 @@ function typedIn(call: Call): Typed[] {
     ...all("done", (txn, text) => {
       const [, log, consumer, id] = /^(.+):(.+)=(.+)$/.exec(text) ??
         call.fail(`--done must be LOG:CONSUMER=JOB, not "${text}"`);
-      txn.done({ log: log!, consumer: consumer!, id: id! });
+      (txn as JobTxn).done({ log: log!, consumer: consumer!, id: id! });
     }),
     ...all("delete-prefix", (txn, prefix) => txn.deleteRange({ prefix })),
     ...all("add", (txn, text) => txn.add(...pair("add", text, "PREFIX=VALUE"), expiring)),
@@ -132,7 +132,7 @@ function typedIn(call: Call): Typed[] {
       if (!/^[-+]?\d+(\.\d+)?$/.test(by)) call.fail(`--sum must be KEY=NUMBER, not "${text}"`);
       txn.sum(key, parseOperandText(by), expiring);
     }),
-    ...all("cancel", (txn, text) => txn.cancel(...pair("cancel", text, "LOG=ID"))),
+    ...all("cancel", (txn, text) => (txn as JobTxn).cancel(...pair("cancel", text, "LOG=ID"))),
     ...all("record", (txn, text) => txn.append(...pair("record", text, "LOG=RECORD"), timing)),
     ...all("get", (txn, key) => txn.get(key)),
   ];

@@ -112,7 +112,9 @@ function ofTxn(context: Context, group: GroupId, operations: readonly Operation[
         demands.push(...ofAppend(context, group, key, 1, sizeOf(one.content) - 1, one.timing));
         break;
       case "append":
-        demands.push(...ofAppend(context, group, key, 1, sizeOf(one.content) - 1));
+        for (const demand of ofAppend(context, group, key, 1, sizeOf(one.content) - 1)) {
+          demands.push(one.isLetter ? { ...demand, purpose: "completion" } : demand);
+        }
     }
   }
   for (const [name, { before, after }] of written) demands.push(change(group, name, before, after));

@@ -28,7 +28,13 @@ const deadLetterCall = peerCall(
     const { log, consumer, job, failures, records } = failure;
     const steps: Step[] = [
       { kind: "done", number: 0, key: log, consumer, job, failures },
-      ...records.map((content, number): Step => ({ kind: "append", number, key: failures, content })),
+      ...records.map((content, number): Step => ({
+        kind: "append",
+        number,
+        key: failures,
+        content,
+        isLetter: true,
+      })),
     ];
     const txn = new Transaction(context, partitionsOf(context.orderer.topology), failing(failure));
     const { ok, position } = await txn.run(steps, options);

@@ -129,7 +129,7 @@ export class Transaction extends Steps {
     switch (step.kind) {
       case "append": {
         const { name, home } = await this.#log(key, attempt);
-        return { kind: "append", number, group: home, key: name, content: step.content };
+        return { ...step, group: home, key: name };
       }
       case "done":
       case "enqueue":
@@ -319,7 +319,6 @@ export class Transaction extends Steps {
       groups,
       bytes,
       claims: operations.length,
-      isAdmitted: steps.some((step) => "failures" in step),
       partOf: (group: GroupId) => encodeTxn(operations.filter((one) => one.group === group)),
       identity: options?.idempotencyKey === undefined ? bytes : encodeTxn(steps.map(asked)),
       what: this.#what,

@@ -38,7 +38,7 @@
  *
  *   add with bounds 24: from (length u16 · text) · to (length u16 · text)
  *
- * Level 5 adds the operations on jobs, kinds 25 to 27: see job_command.ts.
+ * Level 5 adds the operations on jobs, kinds 25 to 27: see job_command.ts. Kind 28 is a dead letter, with the fields of 5.
  */
 import type { GroupId, Micros } from "../../../core/ids.ts";
 import { formatPosition, type Position } from "../../../core/position.ts";
@@ -112,7 +112,8 @@ export type Operation =
       readonly known: KnownHead | null;
     }
     | { readonly kind: "etcd"; readonly action: EtcdAction; readonly known: KnownHead | null }
-    | { readonly kind: "append"; readonly content: Content }
+    /** `isLetter`: it ends a failed job, so a delegate allows it on a full node too. */
+    | { readonly kind: "append"; readonly content: Content; readonly isLetter?: true }
     | JobOperation
     /** With `bytesMax`, the transaction is refused if all its reads together exceed that. */
     | { readonly kind: "get"; readonly bytesMax?: number }
@@ -146,6 +147,7 @@ const kinds = [
 ] as const;
 const putKeepingTtl = 18;
 const boundedAddCode = 24;
+const letterCode = 28;
 const float = new DataView(new ArrayBuffer(8));
 
 /** In ascending order. */
@@ -227,7 +229,13 @@ function write(writer: Writer, operation: Operation): void {
   }
   const { kind } = operation;
   const index = extensionBytes(operation) === 0 ? kinds.indexOf(kind) : kinds.lastIndexOf(kind);
-  const code = "bounds" in operation ? boundedAddCode : "keepTtl" in operation ? putKeepingTtl : index + 1;
+  const code = "isLetter" in operation
+    ? letterCode
+    : "bounds" in operation
+    ? boundedAddCode
+    : "keepTtl" in operation
+    ? putKeepingTtl
+    : index + 1;
   writer.u8(code).u16(number).u16(group).u16(key.length).binary(key);
   switch (kind) {
     case "check":
@@ -309,7 +317,9 @@ export function readTxn(reader: Reader, position?: Position): readonly Operation
     const code = reader.u8();
     if (code >= jobCodes.done) {
       const head = { number: reader.u16(), group: reader.u16(), key: reader.binary(reader.u16()) };
-      const job = readJob(reader, code);
+      const job = code === letterCode
+        ? { kind: "append", content: readContent(reader), isLetter: true } as const
+        : readJob(reader, code);
       if (job === null) return null;
       operations.push({ ...head, ...job });
       continue;

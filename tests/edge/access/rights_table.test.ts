@@ -1,5 +1,6 @@
 /** The rights that every method of `Service` needs. Stored grants depend on them, so a row never changes. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
+import type { JobTxn } from "../../../services/api.ts";
 import type { Need } from "../../../edge/access/needs.ts";
 import type { Service } from "../../../edge/access/service.ts";
 import type { Session } from "../../../edge/access/session.ts";
@@ -97,10 +98,14 @@ const rows: [name: string, call: (service: Service) => unknown, ...needs: string
   ],
   ["commit list", (s) => s.txn().list("p/").add("q/", "v").commit(), "read p/..p0", "write q/0..q/g"],
   ["commit increment", (s) => s.txn().increment("j").sum("k", 1).commit(), "write j", "write k"],
-  ["commit done", (s) => s.txn().done({ log: "l", consumer: "c", id: "0-1-1" }).commit(), "consume log l"],
+  [
+    "commit done",
+    (s) => (s.txn() as unknown as JobTxn).done({ log: "l", consumer: "c", id: "0-1-1" }).commit(),
+    "consume log l",
+  ],
   [
     "commit cancel",
-    (s) => s.txn().cancel("l", "i").append("m", "v", { id: "i" }).commit(),
+    (s) => (s.txn() as unknown as JobTxn).cancel("l", "i").append("m", "v", { id: "i" }).commit(),
     "append log l",
     "append log m",
   ],

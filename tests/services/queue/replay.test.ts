@@ -1,7 +1,7 @@
 /** What becomes of a job after it was dead-lettered: late settlements, and replays. */
 import { expect, test } from "bun:test";
 import { join } from "node:path";
-import type { Consumer, Settlement } from "../../../services/api.ts";
+import type { Consumer, JobTxn, Settlement } from "../../../services/api.ts";
 import { failure } from "../../harness/failure.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { moveLog, startQueue } from "./job_kit.ts";
@@ -128,7 +128,7 @@ test("a job has its effect or a dead letter in another group, never both", async
   for (const job of await take()) {
     const failing = consumer.settle({ fail: [job.id], failures: "dead" });
     await cluster.sleep(5 * job.offset);
-    if (!(await carillon.txn().done(job).commit()).ok) failed.push(job.offset);
+    if (!(await carillon.txn<JobTxn>().done(job).commit()).ok) failed.push(job.offset);
     await failing;
   }
   expect(failed.length).toBeWithin(1, 16);

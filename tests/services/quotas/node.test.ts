@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import type { JobLog, Log } from "../../../services/api.ts";
+import type { JobLog, JobTxn, Log } from "../../../services/api.ts";
 import { measureUsage } from "../../../services/call/quotas/measure.ts";
 import { packed, sumOf } from "../../edge/protocols/facades/deno/kit.ts";
 import type { Cluster } from "../../harness/cluster.ts";
@@ -206,8 +206,8 @@ test("a schedule stops at the limit, and a write beside an acknowledgement is ch
   await cluster.sleep(6_000);
   expect((await log.info()).next).toBe(2);
   const { jobs: [job] } = await log.consumer("c").take();
-  expect(await outcomeOf(node.txn().done(job!).put("t/1/result", value).commit())).toBe("bytes");
-  expect((await node.txn().done(job!).commit()).ok).toBe(true);
+  expect(await outcomeOf((node.txn() as JobTxn).done(job!).put("t/1/result", value).commit())).toBe("bytes");
+  expect((await (node.txn() as JobTxn).done(job!).commit()).ok).toBe(true);
 });
 
 test("long content types of records count, also after a restart, until they are trimmed", async () => {

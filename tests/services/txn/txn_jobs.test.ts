@@ -1,5 +1,6 @@
 /** Transactions that create, cancel and acknowledge jobs. No node has both groups, and the queues are in `eu`. */
 import { expect, test } from "bun:test";
+import type { JobTxn, Transaction, Txn } from "../../../services/api.ts";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { holdMarker } from "../../../edge/node/markers.ts";
 import { open } from "../../../mod.ts";
@@ -40,14 +41,15 @@ test.each(entrances)("only a running lease commits, and once (%s at %s, %s)", as
 
   const [returned] = await take();
   await consumer.settle({ retry: [returned!.id], afterMs: 1_000 });
-  expect((await carillon.txn().done(returned!).commit()).ok).toBe(false);
+  expect((await carillon.txn<JobTxn>().done(returned!).commit()).ok).toBe(false);
   await cluster.sleep(1_100);
   const [job] = await take();
-  expect(await carillon.txn().check(key, null).done(expired!).sum(key).commit())
+  expect(await carillon.txn<JobTxn>().check(key, null).done(expired!).sum(key).commit())
     .toMatchObject({ ok: false, failed: [{ check: 1, version: null, job: expired!.id }] });
-  expect((await carillon.txn().check(key, job!.position).done(job!).commit()).ok).toBe(false);
+  expect((await carillon.txn<JobTxn>().check(key, job!.position).done(job!).commit()).ok).toBe(false);
 
-  const finish = (idempotencyKey: string) => carillon.txn().done(job!).sum(key).commit({ idempotencyKey });
+  const finish = (idempotencyKey: string) =>
+    carillon.txn<JobTxn>().done(job!).sum(key).commit({ idempotencyKey });
   const results = await Promise.all(["0", "1", "2"].map(finish));
   expect(results.filter(({ ok }) => ok)).toMatchObject([{ results: [{ value: 1 }] }]);
   expect(await finish(`${results.findIndex(({ ok }) => ok)}`)).toMatchObject({ ok: true, replayed: true });
@@ -67,7 +69,7 @@ test.each(entrances)("jobs are delayed, replaced and cancelled (%s at %s, %s)", 
   });
   const dueAt = new Date(Date.now() + 2_000);
   const change = () =>
-    carillon.txn().sum(key).append("jobs", "replaced", { dueAt, id: "b" }).cancel("jobs", "ä").cancel(
+    carillon.txn<JobTxn>().sum(key).append("jobs", "replaced", { dueAt, id: "b" }).cancel("jobs", "ä").cancel(
       "jobs",
       "ä",
     )
@@ -76,7 +78,7 @@ test.each(entrances)("jobs are delayed, replaced and cancelled (%s at %s, %s)", 
     existed: true,
   }];
   expect([await change(), await change()]).toMatchObject([{ results }, { results, replayed: true }]);
-  expect((await carillon.txn().check(key, null).cancel("jobs", "b").commit()).ok).toBe(false);
+  expect((await carillon.txn<JobTxn>().check(key, null).cancel("jobs", "b").commit()).ok).toBe(false);
   for (const expected of [[], ["delayed"], ["replaced"]]) {
     expect(await texts()).toEqual(expected);
     await cluster.sleep(1_100);
@@ -89,7 +91,7 @@ test("a lease, and the result of its acknowledgement, follow the log", async () 
   await log.appendAll(Array(20).fill("job"));
   const jobs = await take();
   const finish = (at: number) => {
-    const txn = carillon.txn().done(jobs[at]!);
+    const txn = carillon.txn<JobTxn>().done(jobs[at]!);
     return (at % 2 === 0 ? txn : txn.sum("eu/n")).commit({ idempotencyKey: `${at}` });
   };
   let moved: Promise<void> | undefined;
@@ -158,7 +160,7 @@ test("a standalone node acknowledges jobs, and refuses malformed ones", async ()
     ...bad,
   }));
   for (const op of [job, { cancel: "jobs" }, ...appends]) expect(await statusOf({ ops: [op] })).toBe(400);
-  expect(() => node.txn().done("0-1-1" as never)).toThrow("pass the job itself");
+  expect(() => node.txn<JobTxn>().done("0-1-1" as never)).toThrow("pass the job itself");
 });
 
 test("during an upgrade, these steps and replays are refused", async () => {
@@ -174,9 +176,9 @@ test("during an upgrade, these steps and replays are refused", async () => {
   const options = { timeoutMs: 500 };
   for (
     const call of [
-      () => client.txn().append("jobs", "", { delayMs: 1 }).commit(options),
-      () => client.txn().cancel("jobs", "x").commit(options),
-      () => client.txn().done({ log: "jobs", consumer: "w", id: "0-1-1" }).commit(options),
+      () => client.txn<JobTxn>().append("jobs", "", { delayMs: 1 }).commit(options),
+      () => client.txn<JobTxn>().cancel("jobs", "x").commit(options),
+      () => client.txn<JobTxn>().done({ log: "jobs", consumer: "w", id: "0-1-1" }).commit(options),
       () => client.log("jobs").replay("w", options),
     ]
   ) expect(await failure(call())).toMatchObject({ code: "joining", outcome: "none" });
@@ -193,6 +195,41 @@ test("a node that knows neither the fields nor the route is named as an earlier 
     });
   });
   await using client = await open(server.url);
-  expect((await failure(client.txn().append("l", "", { delayMs: 1 }).commit())).code).toBe("joining");
+  expect((await failure(client.txn<JobTxn>().append("l", "", { delayMs: 1 }).commit())).code).toBe("joining");
   expect((await failure(client.log("l").replay("w"))).code).toBe("joining");
+});
+
+test("the released types need no new method, and sessions have them all", async () => {
+  await using carillon = await open();
+  const own = (txn: Omit<Txn, "done" | "cancel">): Txn => txn;
+  const write = (tx: Omit<Transaction, "done" | "cancel">): void => (tx satisfies Transaction).put("a", "");
+  let txn = carillon.txn();
+  txn = own(txn);
+  const counted = await txn.sum("n").commit();
+  expect(counted.ok && counted.results[0].value).toBe(1);
+  await carillon.transact(write);
+  await carillon.log("l").create();
+  await carillon.session().transact((tx) => tx.cancel("l", "id"));
+  expect((await carillon.session().txn<JobTxn>().sum("n").cancel("l", "id").commit()).ok).toBe(true);
+});
+
+test("an order's reminder is sent once, an hour later", async () => {
+  await using carillon = await open();
+  const order = { item: "pen" };
+  const reminders = carillon.log("reminders");
+  await reminders.create({ consumers: ["mailer"] });
+  await carillon.transact((tx) => {
+    tx.put("order/7", { json: order });
+    tx.append("reminders", { json: { order: 7 } }, { delayMs: 3_600_000 });
+  });
+  const worker = reminders.work("mailer", (job) =>
+    carillon.transact((tx) => {
+      tx.increment("sent");
+      tx.done(job);
+    }), { concurrency: 20 });
+  for (const [ms, sent] of [[3_599_000, undefined], [2_000, "1"]] as const) {
+    await new Promise((resolve) => setTimeout(resolve, ms));
+    expect((await carillon.kv.get("sent"))?.text()).toBe(sent);
+  }
+  await worker.stop();
 });

@@ -126,6 +126,12 @@ export class Jobs implements Users {
       const handle = async (job: api.RunningJob): Promise<void> => {
         if (prng.chance(0.2)) throw new Error("the receiver is down");
         if (prng.chance(0.15)) process.pause(leaseMs * prng.range(0.8, 2.5));
+        if (prng.chance(0.25)) {
+          // It ignores a failed check, which the worker must not take for success.
+          return void await process.call((one, options) =>
+            one.txn<api.JobTxn>().sum(keyOf(job)).done(job).commit(options)
+          );
+        }
         // A program may also repeat its transaction, or give up on it.
         const commits = Promise.all(
           Array.from(
