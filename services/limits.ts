@@ -65,6 +65,8 @@ export interface ServiceLimits {
    * replicated state, so this limit must be the same on every node.
    */
   readonly idempotencyKeys: number;
+  /** The memory for the accounts of quotas. Beyond it, idle ones are evicted. */
+  readonly quotaBytes: number;
   /** The tombstones of deleted logs in all groups together, before they are swept. */
   readonly tombstonesMax: number;
   /**
@@ -110,6 +112,7 @@ export const defaultServiceLimits: ServiceLimits = {
   dataFileBytes: 16 << 20,
   dataFilesBytes: 128 << 20,
   idempotencyKeys: 100_000,
+  quotaBytes: 128 << 20,
   tombstonesMax: 20_000,
   parkedCommands: 10_000,
   parkedBytes: 64 << 20,

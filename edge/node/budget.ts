@@ -110,6 +110,7 @@ export function budgetOf(
       streamBytes: share(128, services.streamBytes, 2),
       // Clients need the rest of the proposer's queue.
       moveBytes: Math.floor(pendingBytes / 4),
+      quotaBytes: share(32, services.quotaBytes),
       scanBytes: share(64, services.scanBytes),
       readBytes: share(64, readBytesMax),
     },

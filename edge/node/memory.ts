@@ -45,7 +45,11 @@ export class NodeMemory {
     const { clock, resources: { residentBytes } } = runtime;
     this.#residentBytes = residentBytes;
     this.#budget = budget;
-    this.#measure = () => heldBytes(services().context.replicas, topology, node.checkpointing.disk !== null);
+    this.#measure = () => {
+      const { replicas, quotas } = services().context;
+      const state = heldBytes(replicas, topology, node.checkpointing.disk !== null);
+      return { ...state, logs: state.logs + quotas.logBytes };
+    };
     const trimmer = new CounterTrimmer();
     this.indexes = new FullIndexes({
       self,

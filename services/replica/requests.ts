@@ -71,6 +71,8 @@ export interface RequestLimits {
 }
 
 export class Requests {
+  /** Called when a write fails that may still be applied. */
+  onAbandoned: ((request: number) => void) | null = null;
   readonly #after: (ms: number, callback: () => void) => () => void;
   readonly #limits: RequestLimits;
   readonly #trouble: () => Pick<Parts, "kind" | "text">;
@@ -209,6 +211,7 @@ export class Requests {
     const waiting = this.#waiting.get(request);
     if (waiting === undefined) return;
     this.#end(waiting);
+    if (waiting.call.write && error.outcome !== "none") this.onAbandoned?.(request);
     waiting.reject(error);
   }
 

@@ -54,7 +54,8 @@ export class Account implements RowOwner {
   /** The count has yet to reach the keys from this one on. */
   #uncounted: string | null = "";
   #pendingLogs = 0;
-  #waiters: (() => void)[] | null = null;
+  /** Its ledger's, while it is open. */
+  totals: { logs: number } | null = null;
 
   constructor(prefix: string, group: GroupId, ranges: readonly KeyRange[] | null) {
     this.prefix = prefix;
@@ -93,8 +94,7 @@ export class Account implements RowOwner {
 
   /** Whether its row and its limits suffice to judge a put. */
   get isPlain(): boolean {
-    return this.isOnly && this.ranges === null && this.counting === null && this.siblings === null &&
-      this.#waiters === null;
+    return this.isOnly && this.ranges === null && this.counting === null && this.siblings === null;
   }
 
   #read(field: number): Footprint {
@@ -144,6 +144,7 @@ export class Account implements RowOwner {
 
   #countLog(home: GroupId, sign: 1 | -1): void {
     const { byHome } = this.logs!;
+    if (this.totals !== null) this.totals.logs += sign;
     const before = byHome.get(home) ?? 0;
     if (before + sign === 0) byHome.delete(home);
     else byHome.set(home, before + sign);
@@ -184,15 +185,6 @@ export class Account implements RowOwner {
   reserve(keys: number, bytes: number, keyMemory: number, logs: number): void {
     addTo(this.cells, this.at + pendingAt, keys, bytes, keyMemory);
     this.#pendingLogs += logs;
-    if (this.#waiters === null) return;
-    for (const waiter of this.#waiters) waiter();
-    this.#waiters = null;
-  }
-
-  /** Resolves when a reservation next begins or ends. */
-  changed(): Promise<void> {
-    this.#distrustRow();
-    return new Promise((resolve) => (this.#waiters ??= []).push(resolve));
   }
 }
 

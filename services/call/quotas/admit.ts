@@ -40,8 +40,8 @@ export function sendWithinQuotas<T>(
   send: Send<T>,
 ): Promise<T> {
   const isAlone = context.quotas.lines.size === 0;
-  const verdict = (isAlone ? reservePut(context, command) : null) ??
-    tryReserve(context, demandsIn(context, command));
+  if (isAlone && reservePut(context, command)) return send(context, command, parts);
+  const verdict = tryReserve(context, demandsIn(context, command));
   const ahead = isAlone ? null : linesAhead(context, command);
   if (typeof verdict !== "function") return sendLater(context, command, parts, send, verdict, ahead);
   if (ahead === null) return holding(context, command, verdict, send(context, command, parts));
@@ -72,14 +72,14 @@ export function refusalOfQuota(
 }
 
 /** The common case needs no lookup of the key: a put with one quota, which has room even if the key is new. */
-function reservePut({ quotas }: Context, { service, group, bytes }: Command): Release | null {
-  if (service !== kvService && service !== kvService + keyedBit) return null;
+function reservePut({ quotas }: Context, { service, group, bytes }: Command): boolean {
+  if (service !== kvService && service !== kvService + keyedBit) return false;
   let at = headerBytes;
   if (service >= keyedBit) at += fingerprintBytes + 1 + bytes[at + fingerprintBytes]!;
-  if (bytes[at] !== opPut && bytes[at] !== opPutFor) return null;
+  if (bytes[at] !== opPut && bytes[at] !== opPutFor) return false;
   at += bytes[at + 1] === ifAtVersion ? 4 + positionBytes : 4;
   const length = bytes[at - 2]! | bytes[at - 1]! << 8;
-  return quotas.ledgerOf(group)?.reserveKey(bytes, at, length, bytes.length - at) ?? null;
+  return quotas.ledgerOf(group)?.reserveKey(bytes, at, length, bytes.length - at) ?? false;
 }
 
 /** Later commands on its prefixes wait behind it, because programs rely on the order of writes that they have not awaited. */
@@ -189,14 +189,14 @@ function claimsOf(
 function holding<T>(context: Context, command: Command, release: Release, replies: Promise<T>): Promise<T> {
   if (release === nothingReserved) return replies;
   replies.then((all) => {
-    if (command.groups === undefined && !context.commit.isParking) return release();
+    if (command.groups === undefined) return release();
     const reply: Reply<unknown> = all instanceof Map ? all.values().next().value : all;
     releaseAt(context, command, reply.position, release);
   }, (error: CarillonError) => releaseFailed(context, error, release));
   return replies;
 }
 
-/** A parked command is acknowledged before it is executed. */
+/** A multi-group command is acknowledged before it is executed. */
 function releaseAt(context: Context, command: Command, position: Position, release: Release): void {
   const again = (): void => releaseAt(context, command, position, release);
   for (const replica of replicasOf(context, command)) {

@@ -18,14 +18,21 @@ import { nextTick } from "../stepwise.ts";
 import { Account, noLimits } from "./account.ts";
 import { regionOfUsage } from "./measure.ts";
 import { addTo, modeAt, partial, pendingAt, rowLength, Table, unchecked, usedAt } from "./table.ts";
-import type { Release } from "./verdict.ts";
+import { ReservedPuts } from "./puts.ts";
+
+/** The memory of an account with its row, besides its prefix; and that of a log in an account. */
+const accountBytes = 450;
+const logBytes = 150;
 
 export class Ledger implements FootprintObserver {
   readonly replica: Replica;
   readonly #context: Context;
   readonly #kv: KvMachine;
   readonly #queues: QueueMachine | undefined;
-  #table: Table<Account>;
+  readonly #table: Table<Account>;
+  readonly #puts: ReservedPuts;
+  #sweptAt = -1;
+  readonly #totals = { accountBytes: 0, logs: 0 };
   /** The limits of the rows whose mode is `#firstMode` plus their index. A new epoch outdates all modes. */
   #limits: Quota[] = [];
   #firstMode: number = unchecked + 1;
@@ -40,6 +47,11 @@ export class Ledger implements FootprintObserver {
     ({ machine: this.#kv, replica: this.replica } = context.replicas.kvs.get(group)!);
     this.#queues = context.replicas.queues.get(group)?.machine;
     this.#table = new Table(context.platform.entropy);
+    const { requests, quotas: { abandoned } } = context;
+    this.#puts = new ReservedPuts(
+      this.#table,
+      (request) => requests.has(request) || abandoned.size > 0 && abandoned.has(request),
+    );
     this.#kv.footprints.observer = this;
     if (this.#queues) this.#queues.onChange = (log) => this.onLog(log);
   }
@@ -54,10 +66,18 @@ export class Ledger implements FootprintObserver {
     return this.#table.size;
   }
 
+  get accountBytes(): number {
+    return this.#totals.accountBytes;
+  }
+
+  get logBytes(): number {
+    return logBytes * this.#totals.logs;
+  }
+
   close(): void {
     this.#kv.footprints.observer = null;
     if (this.#queues) this.#queues.onChange = null;
-    this.#table = new Table(this.#context.platform.entropy);
+    this.#depths = 0;
   }
 
   onEntry(key: Uint8Array, at: number, length: number, keys: number, bytes: number, keyMemory: number): void {
@@ -83,12 +103,13 @@ export class Ledger implements FootprintObserver {
     }
   }
 
-  /** Reserves room for the key as if it were new. Null if there is none, or unless the key has just one plain, open account. */
-  reserveKey(key: Uint8Array, at: number, length: number, bytes: number): Release | null {
+  /** Reserves room for the next request, as if its key were new. False if there is none, or unless the key has just one plain, open account. */
+  reserveKey(key: Uint8Array, at: number, length: number, bytes: number): boolean {
     const table = this.#table;
     const { cells } = table;
     for (let depths = this.#depths; depths !== 0; depths &= depths - 1) {
-      const row = table.find(table.idOf(key, at, length, depths));
+      const id = table.idOf(key, at, length, depths);
+      const row = table.find(id);
       const limits = row < 0 ? null : this.#limitsOf(row);
       if (limits === null) continue;
       const used = row * rowLength + usedAt;
@@ -98,16 +119,21 @@ export class Ledger implements FootprintObserver {
         cells[used]! + cells[pending]! >= (limits.keys ?? Infinity) ||
         cells[used + 1]! + cells[pending + 1]! + bytes > (limits.bytes ?? Infinity) ||
         cells[used + 2]! + cells[pending + 2]! + memory > (limits.keyMemory ?? Infinity)
-      ) return null;
+      ) return false;
       addTo(cells, pending, 1, bytes, memory);
-      const account = table.owners[row]!;
-      return () => {
-        const isPlain = table.owners[row] === account && table.cells[row * rowLength + modeAt]! > unchecked;
-        if (isPlain) addTo(table.cells, pending, -1, -bytes, -memory);
-        else account.reserve(-1, -bytes, -memory, 0);
-      };
+      this.#puts.add(this.#context.requests.begun + 1, id, bytes, memory);
+      return true;
     }
-    return null;
+    return false;
+  }
+
+  /** Releases the puts that have ended. Until then, `Account.pending` includes them. */
+  sweep(): void {
+    const { requests, quotas } = this.#context;
+    const ended = requests.begun - requests.count - quotas.abandoned.size;
+    if (ended === this.#sweptAt) return;
+    this.#sweptAt = ended;
+    this.#puts.sweep();
   }
 
   /** Null unless the row's account is plain and up to date. */
@@ -151,9 +177,14 @@ export class Ledger implements FootprintObserver {
     const parts = partitionsOf(topology).within(whole.from, whole.to, false);
     const owned = parts.filter(({ group }) => group === home);
     if (account?.prefix !== prefix || !areEqual(account.ranges ?? [whole], owned)) {
-      if (account !== undefined) this.#table.remove(account);
+      if (account !== undefined) {
+        this.#puts.sweep(id);
+        this.#remove(account);
+      }
       account = new Account(prefix, home, areEqual([whole], owned) ? null : owned);
       this.#table.add(id, account);
+      account.totals = this.#totals;
+      this.#totals.accountBytes += accountBytes + prefix.length;
       this.#depths |= depth;
       this.#count(account, owned);
     }
@@ -166,13 +197,22 @@ export class Ledger implements FootprintObserver {
 
   /** Closes up to `count` idle accounts. An odd stride visits all rows, and keeps the table evenly filled. */
   evict(count: number): void {
+    this.sweep();
     const { owners } = this.#table;
     for (let left = owners.length; left > 0 && count > 0; left--) {
       const account = owners[this.#hand = (this.#hand + 40_503) % owners.length];
       if (!account?.isIdle) continue;
-      this.#table.remove(account);
+      this.#remove(account);
       count--;
     }
+    this.#table.shrink();
+  }
+
+  #remove(account: Account): void {
+    this.#table.remove(account);
+    this.#totals.accountBytes -= accountBytes + account.prefix.length;
+    this.#totals.logs -= account.logs?.rows.size ?? 0;
+    account.totals = null;
   }
 
   #count(account: Account, owned: readonly KeyRange[]): void {

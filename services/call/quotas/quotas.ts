@@ -6,8 +6,8 @@ import type { Context } from "../context.ts";
 import { Ledger } from "./ledger.ts";
 import { QuotaRules } from "./rules.ts";
 
-/** Of all ledgers. Each takes about 400 bytes. */
-export const accountsMax = 100_000;
+/** A write whose caller has stopped waiting may still be applied. Without this, short timeouts would evade a quota. */
+export const abandonedMs: Millis = 1_000;
 const evictedAtOnce = 1_024;
 
 export class Quotas {
@@ -18,6 +18,8 @@ export class Quotas {
   epoch = 0;
   /** By prefix: resolves when the last write that waits for its check has been proposed or refused. */
   readonly lines: Map<string, Promise<void>> = new Map();
+  /** The requests that have failed within `abandonedMs`, with an unknown outcome. */
+  readonly abandoned: Set<number> = new Set();
   readonly #context: () => Context;
   readonly #ledgers = new Map<GroupId, Ledger>();
   readonly #timers = new Set<() => void>();
@@ -30,7 +32,13 @@ export class Quotas {
   setRules(rules: readonly QuotaRule[]): void {
     this.rules = new QuotaRules(rules);
     this.isActive = rules.length > 0;
+    this.#context().requests.onAbandoned = this.isActive ? (request) => this.#abandon(request) : null;
     this.adopt();
+  }
+
+  #abandon(request: number): void {
+    this.abandoned.add(request);
+    this.after(abandonedMs, () => this.abandoned.delete(request));
   }
 
   /** Call when the topology or the replicas have changed. */
@@ -59,10 +67,20 @@ export class Quotas {
 
   /** Call it while holding no account. */
   evict(): void {
-    let size = 0;
-    for (const ledger of this.#ledgers.values()) size += ledger.size;
-    if (size < accountsMax) return;
-    [...this.#ledgers.values()].reduce((a, b) => a.size >= b.size ? a : b).evict(evictedAtOnce);
+    if (this.accountBytes < this.#context().limits.quotaBytes) return;
+    const largest = [...this.#ledgers.values()].reduce((a, b) => a.accountBytes >= b.accountBytes ? a : b);
+    largest.evict(Math.min(evictedAtOnce, Math.ceil(largest.size / 4)));
+  }
+
+  get accountBytes(): number {
+    let sum = 0;
+    for (const ledger of this.#ledgers.values()) sum += ledger.accountBytes;
+    return sum;
+  }
+
+  /** One account may need any number of logs, so eviction cannot bound these. They count towards the node's share for logs. */
+  get logBytes(): number {
+    return [...this.#ledgers.values()].reduce((sum, { logBytes }) => sum + logBytes, 0);
   }
 
   /** A timer that ends with the node. */

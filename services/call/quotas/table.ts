@@ -63,12 +63,7 @@ export class Table<Owner extends RowOwner> {
 
   /** The id must be new. */
   add(id: number, owner: Owner): void {
-    const { owners } = this;
-    if (++this.size > 0.7 * owners.length) {
-      this.cells = new Float64Array(2 * this.cells.length);
-      this.owners = new Array(2 * owners.length).fill(undefined);
-      for (const one of owners) if (one !== undefined) this.#place(one);
-    }
+    if (++this.size > 0.7 * this.owners.length) this.#resize(2 * this.owners.length);
     owner.cells[owner.at + idAt] = id;
     this.#place(owner);
   }
@@ -84,6 +79,18 @@ export class Table<Owner extends RowOwner> {
       this.#detach(next);
       this.#place(next);
     }
+  }
+
+  shrink(): void {
+    const rows = this.owners.length;
+    if (rows > firstRows && this.size < rows / 4) this.#resize(rows / 2);
+  }
+
+  #resize(rows: number): void {
+    const { owners } = this;
+    this.cells = new Float64Array(rows * rowLength);
+    this.owners = new Array(rows).fill(undefined);
+    for (const one of owners) if (one !== undefined) this.#place(one);
   }
 
   #seek(id: number): number {

@@ -11,6 +11,7 @@ import type { Context } from "../context.ts";
 import { waitingOf } from "../new_keys.ts";
 import { type Account, type Resource, resources } from "./account.ts";
 import type { Amounts } from "./measure.ts";
+import { abandonedMs } from "./quotas.ts";
 import { askSiblings, refreshMs, staleMs } from "./siblings.ts";
 
 /** How a write changes one key or log. A negative amount is freed. */
@@ -46,8 +47,7 @@ export interface Check {
 export const nothingReserved: Release = () => {};
 /** How long a write waits for the outcome of those in flight. */
 const pendingMsMax: Millis = 2_000;
-/** A write whose caller has stopped waiting may still be applied. Without this, short timeouts would evade a quota. */
-const abandonedMs: Millis = 1_000;
+const pollMs: Millis = 5;
 
 /** A dead letter can be made again and again from one record, so even these have a bound. */
 export function allowed(limit: number, resource: Resource, purpose: Demand["purpose"]): number {
@@ -73,6 +73,7 @@ export function tryReserve(context: Context, demands: readonly Demand[]): Releas
       const needed = net[resource];
       const room = allowed(limit, resource, demand.purpose) - account.usage(resource) - needed;
       if (room < 0) return { kind: "full", account, resource, demand, needed };
+      if (account.pending[resource] > room) context.quotas.ledgerOf(account.group)?.sweep();
       if (room < account.pending[resource]) obstacle = { kind: "pending", account, resource, demand, needed };
     }
   }
@@ -100,7 +101,6 @@ export function reserveLater(
   const waiting = waitingOf(options);
   let cancel = (): void => {};
   const run = async (request: number): Promise<void> => {
-    const overdue = new Promise<true>((resolve) => cancel = after(pendingMsMax, () => resolve(true)));
     // The writes of a line catch up together, or each would add a round trip for those behind it.
     const caughtUp = first && optional(catchUp(waiting));
     const beganMs = context.mono();
@@ -112,7 +112,8 @@ export function reserveLater(
       if (verdict.kind === "unknown") await verdict.known;
       else if (verdict.kind === "pending") {
         MARK: mark?.("quota: a write waits for those in flight");
-        if (await Promise.race([verdict.account.changed(), overdue])) throw exceeded(what(), verdict);
+        if (context.mono() - beganMs >= pendingMsMax) throw exceeded(what(), verdict);
+        await new Promise<void>((resolve) => cancel = after(pollMs, resolve));
       } else if (refreshed.has(verdict.account)) throw exceeded(what(), verdict);
       else {
         refreshed.add(verdict.account);

@@ -19,6 +19,7 @@ async function expectExact(cluster: Cluster, prefix = "t/1/"): Promise<void> {
   expect({ keys, bytes, keyMemory, logs: account.usage("logs") }).toEqual(
     await measureUsage(context, 1, prefix),
   );
+  context.quotas.ledgerOf(1)!.sweep();
   expect(account.isIdle).toBe(true);
 }
 
