@@ -200,14 +200,13 @@ async function failApart(
   disposition: Disposition,
   failures: string,
   options: CallOptions | undefined,
-  isAtQuota = false,
 ): Promise<SettleResult> {
   const { offset, lease } = job;
   const { logs: { context }, log, consumer } = ref;
   const homes = [(await find(context, log, options)).home, (await find(context, failures, options)).home];
   const canTransact = homes.every((home) => groupsReaching(context.orderer.topology, home).length === 1) &&
     await context.upgraded.supports(5, options);
-  const isAtomic = canTransact && !isAtQuota && !homes.some((home) => mayLoseCommands(context, home));
+  const isAtomic = canTransact && !homes.some((home) => mayLoseCommands(context, home));
   if (!isAtomic && (await inspect(ref, from, job, options)).isHeld) {
     const hash = new Hash().text(from.name).text(ref.consumer).number(offset).number(lease).digest();
     const append = (): Promise<unknown> =>
@@ -235,12 +234,7 @@ async function failApart(
       job: formatJobId(job),
       failures,
       records,
-    }, options).catch((error: unknown) => {
-      // A delegate cannot tell a dead letter from another append, so it allows no margin.
-      if (!isAtomic || !(error instanceof CarillonError) || !("quota" in error.facts)) throw error;
-      return undefined;
-    });
-    if (position === undefined) return await failApart(ref, from, job, disposition, failures, options, true);
+    }, options);
     if (position !== null) return { results: ["fine"], position };
   }
   // After a refused transaction, this only tells a repeat from a lost lease.
