@@ -191,7 +191,7 @@ export class Account implements RowOwner {
 export const noLimits: Quota = {};
 
 /** Unlike `Replicas.catalog`, it does not throw: keys must stay writable while the catalog is withheld. */
-function catalogOf({ catalogs, firstGroup }: Replicas): Catalog | undefined {
+export function catalogOf({ catalogs, firstGroup }: Replicas): Catalog | undefined {
   const own = catalogs.get(metaId)?.machine;
   return own?.hasMoved ? own : catalogs.get(firstGroup ?? metaId)?.machine;
 }

@@ -9,6 +9,7 @@ import type { Reader } from "../../memory/bytes.ts";
 import { orderedKey } from "../../memory/packed_map.ts";
 import type { Context } from "../context.ts";
 import { leasesMore } from "../growth.ts";
+import { purposeInStateMachine } from "./state_machines.ts";
 import { allowed, type Demand } from "./verdict.ts";
 
 const consumerBytes = 200;
@@ -33,9 +34,10 @@ export function ofLog(
   }
   if (reader.u8() === 1) reader.u53();
   const records = reader.u16();
-  return names.flatMap((name) =>
-    ofAppend(context, group, name, records, reader.left - framingBytes * records, timing)
-  );
+  const bytes = reader.left - framingBytes * records;
+  const demands = names.flatMap((name) => ofAppend(context, group, name, records, bytes, timing));
+  if (demands.length !== 1 || op !== log.opAppend || timing !== undefined) return demands;
+  return [{ ...demands[0]!, purpose: purposeInStateMachine(context.replicas, demands[0]!.name, reader) }];
 }
 
 export function ofAppend(

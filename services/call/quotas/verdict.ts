@@ -18,8 +18,8 @@ import { askSiblings, refreshMs, staleMs } from "./siblings.ts";
 export interface Demand extends Partial<Readonly<Amounts>> {
   readonly group: GroupId;
   readonly name: string;
-  /** These may exceed a limit, so that a full queue can be drained; see `allowed`. */
-  readonly purpose?: "lease" | "back-off" | "completion" | undefined;
+  /** These may exceed a limit, so that a full queue or state machine can be drained; see `allowed`. */
+  readonly purpose?: "lease" | "back-off" | "completion" | "result" | "snapshot" | undefined;
 }
 
 /** Ends a reservation. */
@@ -177,7 +177,9 @@ const texts: Readonly<Record<Resource, { readonly unit: string; readonly remedy:
   logs: { unit: "logs", remedy: "Delete logs" },
 };
 
-/** Leases and writes in flight end by themselves, so their refusals may be retried. */
+/** Workers and the replicas of state machines keep trying after `overloaded`, and would stop after `too-large`. */
+const awaitingRoom: readonly Demand["purpose"][] = ["lease", "back-off", "result"];
+
 function exceeded(action: string, { kind, account, resource, demand, needed }: Excess): CarillonError {
   const prefix = binaryText(account.prefix) ?? account.prefix;
   const [limit, usage, { unit, remedy }] = [
@@ -190,7 +192,7 @@ function exceeded(action: string, { kind, account, resource, demand, needed }: E
     : needed > 0
     ? `, and this needs ${needed} more`
     : "";
-  const isTemporary = kind === "pending" || demand.purpose === "lease" || demand.purpose === "back-off";
+  const isTemporary = kind === "pending" || awaitingRoom.includes(demand.purpose);
   return errorFrom(isTemporary ? "overloaded" : "too-large", {
     kind: "quota",
     subject: prefix,

@@ -1,5 +1,10 @@
 /** Quotas hold through every node, and wherever the data goes. */
 import { expect, test } from "bun:test";
+import { parseTopology } from "../../../core/topology.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
+import { Cluster } from "../../harness/cluster.ts";
+import { Balanced, tenant } from "../../edge/cluster/balanced.ts";
+import { reaching } from "../../harness/marks.ts";
 import { until } from "../../harness/until.ts";
 import { burst, limit, outcomeOf, start } from "./kit.ts";
 
@@ -150,9 +155,56 @@ test("a full tenant's dead letter reaches a log on another node", async () => {
   await until("the log has moved", async () => (await failed.info()).group === "shard");
   await limit(cluster, { bytes: 1 });
   const { jobs: [job] } = await jobs.consumer("c").take();
-  expect((await jobs.consumer("c").settle({ fail: [job!.id] })).lost).toEqual([]);
-  expect((await failed.info()).next).toBe(1);
+  const { position } = await jobs.consumer("c").settle({ fail: [job!.id] });
+  // One command has ended the job and appended the letter, so no acknowledgement can come between.
+  expect((await failed.read()).records.map((record) => record.position)).toEqual([position]);
 });
+
+test("a quota holds when the balancer divides its prefix between shards", async () => {
+  await using region = await Balanced.start({ fra: 6 }, {
+    balance: { pollMs: 250, quickPollMs: 250, windowMs: 500 },
+  });
+  const { kv, admin } = region.node;
+  await admin.setQuota("fra/", { keys: 40 });
+  await region.write(20, 2);
+  await region.set({ shards: 2 });
+  await region.filled(2);
+  for (const id of [0, 19]) {
+    expect(await kv.put(`${tenant(id)}new`, "").catch((error) => error.facts.usage)).toBe(40);
+  }
+  await kv.delete(`${tenant(0)}0`);
+  expect(await burst(3, (n) => kv.put(`${tenant(19)}new${n}`, ""))).toEqual({ ok: 1, keys: 2 });
+});
+
+test(
+  "a replica counts anew after a state transfer",
+  reaching(["checkpoint transfer: installed"], async () => {
+    const topology = withMeta(parseTopology({ nodes: ["a", "b", "c"].map((name) => ({ name })) }));
+    await using cluster = await Cluster.start(topology, {
+      durability: "sync",
+      options: () => ({ checkpoints: { eraseAfterMs: 100 } }),
+    });
+    await cluster.settled();
+    await limit(cluster, { keys: 5, bytes: 1_000 });
+    const [a, c] = [cluster.node("a"), cluster.node("c")];
+    await c.log("t/1/log").create();
+    await c.kv.put("t/1/0", "");
+    const heal = cluster.partition(["c"]);
+    await burst(5, (n) => a.kv.put(`t/1/${n}`, "v"));
+    await a.log("t/1/log").append("v".repeat(800));
+    // An erasure trims the journal.
+    await cluster.at("a").kv.purge({ prefix: "t/1/" });
+    await cluster.sleep(20_000);
+    heal();
+    await until(
+      "it has caught up",
+      () => cluster.at("c").context.replicas.kv(1).machine.versionOf("t/1/4") !== null,
+    );
+    await cluster.sleep(1_000);
+    expect(await outcomeOf(c.kv.put("t/1/new", ""))).toBe("keys");
+    expect(await outcomeOf(c.log("t/1/log").append("v".repeat(800)))).toBe("bytes");
+  }),
+);
 
 test("localLogs keeps new logs in the region of their prefix", async () => {
   await using cluster = await start();

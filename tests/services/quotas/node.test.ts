@@ -197,6 +197,21 @@ test("accounts stay exact while their table grows and others are evicted", async
   expect(cluster.at("a").quotas.ledgerOf(1)!.size).toBe(150);
 });
 
+test("accounts stay within their share of memory", async () => {
+  await using cluster = await startAlone({ serviceLimits: { quotaBytes: 10_000 } });
+  await limit(cluster, { keys: 1 });
+  const [node, { quotas }] = [cluster.node("a"), cluster.at("a")];
+  await node.log("t/0/log").create();
+  for (const outcome of ["ok", "keys"]) {
+    for (let id = 0; id < 100; id++) {
+      expect(await outcomeOf(node.kv.put(`t/${id}/${outcome}`, ""))).toBe(outcome);
+    }
+  }
+  expect(quotas.accountBytes).toBeLessThan(10_500);
+  await expectExact(cluster, "t/0/");
+  expect(quotas.logBytes).toBe(150);
+});
+
 test("a schedule stops at the limit, and a write beside an acknowledgement is checked", async () => {
   await using cluster = await startAlone();
   await limit(cluster, { bytes: 3_500 });
