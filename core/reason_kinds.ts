@@ -9,6 +9,7 @@ export type ErrorKind =
   | "unconfirmed"
   | "not-placed-yet"
   | "not-erased-yet"
+  | "erase-suspended"
   | "no-separator"
   | "several-tenants"
   | "unknown-node"

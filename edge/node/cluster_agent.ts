@@ -260,6 +260,7 @@ export class ClusterAgent {
       homesOf,
       placer: this.#placer,
       eraser: this.#placer && new Eraser(kv!, {
+        view,
         services,
         configStore: this.#configStore!,
         placer: this.#placer,

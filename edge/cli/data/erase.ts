@@ -24,14 +24,17 @@ export function erase(call: Call): Promise<number> {
       (returnedTo === null ? "" : `, and ${dryRun ? "return" : "returned"} the prefix to ${returnedTo}`);
     if (output.format !== "text") await output.json(erased);
     else await output.line(dryRun ? `Would erase ${what}; nothing was changed` : `Erased ${what}`);
-    if (left.keys + left.logs > 0) {
+    const isPartial = left.keys + left.logs > 0;
+    if (isPartial) {
       await output.note(
         `Written meanwhile, and not erased: ${amounts(left)}. Stop the writers, and repeat the command`,
       );
-      return exits.failed;
+    }
+    if (erased.erasure !== null && call.on("wait")) {
+      await output.note(`Waiting for the erasure ${erased.erasure}`);
     }
     if (erased.erasure !== null) await reportErasure(call, carillon, erased.erasure);
-    return exits.fine;
+    return isPartial ? exits.failed : exits.fine;
   });
 }
 

@@ -1,7 +1,7 @@
 /** `erase` on one node: checks the prefix, records a job, and waits for it (docs/design/services.md#erasing-a-prefix). */
 import { CarillonError } from "../../../core/errors.ts";
 import { mark } from "../../../core/mark.ts";
-import { errorFrom, reworded } from "../../../core/reasons.ts";
+import { errorFrom, reasonOf, reworded } from "../../../core/reasons.ts";
 import type { Erased, EraseOptions, Kv } from "../../../services/api.ts";
 import { checkDuration } from "../../../services/call/duration.ts";
 import { carrying, Effects, effectsOf } from "../../../services/call/effects.ts";
@@ -78,10 +78,22 @@ export class Eraser {
     const calls = options.idempotencyKey === undefined ? [] : [callIdOf(options.idempotencyKey)];
     const known = await this.#jobs.read(prefix, { signal });
     if (!isRepeat(known, calls)) {
-      const found = await this.#plan(call, options);
+      const [found, forcedEpoch] = await Promise.all([
+        this.#plan(call, options),
+        this.#runner.forcedEpoch(signal),
+      ]);
       const { keys, logs } = found;
       const [node, sinceMs] = [context.orderer.self, this.#runner.nowMs];
-      const job = { prefix, keys, logs, node, sinceMs, unplace: options.unplace === true, calls };
+      const job = {
+        prefix,
+        keys,
+        logs,
+        node,
+        sinceMs,
+        forcedEpoch,
+        unplace: options.unplace === true,
+        calls,
+      };
       await audit(found, () => this.#record(call, known, job));
     } else if (known!.job.result !== undefined) return known!.job.result;
     call.hasBegun = true;
@@ -90,9 +102,12 @@ export class Eraser {
       const read = (): Promise<StoredJob | null> => this.#jobs.read(prefix, { signal });
       const stored = await retry(context.platform, policies.replica, read, { signal });
       if (stored?.job.result !== undefined) return stored.job.result;
-      if (stored !== null) continue;
-      call.hasBegun = false;
-      throw errorFrom("no-quorum", { text: "a recovery has lost its record" }, { outcome: "unknown" });
+      if (stored !== null && stored.job.forcedEpoch >= await this.#runner.forcedEpoch(signal)) continue;
+      throw errorFrom("bad-request", {
+        kind: "erase-suspended",
+        text: "a recovery has suspended it, because it may have finished",
+        remark: ". Unless the prefix has a new tenant, erase it again with another idempotency key or none",
+      }, { outcome: "unknown" });
     }
   }
 
@@ -132,8 +147,7 @@ export class Eraser {
     const kind = "not-erased-yet";
     if (signal?.aborted) return errorFrom("cancelled", { kind, text: "the caller cancelled the call" });
     if (this.#closing.signal.aborted) return errorFrom("closed", { kind, text: "this node is closed" });
-    const obstacle = this.#runner.obstacleOf(prefix);
-    const text = `it has not finished in time${obstacle === undefined ? "" : ` (${obstacle})`}`;
+    const text = `it has not finished in time${this.#runner.progressOf(prefix)}`;
     return errorFrom("timeout", { kind, text }, { retryable: true });
   }
 }
@@ -146,6 +160,7 @@ function isRepeat(known: StoredJob | null, calls: readonly string[]): boolean {
 function explained(error: unknown, { prefix, effects, hasBegun }: Call): unknown {
   if (!(error instanceof CarillonError)) return error;
   const action = `erase ${quote(prefix)}`;
+  if (reasonOf(error)?.kind === "erase-suspended") return reworded(error, { action });
   if (!hasBegun && effects.none && error.outcome === "none") {
     if (error.code === "joining") return error;
     return reworded(error, { action, ...error.code !== "bad-request" && { remark: ". Nothing was erased" } });

@@ -15,6 +15,8 @@ export interface Job extends Pick<Erased, "prefix" | "keys" | "logs"> {
   readonly node: number;
   /** When it began, or when it finished if it has. */
   readonly sinceMs: number;
+  /** The configuration group's last forced epoch when it began, or 0. A later recovery may have lost its end, and suspends it. */
+  readonly forcedEpoch: number;
   readonly unplace: boolean;
   /** Hashes of the latest idempotency keys. */
   readonly calls: readonly string[];
@@ -71,7 +73,9 @@ export function callIdOf(idempotencyKey: string): string {
 /** A new call replaces the job of its prefix. If that is unfinished, its callers get the new one's result. */
 export function superseding(before: Job | undefined, job: Job): Job {
   const calls = [...before?.calls ?? [], ...job.calls].slice(-callsKept);
-  if (before === undefined || before.result !== undefined) return { ...job, calls };
+  if (before === undefined || before.result !== undefined || before.forcedEpoch !== job.forcedEpoch) {
+    return { ...job, calls };
+  }
   return {
     ...job,
     calls,

@@ -6,7 +6,8 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { NodeId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import { statementOf } from "../../../core/reasons.ts";
-import { metaId } from "../../../core/topology.ts";
+import { groupName, metaId } from "../../../core/topology.ts";
+import { everyGroup, type NodeView } from "../../../core/view.ts";
 import type { PlaceOptions } from "../../../services/api.ts";
 import type { Context } from "../../../services/call/context.ts";
 import { peerCall } from "../../../services/call/peers/operations.ts";
@@ -18,6 +19,7 @@ import type { PrefixPlacer } from "../controllers/prefix_placer.ts";
 import { type ClusterDocument, initialDocument } from "../document/document.ts";
 import { quote } from "../document/refusals.ts";
 import type { ReportUnmet, UnmetReason } from "../document/unmet.ts";
+import { forcedGroups } from "../recovery/recovery.ts";
 import type { ConfigStore } from "../store/config_store.ts";
 import { type Job, jobKeys, type Jobs, resultKeptMs, type StoredJob } from "./jobs.ts";
 import { hasGlobalData, surroundingGroup } from "./scope.ts";
@@ -28,11 +30,15 @@ const askTimeoutMs = 1_500;
 /** Each holds a page of keys, and has a batch of deletions in flight. */
 const attemptsMax = 16;
 const overdueMs = 30 * 60_000;
+/** How long a suspended job is reported. If its prefix has a new tenant, no call will ever replace it. */
+const suspendedMs = 24 * 3_600_000;
 
 export interface RunnerOptions {
   readonly services: Sweep["services"];
   readonly configStore: Pick<ConfigStore, "current">;
   readonly placer: Pick<PrefixPlacer, "place">;
+  /** Includes the configuration group. */
+  readonly view: () => NodeView;
   readonly report: ReportUnmet;
   readonly log: (message: string) => void;
 }
@@ -41,6 +47,7 @@ interface Run {
   readonly onEnd: Set<() => void>;
   /** Of the last attempt. */
   failure?: unknown;
+  hasSwept?: boolean;
 }
 
 const runsOf = new WeakMap<Context["replicas"], ReadonlyMap<string, Run>>();
@@ -61,6 +68,8 @@ export class JobRunner {
   /** These wait while any region is down, which must not keep new jobs from deleting. */
   readonly #conclusions = limited(attemptsMax);
   readonly #onFailure: (error: unknown) => void;
+  /** When this node first saw each suspended job, by its version. */
+  #suspended = new Map<string, number>();
   #pollsAt = 0;
 
   constructor(options: RunnerOptions, jobs: Jobs, closing: AbortSignal) {
@@ -86,10 +95,27 @@ export class JobRunner {
     });
   }
 
-  /** Why the last attempt has failed, if it has. */
-  obstacleOf(prefix: string): string | undefined {
-    const failure = this.#runs.get(prefix)?.failure;
-    return failure instanceof CarillonError ? statementOf(failure) : undefined;
+  /** Sentences about how far the job has come, and what it waits for. */
+  progressOf(prefix: string): string {
+    const { failure, hasSwept } = this.#runs.get(prefix) ?? {};
+    const cause = failure instanceof CarillonError ? ` (${statementOf(failure)})` : "";
+    if (!hasSwept) return cause;
+    const down = everyGroup(this.#options.view()).filter(({ group, coordinator }) =>
+      group !== metaId && coordinator === 0
+    )
+      .map(({ group }) => `group ${groupName(this.#context.orderer.topology, group)}`);
+    return ". Its keys and logs are deleted. The purge of their history needs every group, since any may once have had them" +
+      (down.length === 0 ? cause : `, and waits for ${down.join(" and ")}`);
+  }
+
+  /** See `Job.forcedEpoch`. Call it after a linearizable read, since the configuration records a recovery only later. */
+  async forcedEpoch(signal: AbortSignal): Promise<number> {
+    const view = this.#options.view();
+    const document = await this.document(signal);
+    const isUnrecorded = forcedGroups(document, view).some(({ id }) => id === metaId);
+    return (isUnrecorded
+      ? view.groups.find(({ group }) => group === metaId)?.epoch
+      : document.meta?.forcedEpoch) ?? 0;
   }
 
   /** Call this often. */
@@ -123,17 +149,38 @@ export class JobRunner {
   }
 
   async #review(): Promise<void> {
-    const [unfinished, outdated]: [Job[], StoredJob[]] = [[], []];
+    const [unfinished, outdated]: [StoredJob[], StoredJob[]] = [[], []];
     for await (const stored of this.#jobs.all(this.#closing)) {
-      if (stored.job.result === undefined) unfinished.push(stored.job);
+      if (stored.job.result === undefined) unfinished.push(stored);
       else if (this.nowMs - stored.job.sinceMs > resultKeptMs) outdated.push(stored);
     }
-    await this.#takeOver(unfinished);
+    const epoch = unfinished.length === 0 ? 0 : await this.forcedEpoch(this.#closing);
+    const live = unfinished.map(({ job }) => job).filter(({ forcedEpoch }) => forcedEpoch >= epoch);
+    const suspended = unfinished.filter(({ job }) => job.forcedEpoch < epoch);
+    outdated.push(...this.#noteSuspended(suspended));
+    this.#options.report([
+      ...live.flatMap((job) => this.#overdue(job)),
+      ...suspended.map(({ job }) => suspension(job)),
+    ]);
+    await this.#takeOver(live);
     await inBatches(outdated, (stored) => this.#jobs.remove(stored, this.#closing));
   }
 
+  /** Returns those that have been reported for long enough. */
+  #noteSuspended(all: readonly StoredJob[]): StoredJob[] {
+    const [known, now] = [this.#suspended, this.#context.mono()];
+    for (const { job } of all.filter(({ version }) => !known.has(version))) {
+      this.#options.log(
+        `A recovery has suspended the erase of ${
+          quote(job.prefix)
+        }; repeat it unless the prefix has a new tenant`,
+      );
+    }
+    this.#suspended = new Map(all.map(({ version }) => [version, known.get(version) ?? now]));
+    return all.filter(({ version }) => now - this.#suspended.get(version)! > suspendedMs);
+  }
+
   async #takeOver(jobs: readonly Job[]): Promise<void> {
-    this.#options.report(jobs.flatMap((job) => this.#overdue(job)));
     const others = jobs.filter(({ prefix }) => !this.#runs.has(prefix));
     const nodes = [...new Set(others.map(({ node }) => node))];
     const running = new Set((await Promise.all(nodes.map((node) => this.#runningAt(node)))).flat());
@@ -178,15 +225,17 @@ export class JobRunner {
     const backoff = new Backoff(this.#context.platform, policies.command);
     while (!signal.aborted) {
       try {
-        const stored = await this.#jobs.read(prefix, { signal });
-        if (stored === null || stored.job.result !== undefined) break;
+        const stored = await this.#live(prefix);
+        if (stored === null) break;
         const terms = {
           services: this.#options.services,
           prefix,
           signal,
           confirm: () => this.#confirm(prefix),
         };
+        run.hasSwept = false;
         await this.#sweeps(() => sweep(terms));
+        run.hasSwept = true;
         if (await this.#conclusions(() => this.#conclude(stored, terms))) break;
       } catch (error) {
         run.failure = error;
@@ -208,7 +257,7 @@ export class JobRunner {
     await sweep(terms);
     await terms.confirm();
     MARK: mark?.("erase: has deleted");
-    const { erasure = null } = await services.kv.purge({ prefix }, { signal });
+    const { erasure = null } = await services.kv.purge({ prefix }, { signal, insist: true });
     await Promise.all(syncs.map((sync) => sync()));
     MARK: mark?.("erase: has purged");
     const [left, document] = await Promise.all([countUnder(terms), this.document(signal)]);
@@ -233,15 +282,34 @@ export class JobRunner {
     return await this.#jobs.replace(stored, { ...stored.job, sinceMs: this.nowMs, result }, { signal });
   }
 
-  async #confirm(prefix: string): Promise<void> {
+  /** Null if the job is finished or suspended. */
+  async #live(prefix: string): Promise<StoredJob | null> {
     const stored = await this.#jobs.read(prefix, { signal: this.#closing });
-    if (stored === null || stored.job.result !== undefined) {
+    if (stored === null || stored.job.result !== undefined) return null;
+    return stored.job.forcedEpoch < await this.forcedEpoch(this.#closing) ? null : stored;
+  }
+
+  async #confirm(prefix: string): Promise<void> {
+    if (await this.#live(prefix) === null) {
       throw new CarillonError(
         "check-failed",
-        `Cannot continue to erase ${quote(prefix)}: another node has finished`,
+        `Cannot continue to erase ${quote(prefix)}: it is finished or suspended`,
       );
     }
   }
+}
+
+function suspension({ sinceMs }: Job): UnmetReason {
+  return {
+    kind: "erasure-overdue",
+    key: `suspended ${sinceMs}`,
+    text: `a recovery has suspended an erase that began at ${
+      new Date(sinceMs).toISOString()
+    }, because it may have finished`,
+    next: "carillon audit",
+    outlook: "repeat it unless its prefix has a new tenant; this entry ends after a day",
+    needsOperator: true,
+  };
 }
 
 /** Returns a function that runs at most `max` tasks at a time, in order. */

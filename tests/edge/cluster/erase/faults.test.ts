@@ -89,7 +89,10 @@ test("a writer neither blocks an erase nor goes unnoticed, and keeps its region"
   isWriting = false;
   await writer;
   expect(JSON.parse(stdout)).toMatchObject({ keys: 200, left: { keys: 1, logs: 0 }, returnedTo: null });
-  expect([code === 0, stderr]).toEqual([false, expect.stringContaining("Written meanwhile")]);
+  expect([code === 0, stderr]).toEqual([
+    false,
+    expect.stringMatching(/Written meanwhile.*carillon erasure e1/s),
+  ]);
   expect((await db.locate(prefix)).region).toBe("sin");
 });
 
@@ -114,14 +117,24 @@ test("an erase that waits for a region says so, becomes overdue, and ends withou
   expect([unbegun.outcome, unbegun.message]).toEqual(["none", expect.stringContaining("Nothing was erased")]);
   const error = await failure(client.erase(prefix, { timeoutMs: 12_000 }));
   expect(error).toMatchObject({ code: "timeout", outcome: "unknown", facts: { isErasing: true } });
-  expect(error.message).toMatch(/sin.*The erase continues/);
+  expect(error.message).toMatch(/are deleted.*waits for group sin\. The erase continues/);
   expect(await amounts(db)).toEqual([0, 0]);
 
   const isOverdue = async () => (await db.admin.unmet()).unmet.some(({ kind }) => kind === "erasure-overdue");
   expect(await isOverdue()).toBe(false);
   const [store, key] = [cluster.at(1).cluster!, `erase/${prefix}`];
   // This is also the stored format.
-  const job = { format: 1, prefix, keys: 1, logs: 1, node: 1, sinceMs: 0, unplace: false, calls: [] };
+  const job = {
+    format: 1,
+    prefix,
+    keys: 1,
+    logs: 1,
+    node: 1,
+    sinceMs: 0,
+    forcedEpoch: 0,
+    unplace: false,
+    calls: [],
+  };
   await store.put(key, { json: job });
   await cluster.sleep(5_000);
   expect(await isOverdue()).toBe(true);
@@ -158,4 +171,29 @@ test("jobs that cannot purge yet keep no other from deleting", async () => {
   expect(await amounts(db, "tenant/")).toEqual([0, 0]);
   released.resolve();
   await erased;
+});
+
+test("a recovery that reopens a finished erase suspends it, and spares the new tenant", async () => {
+  await using cluster = await start({ fra: 3 });
+  const [db, store, key] = [cluster.node(1), cluster.at(1).cluster!, `erase/${prefix}`];
+  const { admin } = db;
+  await db.erase(prefix, { idempotencyKey: "first" });
+  await fill(db, prefix, 1, "new");
+  // The survivor's copy lacks the end of the job.
+  await store.put(key, { json: { ...(await store.get(key))!.json<object>(), result: undefined } });
+  const lost = ["fra-2", "fra-3"];
+  cluster.kill(...lost);
+  await cluster.sleep(5_000);
+  for (const step of [admin.forceRecovery, admin.finishRecovery]) {
+    await step(lost);
+    await cluster.sleep(7_000);
+    expect(await amounts(db)).toEqual([1, 1]);
+    expect((await admin.unmet()).unmet.filter(({ kind }) => kind === "erasure-overdue")).toMatchObject([{
+      needsOperator: true,
+    }]);
+  }
+  expect((await failure(db.erase(prefix, { idempotencyKey: "first" }))).message).toContain(
+    "has suspended it",
+  );
+  expect(await db.erase(prefix)).toMatchObject({ keys: 1, left: { keys: 0, logs: 0 } });
 });
