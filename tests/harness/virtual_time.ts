@@ -3,7 +3,10 @@ import { afterAll, beforeAll } from "bun:test";
 import { Simulation, type SimulationOptions } from "./simulation/simulation.ts";
 import { testedBinary } from "./tested_binary.ts";
 
-/** For all tests of the file. Call it before other hooks are registered. */
+/**
+ * For all tests of the file. Call it before other hooks are registered. Assert nothing in `afterAll`: after a hook has
+ * thrown, Bun skips the others, and the next files of the process would run in this simulation.
+ */
 export function onVirtualTime(options: SimulationOptions = {}): void {
   let simulation: Simulation;
   beforeAll(() => void (simulation = new Simulation(options)));

@@ -2,7 +2,7 @@
  * Every response that the description of the API names can be provoked. (That it names all responses, the tests of
  * this folder check with each of their requests: see `described.ts`.)
  */
-import { afterAll, expect, spyOn, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { runtime } from "#runtime";
 import { CarillonError, type ErrorCode } from "../../../../core/errors.ts";
 import type { TopologyInput } from "../../../../core/topology.ts";
@@ -444,7 +444,7 @@ test("a node that is overloaded, draining, or out of disk space", async () => {
   await askAll(broken.node, called("isLive"));
 });
 
-afterAll(() => {
+test("the tests above have seen every described response", () => {
   const all = described.flatMap(({ operation }) =>
     answersOf(operation).map((answer) => `${operation.id} ${answer}`)
   );
