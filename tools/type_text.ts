@@ -12,6 +12,10 @@ export type Type =
   | { readonly kind: "fnOrConstructor"; readonly value: Signature & { readonly tsType: Type } }
   | { readonly kind: "typeLiteral"; readonly value: Members }
   | { readonly kind: "indexedAccess"; readonly value: { readonly objType: Type; readonly indexType: Type } }
+  | {
+    readonly kind: "conditional";
+    readonly value: Readonly<Record<"checkType" | "extendsType" | "trueType" | "falseType", Type>>;
+  }
   | { readonly kind: "mapped"; readonly value: Mapped };
 
 interface Reference {
@@ -152,6 +156,10 @@ export class TypeText {
         return `${this.#parameters(type.value)} => ${this.of(type.value.tsType)}`;
       case "indexedAccess":
         return `${this.of(type.value.objType)}\\[${this.of(type.value.indexType)}\\]`;
+      case "conditional": {
+        const { checkType, extendsType, trueType, falseType } = type.value;
+        return `${all([checkType, extendsType], " extends ")} ? ${all([trueType, falseType], " : ")}`;
+      }
       case "mapped": {
         const { typeParam: { name, constraint }, optional, tsType } = type.value;
         return `{ \\[${name} in ${this.of(constraint)}\\]${optional ? "?" : ""}: ${this.of(tsType)} }`;

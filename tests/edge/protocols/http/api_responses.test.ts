@@ -427,7 +427,7 @@ test("a node that is overloaded, draining, or out of disk space", async () => {
   await askAll(full.node, writes);
   full.node.orderer.isLeftBehind = () => true;
   await askAll(full.node, described.filter((one) => !writes.includes(one)));
-  await askAll(full.node, called("revertEntries", "takeSnapshot"));
+  await askAll(full.node, called("revertEntries", "takeSnapshot", "replayDeadLetters"));
   full.node.orderer.isLeftBehind = () => false;
   await askAll(full.node, called("deleteLog"), { path: { log: "audit" } });
   throttle.forEach((leave) => leave());
@@ -438,6 +438,9 @@ test("a node that is overloaded, draining, or out of disk space", async () => {
   await using closed = await start();
   await closed.node.services.close();
   await askAll(closed.node, described);
+  const erasures = { erasure: () => Promise.reject(new CarillonError("closed", "Cannot check an erasure")) };
+  await using closing = await start({ cluster: { erasures } as unknown as ClusterControl });
+  await askAll(closing.node, called("checkErasure"));
   await using broken = await start({
     metrics: { journal: () => ({ bytes: 0, failed: "the disk is gone" }) },
   });
