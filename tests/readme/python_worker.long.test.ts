@@ -27,7 +27,7 @@ test("each order counts once, a bad one becomes a dead letter, and SIGTERM stops
   });
   const start = () =>
     Bun.spawn(["python3", `${import.meta.dir}/../../examples/python-worker/worker.py`], {
-      env: { ...process.env, CARILLON_URL: proxy.url.href, CARILLON_TOKEN: token, no_proxy: "*" },
+      env: { ...process.env, CARILLON_URL: proxy.url.href, CARILLON_TOKEN: token!, no_proxy: "*" },
     });
   await using first = start();
   await using second = start();
