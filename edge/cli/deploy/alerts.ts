@@ -280,9 +280,11 @@ export function alertsOf(job: string): readonly Alert[] {
       "A queue has dead letters",
       "Run carillon doctor, which names the queue. Replay or discard them with carillon queue replay.",
     ),
+    // Delayed jobs are unfinished too, and accumulate in a healthy queue.
     warning(
       "QueueGrowing",
-      "max by (job, group) (deriv(carillon_queue_unfinished[15m])) > 0 and max by (job, group) (carillon_queue_unfinished) > 1000",
+      "max by (job, group) (deriv(carillon_queue_unfinished[15m])) > 0 and max by (job, group) (carillon_queue_unfinished) > 1000" +
+        ' and on (job) carillon_unmet_goals{kind="jobs-overdue"} > 0',
       "30m",
       `Unfinished records keep accumulating in group ${group}`,
       "Run carillon queue ls. Add workers, or remove the consumer with carillon queue forget.",

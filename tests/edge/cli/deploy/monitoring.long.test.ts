@@ -57,8 +57,6 @@ const stories: Readonly<Record<string, Story>> = {
   PartitionStalled: unmet("partition-stalled", 60),
   PartitionDiverged: unmet("partition-diverged", 0),
   SnapshotsFailing: unmet("snapshots-failing", 600),
-  JobsOverdue: unmet("jobs-overdue", 600),
-  DeadLetters: unmet("dead-letters", 0),
   GroupBlocked: [['carillon_blocked_seconds{group="fra",by="sin"}', "2x60", "0+60x60"]],
   MergeWaiting: [['carillon_merge_wait_seconds{group="fra"}', "1x60", "0+60x60"]],
   ReplicasDiffer: flag('carillon_state_differs{group="fra"}'),
@@ -82,7 +80,13 @@ const stories: Readonly<Record<string, Story>> = {
     "100x60",
   ]],
   Overloaded: [["carillon_admission_refused_total", "0x57 9 9 9", "0+9x60"]],
-  QueueGrowing: [['carillon_queue_unfinished{group="fra"}', "9000-100x60", "1000+100x60"]],
+  JobsOverdue: unmet("jobs-overdue", 600),
+  DeadLetters: unmet("dead-letters", 0),
+  QueueGrowing: [['carillon_queue_unfinished{group="fra"}', "1000+100x60", "1000+100x60"], [
+    'carillon_unmet_goals{kind="jobs-overdue"}',
+    "_x61",
+    "1x60",
+  ]],
   HistoryCutShort: flag('carillon_history_cut_short{group="fra"}'),
   ClockWrong: [["carillon_clock_error_seconds", "0x60", "-90x60"]],
   // 0 means that the first backup is still to come.
