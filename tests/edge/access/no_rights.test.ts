@@ -147,12 +147,12 @@ test("every method of Service refuses a caller without rights", async () => {
     }
   };
   await walk(serviceOf("powerless"), "");
-  // The walk has met every method of the implementations behind the boundary.
+  // The walk has met every method of the implementations behind the boundary. A worker runs in its program.
   const log = node.services.log("audit");
   const admin = localAdmin({} as never, { name: "unused", grants: [] });
   const parts = { kv: node.services.kv, log, "log.consumer": log.consumer("c"), admin };
   const expected = Object.entries(parts).flatMap(([path, part]) =>
-    membersOf(part).filter((name) => !["name", "consumer", "whoami"].includes(name)).map((name) =>
+    membersOf(part).filter((name) => !["name", "consumer", "whoami", "work"].includes(name)).map((name) =>
       `${path}.${name}`
     )
   );
@@ -166,10 +166,13 @@ test("every step of a transaction refuses a caller without rights", async () => 
   expect(steps).toEqual(expect.arrayContaining(["check", "put", "append", "list"]));
   for (const name of steps) {
     const txn = serviceOf("powerless").txn();
-    const second = name === "check" ? null : /^(put|add|checkValue|append)$/.test(name) ? "x" : 1;
+    const second = name === "check" ? null : /^(put|add|checkValue|append|cancel)$/.test(name) ? "x" : 1;
     const rest = name === "update" ? ["u64", { type: "", bytes: new Uint8Array(9) }] : [second];
     const given = name.endsWith("Range") ? [{ prefix: "audit" }, "0".repeat(20)] : ["audit", ...rest];
-    Reflect.get(txn, name).apply(txn, given);
+    Reflect.get(txn, name).apply(
+      txn,
+      name === "done" ? [{ log: "audit", consumer: "c", id: "0-1-1" }] : given,
+    );
     expect([name, await txn.commit().catch(({ code }) => code)]).toEqual([name, "forbidden"]);
   }
   expect(await state()).toEqual(before);

@@ -123,7 +123,7 @@ function parameterObject(place: "path" | "query" | "header", name: string, param
     ...(required === undefined ? {} : { required }),
     schema,
     ...(schema["type"] === "array" ? { style: "form", explode: false } : {}),
-    ...(schema["type"] === "boolean" ? { allowEmptyValue: true } : {}),
+    ...(schema["type"] === "boolean" && place === "query" ? { allowEmptyValue: true } : {}),
     ...(example === "" ? {} : { example: valueOf(example, schema) }),
   };
 }

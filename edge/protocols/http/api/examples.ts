@@ -17,6 +17,13 @@ const audit = {
 };
 const shop = { name: "shop", grants: [{ kind: "keys", prefix: "shop/", rights: ["write"] }] };
 const schedule = { name: "report", everyMs: 3_600_000, nextAtMs: 1_769_860_800_000, position };
+const amounts = { keys: 120, bytes: 48_000, keyMemory: 7_400, logs: 2, ranges: 1 };
+const measured = {
+  prefix: "tenant/42/",
+  ...amounts,
+  regions: [{ region: "fra", ...amounts }],
+  quota: { keys: 10_000 },
+};
 const consumer = {
   log: "audit",
   name: "mailer",
@@ -119,6 +126,9 @@ export const examples: Readonly<Partial<Record<SchemaName, Readonly<Record<strin
   Deleted: { existed: true, position },
   Consumer: consumer,
   ConsumerList: { consumers: [consumer] },
+  QueuePage: { consumers: [{ ...consumer, group: "main" }], cursor: null, unavailable: [] },
+  MeasuredPrefix: measured,
+  LargestPrefixes: { prefixes: [measured], unavailable: [] },
   Jobs: { jobs: [{ id: "0-14q0z2k1w1-1", tries: 1, ...record }], generation: 0, position },
   Cancelled: { cancelled: true, position },
   JobsRestored: { missing: 0, position },
