@@ -186,6 +186,12 @@ export const excuses = {
     page: "reference/lost-history.md",
     sentence: "can leave clients that have seen writes which no longer exist.",
   },
+  "slot-after-set-back": {
+    covers:
+      "A schedule makes no job after healing, while timestamps and its next slot are ahead of the cluster's time.",
+    page: "building/queues.md",
+    sentence: "If all clocks are set back, schedules wait for their next slot.",
+  },
   "async-dead-letter": {
     covers: "With `async`, a job may have several dead letters, or one besides its effect.",
     page: "building/queues.md",

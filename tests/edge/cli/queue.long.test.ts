@@ -216,10 +216,11 @@ describe("the program", () => {
     await using child = Bun.spawn([process.execPath, program], { stderr: "pipe" });
     const { value } = await child.stdout.getReader().read();
     child.kill("SIGTERM");
-    expect([new TextDecoder().decode(value), await child.exited, await child.stderr.text()]).toEqual([
-      "sent to ada\n",
-      0,
-      "",
-    ]);
+    expect([new TextDecoder().decode(value), await child.exited, await new Response(child.stderr).text()])
+      .toEqual([
+        "sent to ada\n",
+        0,
+        "",
+      ]);
   });
 });

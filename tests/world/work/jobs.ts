@@ -1,11 +1,12 @@
 /**
  * Real workers that acknowledge their jobs in transactions, and are killed, or paused beyond their leases. Each job has its
- * effect once, or a dead letter instead, and a schedule makes at most one job for each slot.
+ * effect once, or a dead letter instead, and a schedule makes at most one job for each slot, and continues after healing.
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Millis } from "../../../core/ids.ts";
 import type * as api from "../../../services/api.ts";
 import { Activities } from "../../../services/call/activities.ts";
+import { scheduleTimeMs } from "../../../services/queue/schedule/slots.ts";
 import { work } from "../../../services/queue/worker.ts";
 import { Mortal } from "../../harness/mortal.ts";
 import { excused } from "../../search/excusing.ts";
@@ -22,6 +23,8 @@ import { Reminders } from "./reminders.ts";
 const [log, failures, consumer] = ["jobs", "failed-jobs", "workers"];
 /** More would only cost time. */
 const jobsMax = 40;
+/** Any replica proposes a slot that is 10 s overdue. */
+const slotWithinMs = 15_000;
 
 type Call<T> = (carillon: api.Jobs & Api, options: api.CallOptions) => Promise<T>;
 
@@ -35,6 +38,7 @@ export class Jobs implements Users {
   #made = 0;
   /** A declaration without a response may be applied at any time. */
   #isDeclaring = false;
+  #slotSeen: Promise<void> | null = null;
   #finished: Promise<void> | null = null;
 
   constructor(kit: Kit) {
@@ -83,6 +87,12 @@ export class Jobs implements Users {
     for (; !client.closing; await client.pause(Math.max(50, this.#kit.thinkMs))) {
       if (this.#replays && prng.chance(0.2)) await this.#replay(client);
       if (this.#made >= jobsMax) continue;
+      if (prng.chance(0.4)) {
+        // Only a plain append wakes a waiting take before it is applied.
+        this.#made++;
+        await ask(client, (one, options) => one.log(log).append("plain", options));
+        continue;
+      }
       this.#made += 2;
       await ask(
         client,
@@ -111,13 +121,20 @@ export class Jobs implements Users {
       const process = new Process(this.#kit, client);
       const { platform } = process.life;
       const queue: Pick<api.Consumer, "take" | "settle"> = {
-        take: ({ signal: _, ...wanted } = {}) =>
-          process.call((one, options) =>
-            one.log(log).consumer(consumer).take({ ...wanted, ...options, waitMs: 0, waitOnly: false })
-          ).then(async (taken) => {
-            if (taken.jobs.length === 0) await client.pause(100);
-            return taken;
-          }),
+        // The two requests of `takeRemotely`, with waits that fit into the client's patience.
+        take: async ({ signal: _, ...wanted } = {}) => {
+          const waitMs = Math.ceil(Math.min(150, client.timeoutMs / 4));
+          const take = (waitOnly: boolean): Promise<api.Taken> =>
+            process.call((one, options) =>
+              one.log(log).consumer(consumer).take({ ...wanted, ...options, waitMs, waitOnly })
+            );
+          const taken = await take(false);
+          if (taken.jobs.length > 0) return taken;
+          await client.pause(10);
+          demand((await take(true)).jobs.length === 0, "jobs", () => "a take with waitOnly has leased a job");
+          this.#count("waits without a lease");
+          return taken;
+        },
         settle: (settlement) =>
           process.call((one, options) =>
             one.log(log).consumer(consumer).settle({ ...settlement, ...options })
@@ -168,12 +185,36 @@ export class Jobs implements Users {
       return reply.ok || reply.code === "not-found";
     };
     if (!world.upgrade.isOver) return;
+    await (this.#slotSeen ??= this.#awaitSlot(client));
     while (!await remove()) await client.pause(50);
     if (!this.#isDeclaring) return;
     this.#isDeclaring = false;
     (async () => {
       while (await world.loop.sleep(3_000), !world.work.finished) await remove();
     })().catch((error) => world.loop.fail(error));
+  }
+
+  /** No worker declares the schedule any more, so only the nodes can keep it running. */
+  async #awaitSlot(client: Client): Promise<void> {
+    const { world } = this.#kit;
+    while (!world.isHealed) await client.pause(100);
+    let first: { readonly lastAtMs: number | undefined; readonly at: Millis } | undefined;
+    for (;; await client.pause(100)) {
+      const reply = await ask(client, (one, options) => one.log(log).schedules(options), ["not-found"]);
+      if (!reply.ok && reply.code !== "not-found") continue;
+      const [schedule] = reply.ok ? reply.value : [];
+      if (schedule === undefined) return;
+      first ??= { lastAtMs: schedule.lastAtMs, at: client.now };
+      if (schedule.lastAtMs !== first.lastAtMs) return this.#count("slots after healing");
+      const context = client.incarnation()?.services?.context;
+      const aheadMs = context ? schedule.nextAtMs - scheduleTimeMs(context) : 0;
+      if (aheadMs > 5_000 && context!.times().shift > 0 && excused("slot-after-set-back")) return;
+      demand(
+        client.now - first.at < slotWithinMs,
+        "jobs",
+        () => `the schedule has made no job since healing: ${JSON.stringify(schedule)}`,
+      );
+    }
   }
 
   #effect(jobs: readonly api.Job[]): Call<void> {
