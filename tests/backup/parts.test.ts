@@ -49,7 +49,7 @@ async function linesOf(parts: readonly BackupSource[]): Promise<string[]> {
     }
     if (kind === "keys") return content.map(({ key, bytes }) => `key ${text(key)}=${text(bytes)}`);
     if (kind === "records") return content.map(({ bytes }) => `record ${text(bytes)}`);
-    return kind === "end" ? [] : `${kind} ${content.name}`;
+    return kind === "end" || kind === "jobs" ? [] : `${kind} ${content.name}`;
   }).sort();
 }
 
