@@ -4,7 +4,7 @@ import type { CallOptions, JobLog, LogDeleted, ReadOptions, Schedule } from "../
 import { parseScheduleName } from "../../services/log/names.ts";
 import { logOperations } from "../../services/operations/log.ts";
 import { ruleOf } from "../../services/queue/schedule/timing.ts";
-import { contentOf, type Document, documentsOf, numberOf, typeHeader } from "./items.ts";
+import { contentOf, type Document, documentsOf, maybeNumber, numberOf, textOf, typeHeader } from "./items.ts";
 import { explainMissingRoute } from "./missing_route.ts";
 import { deletedOf } from "./queue.ts";
 import type { DataRequest, Recorded } from "./request.ts";
@@ -48,8 +48,15 @@ export async function unschedule(send: SendToLog, name: string, options: CallOpt
 }
 
 function scheduleOf(document: Document): Schedule {
-  numberOf(document, "nextAtMs");
-  return document as unknown as Schedule;
+  return {
+    name: textOf(document, "name"),
+    ...maybeNumber(document, "everyMs"),
+    ...document.cron !== undefined &&
+      { cron: textOf(document, "cron"), timeZone: textOf(document, "timeZone") },
+    nextAtMs: numberOf(document, "nextAtMs"),
+    ...maybeNumber(document, "lastAtMs"),
+    position: textOf(document, "position"),
+  };
 }
 
 function explain(error: unknown): never {

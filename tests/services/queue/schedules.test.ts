@@ -214,6 +214,15 @@ test("a schedule from the command line continues after a restore", async () => {
   expect(await run("queue", "unschedule", "jobs", "s")).toBe("deleted schedule s\n");
 });
 
+test("the client returns the same schedule as the node", async () => {
+  await using cluster = await start();
+  const log = (await cluster.client(1)).log("jobs") as JobLog;
+  for (const timing of [{ everyMs: 366 * dayMs }, { cron: "0 0 29 2 *" }]) {
+    const declared = await log.schedule("s", timing, "job");
+    expect(await logAt(cluster).schedules()).toEqual([{ ...declared, position: expect.any(String) }]);
+  }
+});
+
 test("invalid schedules are refused, embedded and through the client", async () => {
   await using cluster = await start();
   const client = await cluster.client(1);
