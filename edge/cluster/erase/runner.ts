@@ -29,7 +29,8 @@ const pollMs = 3_000;
 const askTimeoutMs = 1_500;
 /** Each holds a page of keys, and has a batch of deletions in flight. */
 const attemptsMax = 16;
-const overdueMs = 30 * 60_000;
+/** From this age `doctor` shows a job. The alert has a threshold of its own. */
+const overdueMs = 60_000;
 /** How long a suspended job is reported. If its prefix has a new tenant, no call will ever replace it. */
 const suspendedMs = 24 * 3_600_000;
 

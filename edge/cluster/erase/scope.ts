@@ -45,7 +45,7 @@ export function checkOneTenant(document: ClusterDocument, quotas: readonly strin
   refuse(prefix, {
     kind: "several-tenants",
     text: `it may cover several tenants, since ${why}`,
-    remark: ". Nothing was erased. To erase all that it covers, give the option severalTenants",
+    remark: ". Nothing was erased. To erase all that it covers, give severalTenants or --several-tenants",
     next: eraseCommand(prefix, "--several-tenants --dry-run"),
   });
 }
