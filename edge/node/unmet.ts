@@ -156,7 +156,8 @@ export const erasureOutlooks: Readonly<Record<ErasureHealth["waitsFor"], string>
   "checkpoints": "the node has written new checkpoints, which needs free disk space",
   "moves": "the moves of these keys have ended",
   "backups or transfers": "no backup or state transfer reads the old files",
-  "checkpoints of other nodes": "a majority of each of the node's groups is up and has written checkpoints",
+  "checkpoints of other nodes":
+    "a majority of each of its groups has written two more checkpoints, which takes idle nodes up to 20 minutes",
 };
 
 function overdueErasure(node: string, erasure: ErasureHealth | null): UnmetReason[] {
