@@ -249,7 +249,7 @@ test("entries and jobs that do not fit into a response are fetched separately, a
   expect(sent).toEqual(["a/v1/kv", "a/v1/batch"]);
 });
 
-test("a take that waits, or can be cancelled, is a request of its own", async () => {
+test("only a take that waits is a request of its own", async () => {
   await using client = clientOf();
   await node.services.log("jobs").create();
   const consumer = client.log("jobs").consumer("worker");
@@ -262,7 +262,6 @@ test("a take that waits, or can be cancelled, is a request of its own", async ()
   expect(sent.map((url) => url.replace(/.*\/take.*/, "take")).sort()).toEqual([
     "a/check",
     "a/v1/batch",
-    "take",
     "take",
   ]);
   await client.log("jobs").append("job");
