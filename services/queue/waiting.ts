@@ -2,6 +2,7 @@
  * Long polling for `take`. This node's waiting calls form a FIFO queue per consumer, and only as many are
  * woken as there are records, so a record costs the same however many workers are idle.
  */
+import { CarillonError } from "../../core/errors.ts";
 import type { Micros, Millis } from "../../core/ids.ts";
 import { formatPosition } from "../../core/position.ts";
 import type { Taken, TakeOptions } from "../api.ts";
@@ -202,6 +203,10 @@ export class Wait {
       await requests.ask<void>({ what: this.#what, write: false, options }, (request) => {
         this.#wake = () => requests.settle(request, undefined);
         waiters.enter(waiter);
+      }).catch((error: unknown) => {
+        // On a busy node, this request can expire before the timer of the wait has run.
+        if (!(error instanceof CarillonError) || error.code !== "timeout") throw error;
+        this.isOver = true;
       });
       isExpected = !this.isOver && take === null;
       return this.isOver || take === null ? null : await take();

@@ -5,6 +5,7 @@ import { parseTopology } from "../../core/topology.ts";
 import { RemoteConsumer } from "../../edge/client/queue.ts";
 import { withMeta } from "../../edge/cluster/document/document.ts";
 import { type CarillonError, type JobLog, open, type RunningJob } from "../../mod.ts";
+import { Wait } from "../../services/queue/waiting.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { failure } from "../harness/failure.ts";
 import { startServer } from "../harness/server.ts";
@@ -267,6 +268,47 @@ test("a revoked token stops its worker, without advice on a write", async () => 
     message: expect.stringMatching(/has been revoked(?!.*applied)/),
   });
 });
+
+test("a wait ends without an error, although a busy node runs its timer late", async () => {
+  await using cluster = await Cluster.start(withMeta(parseTopology({ nodes: [{ name: "n1" }] })));
+  await cluster.settled();
+  await cluster.at(1).log("jobs").create();
+  const { context } = cluster.at(1);
+  const wait = new Wait(
+    { ...context, after: (ms, then) => context.after(ms + 1_000, then) },
+    250,
+    () => "take",
+  );
+  expect((await wait.only("jobs", { consumer: "c", limit: 1, signal: undefined }, {})).jobs).toEqual([]);
+  wait.end();
+});
+
+test.each([[1_000, 0], [0, 300]])(
+  "syncs of %d ms and round trips of %d ms cost no attempt",
+  async (syncMs, tripMs) => {
+    const nodes = tripMs === 0 ? [{ name: "n1" }] : [{ name: "n1" }, { name: "n2" }];
+    await using cluster = await Cluster.start(withMeta(parseTopology({ nodes })), {
+      durability: "sync",
+      hasPageCache: true,
+      delayMs: (from, to) => from === to ? 0 : tripMs / 2,
+    });
+    await cluster.settled();
+    const log = (await cluster.client(1)).log("jobs") as JobLog;
+    await log.create({ consumers: ["c"] });
+    cluster.machine(1).disk.slowMs = syncMs;
+    const seen: unknown[] = [];
+    const worker = log.work("c", ({ tries }) => seen.push(tries), {
+      limit: 2,
+      onError: (error) => seen.push(error),
+    });
+    for (const ms of [0, 3_000]) {
+      await idle(ms);
+      expect(await cluster.time(() => log.append("job"))).toBeGreaterThanOrEqual(syncMs + tripMs);
+    }
+    await worker.stopped;
+    expect(seen).toEqual([1, 1]);
+  },
+);
 
 test("a job wakes one of twenty idle workers, and the next if that one is paused", async () => {
   let [woken, stalls] = [0, false];
