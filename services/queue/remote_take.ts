@@ -4,6 +4,7 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { Consumer, Taken, TakeOptions } from "../api.ts";
+import { Effects } from "../call/effects.ts";
 import type { WorkerHost } from "./consume.ts";
 
 /** A busy queue has a record within this time, and so needs one request for each take. */
@@ -15,8 +16,26 @@ type Requests = Pick<Consumer, "take" | "settle">;
 type Host = Omit<WorkerHost, "isClosed">;
 
 export async function takeRemotely(requests: Requests, options: TakeOptions, host: Host): Promise<Taken> {
-  const { signal, waitMs = 0, waitOnly } = options;
+  const { signal, waitOnly } = options;
   if (signal?.aborted !== false || waitOnly) return await requests.take(options);
+  // A take counts unless it was refused. Even an empty one may create the consumer, or dead-letter records.
+  const effects = new Effects();
+  const take: Requests["take"] = (one) => {
+    effects.add();
+    return requests.take(one).catch((error: unknown) => {
+      if (error instanceof CarillonError && error.outcome === "none") effects.remove();
+      throw error;
+    });
+  };
+  try {
+    return await poll({ take, settle: (one) => requests.settle(one) }, options, host);
+  } catch (error) {
+    throw effects.correct(error);
+  }
+}
+
+async function poll(requests: Requests, options: TakeOptions, host: Host): Promise<Taken> {
+  const { waitMs = 0 } = options;
   const until = host.mono() + waitMs;
   for (let leftMs = waitMs;;) {
     const taken = await lease(requests, { ...options, waitMs: Math.min(leftMs, leasingWaitMs) }, host);

@@ -307,7 +307,7 @@ class JobWorker {
     this.#stopping.abort();
     // Advice on repeating a write is of no use here: a lost take only redelivers its jobs.
     const isUnknown = error instanceof CarillonError && error.outcome !== "none";
-    this.#failure = isUnknown ? reworded(error, { remark: "" }, { outcome: "none" }) : asError(error);
+    this.#failure = isUnknown ? reworded(error, { remark: "" }) : asError(error);
     if (this.#options.onError !== undefined) this.#report(this.#failure);
     else this.#warn(`has stopped: ${this.#failure.message}`);
   }
