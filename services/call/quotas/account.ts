@@ -63,6 +63,13 @@ export class Account implements RowOwner {
     this.ranges = ranges;
   }
 
+  /** For a row that has followed all keys of the prefix without an account. */
+  static resumed(prefix: string, group: GroupId): Account {
+    const account = new Account(prefix, group, null);
+    account.#uncounted = null;
+    return account;
+  }
+
   /** Yields between steps. The replica continues to apply commands meanwhile. */
   *count(replicas: Replicas, ranges: readonly KeyRange[]): Generator<void, void> {
     const { footprints } = replicas.kvs.get(this.group)!.machine;

@@ -20,9 +20,11 @@ import { regionOfUsage } from "./measure.ts";
 import { addTo, modeAt, partial, pendingAt, rowLength, Table, unchecked, usedAt } from "./table.ts";
 import { ReservedPuts } from "./puts.ts";
 
-/** The memory of an account with its row, besides its prefix; and that of a log in an account. */
-const accountBytes = 450;
+/** The memory of a row with its share of free ones, of an account besides its prefix, and of a log in an account. */
+const rowBytes = 160;
+const accountBytes = 300;
 const logBytes = 150;
+const compactedAtOnce = 64;
 
 export class Ledger implements FootprintObserver {
   readonly replica: Replica;
@@ -31,6 +33,9 @@ export class Ledger implements FootprintObserver {
   readonly #queues: QueueMachine | undefined;
   readonly #table: Table<Account>;
   readonly #puts: ReservedPuts;
+  /** The ids that `compact` has yet to consider. */
+  #attached: number[] = [];
+  #compactAt: number = compactedAtOnce;
   #sweptAt = -1;
   readonly #totals = { accountBytes: 0, logs: 0 };
   /** The limits of the rows whose mode is `#firstMode` plus their index. A new epoch outdates all modes. */
@@ -67,7 +72,7 @@ export class Ledger implements FootprintObserver {
   }
 
   get accountBytes(): number {
-    return this.#totals.accountBytes;
+    return rowBytes * this.size + this.#totals.accountBytes;
   }
 
   get logBytes(): number {
@@ -86,7 +91,9 @@ export class Ledger implements FootprintObserver {
       const row = table.find(table.idOf(key, at, length, depths));
       if (row < 0) continue;
       const isPartial = table.cells[row * rowLength + modeAt] === partial;
-      if (isPartial && !table.owners[row]!.counts(binaryString(key, at, at + length))) continue;
+      if (isPartial && !table.owners.get(table.idIn(row))!.counts(binaryString(key, at, at + length))) {
+        continue;
+      }
       addTo(table.cells, row * rowLength + usedAt, keys, bytes, keyMemory);
     }
   }
@@ -96,10 +103,11 @@ export class Ledger implements FootprintObserver {
     if (log === null) return this.close();
     const bytes = binaryBytes(log);
     for (let depths = this.#depths; depths !== 0; depths &= depths - 1) {
-      this.#find(this.#table.idOf(bytes, 0, log.length, depths))?.onLog(
-        this.#context.replicas,
-        plainName(log),
-      );
+      const id = this.#table.idOf(bytes, 0, log.length, depths);
+      if (this.#table.find(id) < 0) continue;
+      const segments = 32 - Math.clz32(depths & -depths);
+      const account = this.#table.owners.get(id) ?? this.#find(id, `${log.split("/", segments).join("/")}/`)!;
+      account.onLog(this.#context.replicas, plainName(log));
     }
   }
 
@@ -147,7 +155,8 @@ export class Ledger implements FootprintObserver {
     const { cells, owners } = this.#table;
     const mode = cells[row * rowLength + modeAt]!;
     if (mode >= this.#firstMode) return this.#limits[mode - this.#firstMode]!;
-    const account = owners[row]!;
+    const account = owners.get(this.#table.idIn(row));
+    if (account === undefined) return null;
     account.measureLogs(replicas);
     if (account.epoch !== epoch || !account.isPlain) return null;
     const { keys, bytes, keyMemory } = account.limits;
@@ -159,9 +168,9 @@ export class Ledger implements FootprintObserver {
     return this.#limits[index]!;
   }
 
-  #find(id: number): Account | undefined {
-    const row = this.#table.find(id);
-    return row < 0 ? undefined : this.#table.owners[row];
+  #find(id: number, prefix: string): Account | undefined {
+    if (this.#table.find(id) < 0) return undefined;
+    return this.#table.owners.get(id) ?? this.#attach(id, Account.resumed(prefix, this.replica.home));
   }
 
   /** Opens the account if necessary, and brings it up to date. */
@@ -170,7 +179,7 @@ export class Ledger implements FootprintObserver {
     const { home } = this.replica;
     const depth = 1 << prefix.split("/").length - 2;
     const id = this.#table.idOf(binaryBytes(prefix), 0, prefix.length, depth);
-    let account = this.#find(id);
+    let account = this.#find(id, prefix);
     account?.measureLogs(replicas);
     if (account?.prefix === prefix && account.epoch === quotas.epoch) return account;
     const whole = { from: prefix, to: prefixEnd(prefix) };
@@ -179,12 +188,11 @@ export class Ledger implements FootprintObserver {
     if (account?.prefix !== prefix || !areEqual(account.ranges ?? [whole], owned)) {
       if (account !== undefined) {
         this.#puts.sweep(id);
-        this.#remove(account);
+        this.#detach(id, account);
+        this.#table.remove(id);
       }
       account = new Account(prefix, home, areEqual([whole], owned) ? null : owned);
-      this.#table.add(id, account);
-      account.totals = this.#totals;
-      this.#totals.accountBytes += accountBytes + prefix.length;
+      this.#attach(id, account);
       this.#depths |= depth;
       this.#count(account, owned);
     }
@@ -198,18 +206,42 @@ export class Ledger implements FootprintObserver {
   /** Closes up to `count` idle accounts. An odd stride visits all rows, and keeps the table evenly filled. */
   evict(count: number): void {
     this.sweep();
-    const { owners } = this.#table;
-    for (let left = owners.length; left > 0 && count > 0; left--) {
-      const account = owners[this.#hand = (this.#hand + 40_503) % owners.length];
-      if (!account?.isIdle) continue;
-      this.#remove(account);
+    const table = this.#table;
+    for (let left = table.rows; left > 0 && count > 0; left--) {
+      const id = table.idIn(this.#hand = (this.#hand + 40_503) % table.rows);
+      const account = table.owners.get(id);
+      if (id === 0 || !(account?.isIdle ?? table.cells[this.#hand * rowLength + pendingAt] === 0)) continue;
+      if (account !== undefined) this.#detach(id, account);
+      table.remove(id);
       count--;
     }
-    this.#table.shrink();
+    table.shrink();
   }
 
-  #remove(account: Account): void {
-    this.#table.remove(account);
+  /** Reduces idle, plain accounts without logs to their rows. Call it while holding no account. */
+  compact(): void {
+    if (this.#attached.length < this.#compactAt) return;
+    this.sweep();
+    this.#attached = [...new Set(this.#attached)].filter((id) => {
+      const account = this.#table.owners.get(id);
+      if (account === undefined || account.logs !== null) return false;
+      if (!account.isIdle) return true;
+      if (this.#limitsOf(this.#table.find(id)) !== null) this.#detach(id, account);
+      return false;
+    });
+    this.#compactAt = 2 * this.#attached.length + compactedAtOnce;
+  }
+
+  #attach(id: number, account: Account): Account {
+    this.#table.attach(id, account);
+    this.#attached.push(id);
+    this.#totals.accountBytes += accountBytes + account.prefix.length;
+    account.totals = this.#totals;
+    return account;
+  }
+
+  #detach(id: number, account: Account): void {
+    this.#table.detach(id);
     this.#totals.accountBytes -= accountBytes + account.prefix.length;
     this.#totals.logs -= account.logs?.rows.size ?? 0;
     account.totals = null;

@@ -67,6 +67,7 @@ export class Quotas {
 
   /** Call it while holding no account. */
   evict(): void {
+    for (const ledger of this.#ledgers.values()) ledger.compact();
     if (this.accountBytes < this.#context().limits.quotaBytes) return;
     const largest = [...this.#ledgers.values()].reduce((a, b) => a.accountBytes >= b.accountBytes ? a : b);
     largest.evict(Math.min(evictedAtOnce, Math.ceil(largest.size / 4)));

@@ -29,8 +29,8 @@ const firstRows = 16;
 export class Table<Owner extends RowOwner> {
   size = 0;
   cells: Float64Array = new Float64Array(firstRows * rowLength);
-  /** By row. */
-  owners: (Owner | undefined)[] = new Array(firstRows).fill(undefined);
+  /** By id. Most rows have none, since the garbage collector would have to visit them all. */
+  readonly owners: Map<number, Owner> = new Map();
   readonly #low: number;
   readonly #high: number;
 
@@ -61,61 +61,72 @@ export class Table<Owner extends RowOwner> {
     return this.cells[row * rowLength + idAt] === 0 ? -1 : row;
   }
 
-  /** The id must be new. */
-  add(id: number, owner: Owner): void {
-    if (++this.size > 0.7 * this.owners.length) this.#resize(2 * this.owners.length);
-    owner.cells[owner.at + idAt] = id;
-    this.#place(owner);
+  get rows(): number {
+    return this.cells.length / rowLength;
   }
 
-  /** The owner keeps its counters. */
-  remove(owner: Owner): void {
-    const mask = this.owners.length - 1;
-    let row = owner.at / rowLength;
+  /** 0 for a free row. */
+  idIn(row: number): number {
+    return this.cells[row * rowLength + idAt]!;
+  }
+
+  /** Gives the owner the row with this id, which is created if necessary. */
+  attach(id: number, owner: Owner): void {
+    if (this.find(id) < 0 && ++this.size > 0.7 * this.rows) this.#resize(2 * this.rows);
+    owner.cells = this.cells;
+    owner.at = this.#seek(id) * rowLength;
+    this.cells[owner.at + idAt] = id;
+    this.owners.set(id, owner);
+  }
+
+  /** The row stays, and its owner keeps a copy. */
+  detach(id: number): void {
+    const owner = this.owners.get(id)!;
+    owner.cells = this.cells.slice(owner.at, owner.at + rowLength);
+    owner.at = 0;
+    this.owners.delete(id);
+  }
+
+  /** The row must have no owner. */
+  remove(id: number): void {
+    let row = this.#seek(id);
     this.size--;
-    this.#detach(owner);
+    this.#take(row);
     // A search must not end at the gap.
-    for (let next; (next = this.owners[row = row + 1 & mask]) !== undefined;) {
-      this.#detach(next);
-      this.#place(next);
-    }
+    while (this.idIn(row = (row + 1) % this.rows) !== 0) this.#place(this.#take(row), 0);
   }
 
   shrink(): void {
-    const rows = this.owners.length;
-    if (rows > firstRows && this.size < rows / 4) this.#resize(rows / 2);
+    if (this.rows > firstRows && this.size < this.rows / 4) this.#resize(this.rows / 2);
   }
 
   #resize(rows: number): void {
-    const { owners } = this;
+    const { cells } = this;
     this.cells = new Float64Array(rows * rowLength);
-    this.owners = new Array(rows).fill(undefined);
-    for (const one of owners) if (one !== undefined) this.#place(one);
+    for (let at = 0; at < cells.length; at += rowLength) if (cells[at + idAt] !== 0) this.#place(cells, at);
   }
 
   #seek(id: number): number {
-    const mask = this.owners.length - 1;
+    const mask = this.rows - 1 | 0;
     for (let row = id & mask;; row = row + 1 & mask) {
-      const found = this.cells[row * rowLength + idAt];
+      const found = this.idIn(row);
       if (found === id || found === 0) return row;
     }
   }
 
-  #place(owner: Owner): void {
-    const { cells, at } = owner;
-    const row = this.#seek(cells[at + idAt]!);
-    this.owners[row] = owner;
-    owner.cells = this.cells;
-    owner.at = row * rowLength;
-    for (let field = 0; field < rowLength; field++) this.cells[owner.at + field] = cells[at + field]!;
+  #place(cells: Float64Array, from: number): void {
+    const id = cells[from + idAt]!;
+    const at = this.#seek(id) * rowLength;
+    for (let field = 0; field < rowLength; field++) this.cells[at + field] = cells[from + field]!;
+    const owner = this.owners.get(id);
+    if (owner !== undefined) Object.assign(owner, { cells: this.cells, at });
   }
 
-  #detach(owner: Owner): void {
-    const { at } = owner;
-    owner.cells = this.cells.slice(at, at + rowLength);
-    owner.at = 0;
-    this.cells[at + idAt] = 0;
-    this.owners[at / rowLength] = undefined;
+  #take(row: number): Float64Array {
+    const at = row * rowLength;
+    const copy = this.cells.slice(at, at + rowLength);
+    this.cells.fill(0, at, at + rowLength);
+    return copy;
   }
 }
 

@@ -197,6 +197,22 @@ test("accounts stay exact while their table grows and others are evicted", async
   expect(cluster.at("a").quotas.ledgerOf(1)!.size).toBe(150);
 });
 
+test("an account that is reduced to its row still follows keys, logs and rules", async () => {
+  await using cluster = await startAlone();
+  await limit(cluster, { keys: 2 });
+  const { quotas, forRestore } = cluster.at("a");
+  const { kv } = cluster.node("a");
+  for (let id = 0; id < 70; id++) await kv.put(`t/${id}/key`, "");
+  expect(quotas.accountBytes).toBeLessThan(70 * 200);
+  expect(await burst(3, (n) => kv.put(`t/1/${n}`, ""))).toEqual({ ok: 1, keys: 2 });
+  await forRestore.kv.put("t/2/more", "");
+  await forRestore.log("t/2/log").create();
+  await forRestore.log("t/2/log").append("record");
+  await expectExact(cluster, "t/2/");
+  await limit(cluster, { keys: 1 });
+  expect(await outcomeOf(kv.put("t/3/more", ""))).toBe("keys");
+});
+
 test("accounts stay within their share of memory", async () => {
   await using cluster = await startAlone({ serviceLimits: { quotaBytes: 10_000 } });
   await limit(cluster, { keys: 1 });
