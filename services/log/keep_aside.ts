@@ -16,6 +16,8 @@ import { trimFinished } from "./consumers.ts";
 
 /** Retention waits for a job that is due this soon, which is cheaper than writing it again. */
 const soonMicros = 10_000_000;
+/** With the repeats of a pass, this paces the copying, so that a backlog takes little from new jobs. */
+export const keptPerTrim = 64;
 const carriedBytesMax = 512 << 10;
 
 export interface TrimStep {
@@ -36,7 +38,7 @@ export function nextTrim(
     return { to: Math.min(wanted, queues.needed(name)), waiting: [] };
   }
   const [jobs, { first }] = [queues.jobs(name), replicas.log(home).machine.extent(name)];
-  const end = jobs.trimStep(first, Math.min(wanted, oldestActive(queues.current, name, first)));
+  const end = jobs.trimStep(first, Math.min(wanted, oldestActive(queues.current, name, first)), keptPerTrim);
   const all = jobs.waitingBefore(end);
   const to = all.find(([, due]) => due < now + soonMicros)?.[0] ?? end;
   return { to, waiting: all.map(([offset]) => offset).filter((offset) => offset < to) };
@@ -75,7 +77,9 @@ async function keptRows(
   for (const offset of offsets) {
     const { first, next } = machine.extent(name);
     if (offset < first || offset >= next) continue;
-    if (offset > (page.at(-1)?.offset ?? -1)) page = await machine.read(name, offset, 256, runBytes);
+    if (offset > (page.at(-1)?.offset ?? -1)) {
+      page = await machine.read(name, offset, Math.min(256, offsets.at(-1)! + 1 - offset), runBytes);
+    }
     if (page.length === 0) break;
     const body = encodeKept(page[offset - page[0]!.offset]!);
     const row = { ...tableOf(name, "kept"), key: orderedKey(offset), numbers: [], text: "", body };

@@ -5,7 +5,7 @@ import { groupById, groupsReaching, metaId } from "../../core/topology.ts";
 import type { CallOptions, ReadOptions, Retention } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { order } from "../call/order.ts";
-import { nextTrim, orderTrim } from "./keep_aside.ts";
+import { keptPerTrim, nextTrim, orderTrim } from "./keep_aside.ts";
 import { ready } from "../call/ready.ts";
 import { stampBefore } from "../call/time.ts";
 import { catalogService, retentionService } from "../machines/command.ts";
@@ -172,7 +172,7 @@ export async function applyRetention(
       const { first } = hosted.machine.extent(stored);
       const hasRows = replicas.queue(home).machine.rows.has(stored);
       await orderTrim(context, limited, step, options);
-      const isLarge = step.to - first >= piecesPerTrim ||
+      const isLarge = step.to - first >= piecesPerTrim || step.waiting.length >= keptPerTrim ||
         hasRows && (step.to - first >= rowsPerStep || hosted.machine.extent(stored).first < step.to);
       if (isLarge && again.length < repeatsMax) again.push(limited);
     } catch (error) {

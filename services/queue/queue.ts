@@ -45,6 +45,7 @@ import { dated } from "../log/record.ts";
 
 /** A leap of timestamps makes a take late once or twice. */
 const lateTriesMax = 4;
+const skippingMsMax = 3_000;
 
 interface Once {
   readonly log: Found;
@@ -69,6 +70,9 @@ export class OneConsumer implements Consumer {
     const taking = parseTake(name, options, context);
     const what = () => `take records of log "${name}"`;
     const wait = new Wait(context, taking.waitMs, what);
+    // Skipping very many records may take longer than the caller waits. Its next take continues.
+    const skipsUntil = context.mono() + taking.waitMs +
+      Math.min(skippingMsMax, (options.timeoutMs ?? Infinity) / 2);
     const waiter = { consumer: this.name, limit: taking.limit, signal: options.signal };
     try {
       if (options.waitOnly) return await wait.only(name, waiter, options);
@@ -82,6 +86,7 @@ export class OneConsumer implements Consumer {
           throw error;
         });
       while (once.jobs.length === 0 && (once.hasSkipped || !wait.isOver)) {
+        if (once.hasSkipped && context.mono() > skipsUntil) break;
         const { log } = once;
         const next = once.hasSkipped ? await again() : await wait.enqueue(log, waiter, again);
         if (next === null) return { jobs: [], generation, position: formatPosition(log.replica.applied) };

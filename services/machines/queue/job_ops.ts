@@ -37,6 +37,7 @@ export function timeJobs(
   for (let offset = first; offset < next && due > now; offset++) {
     jobs.delay(offset, due, timing.due > 0 ? 0 : now);
   }
+  if (due > now) jobs.passDelayed({ first, next }, now);
 }
 
 export function cancelJob({ jobs, position }: Target, reader: Reader): QueueResult {
@@ -52,11 +53,20 @@ export function delayJobs(
   if (!reader.done) return badRequest;
   const { first, next } = logs.extent(log);
   if (dues.some(([offset]) => offset >= next)) return { kind: "past-tail", next };
+  const consumers = [...consumersOf(state, log)].filter(([name]) =>
+    state.rows.size(tableOf(log, "waiting", name)) > 0
+  );
   for (const [offset, due] of dues) {
     if (offset < first || due <= now) continue;
     // A delay from before level 5 stays where it is.
     if (state.delays.get(log)?.keyOf(offset) !== undefined) state.delays.edit(log)!.set(offset, due);
     else jobs.delay(offset, due, now);
+    // A consumer may have reached it without a take.
+    for (const [name, consumer] of consumers) {
+      if (jobs.waiting(name, consumer, offset)?.lease === 0) {
+        jobs.wait(name, offset, { due, lease: 0, tries: 0 }, now);
+      }
+    }
   }
   return applied;
 }

@@ -69,6 +69,17 @@ export class Jobs {
     this.#rows.set(this.#table("delays"), orderedKey(offset), [due, begun]);
   }
 
+  /** Lets the consumers at the tail reach new delayed records, so that no take has to. With many consumers, only the first few do. */
+  passDelayed({ first, next }: Extent, now: Micros): void {
+    let steps = 4 * rowsPerStep;
+    for (const [name, consumer] of consumersOf(this.#state, this.#log)) {
+      if ((steps -= Math.max(next - first, 256)) < 0) return;
+      if (Math.max(consumer.next, this.#extent.first) !== first) continue;
+      this.#state.consumers.edit(consumerKey(this.#log, name))!.next = next;
+      for (let offset = first; offset < next; offset++) this.reach(name, offset, now);
+    }
+  }
+
   /** Drops some of the log's delays that have ended. */
   expire(now: Micros, limit: number): void {
     const table = this.#table("delays");
@@ -267,9 +278,9 @@ export class Jobs {
   }
 
   /** How far one command may trim, of the way from `from` to `to`. It is beyond `from` if `to` is. */
-  trimStep(from: number, to: number): number {
-    for (const table of this.#trimmedTables()) {
-      let steps = rowsPerStep;
+  trimStep(from: number, to: number, waitingMax: number = rowsPerStep): number {
+    for (const table of this.#trimmedTables().toReversed()) {
+      let steps = table.kind === "waiting" ? waitingMax : rowsPerStep;
       for (const { key } of this.#rows.entries(table, orderedKey(from), orderedKey(to))) {
         if (steps-- > 0) continue;
         to = offsetOf(key);

@@ -157,6 +157,9 @@ test("every job is delivered when it is due, until it is finished, cancelled or 
         expect(apply(command.encodeCancel(log, id))).toEqual({ kind: "deleted", existed: cancel(id) });
       } else if (dice < 38) {
         const due = [...jobs].filter(([, job]) => job.due <= now).sort(([a], [b]) => a - b);
+        // A job whose lease keeps expiring is delivered alone.
+        const suspect = due.findIndex(([, { lease, tries }]) => lease > 0 && tries > 2);
+        if (suspect >= 0) due.length = Math.max(suspect, 1);
         for (const [, job] of due) Object.assign(job, { due: now + 30, tries: job.tries + 1, lease: now });
         expect(apply(take(name))).toMatchObject({
           records: due.map(([offset, { tries }]) => ({ offset, tries })),
@@ -222,7 +225,11 @@ test("every job is delivered when it is due, until it is finished, cancelled or 
 test("a take skips a bounded number of delayed records, whose memory was counted at their append", () => {
   const group = new Group();
   group.apply(1, command.encodeCreateConsumer(log, "a"));
-  group.apply(2, append(0, 1e13, "", rowsPerStep + 1));
+  group.apply(2, append(0, 1e13));
+  expect(group.queues.available(log, "a")).toBe(0);
+  // The consumer is no longer at the tail.
+  group.apply(2, append(1, 0));
+  group.apply(2, append(2, 1e13, "", rowsPerStep + 1));
   const { heldBytes } = group.queues;
   expect(group.apply(3, take("a"))).toHaveProperty("isPartial");
   expect(group.apply(4, take("a"))).not.toHaveProperty("isPartial");

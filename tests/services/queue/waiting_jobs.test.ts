@@ -1,10 +1,12 @@
 /** Jobs that wait for long: through retention, restarts, moves and backups, and with their ids. */
 import { expect, spyOn, test } from "bun:test";
 import { readFileSync } from "node:fs";
+import { parseTopology } from "../../../core/topology.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import type { Consumer, Job, Log } from "../../../services/api.ts";
 import { RowCopy } from "../../../services/machines/queue/row_copy.ts";
 import { fra, iad, twoSites } from "../../edge/cluster/two_sites.ts";
-import type { Cluster } from "../../harness/cluster.ts";
+import { Cluster } from "../../harness/cluster.ts";
 import { heldAtLevel } from "../../harness/held.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
@@ -180,6 +182,18 @@ test.each([false, true])(
     expect(await log.consumer("w").info()).toMatchObject({ waiting: 1_000, delayed: 1_000 });
   },
 );
+
+test("a take responds in time although it has not skipped all delayed records", async () => {
+  const topology = parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }] });
+  await using cluster = await Cluster.start(withMeta(topology), { delayMs: () => 50 });
+  await cluster.settled();
+  const log = cluster.node("n1").log("jobs");
+  await log.create();
+  for (let left = 6; left > 0; left--) await log.appendAll(Array(1_000).fill(""), { delayMs: yearMs });
+  await log.append("now");
+  expect(await cluster.time(() => log.consumer("w").take({ timeoutMs: 400 }))).toBeLessThan(400);
+  expect(await drain(log.consumer("w"))).toEqual(["now"]);
+});
 
 test("the oldest due job is neither a delayed nor a cancelled one", async () => {
   await using cluster = await twoSites();
