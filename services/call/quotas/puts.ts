@@ -38,13 +38,10 @@ export class ReservedPuts {
       const id = entries[at + 1]!;
       if (id !== removedId && this.#isOpen(entries[at]!)) {
         for (let field = 0; field < entryLength; field++) entries[kept++] = entries[at + field]!;
-      } else {addTo(
-          table.cells,
-          table.find(id) * rowLength + pendingAt,
-          -1,
-          -entries[at + 2]!,
-          -entries[at + 3]!,
-        );}
+      } else {
+        const pending = table.find(id) * rowLength + pendingAt;
+        addTo(table.cells, pending, -1, -entries[at + 2]!, -entries[at + 3]!);
+      }
     }
     this.#end = kept;
   }
