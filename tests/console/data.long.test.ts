@@ -71,8 +71,8 @@ inChromium("a log that is a work queue shows the progress of its consumers", asy
   const cells =
     "Array.from(document.querySelectorAll('.tail tr'), (row) => row.innerText.split(/\\s+/).join(' '))";
   expect(await page.value(cells)).toEqual([
-    "consumer waiting delayed leased done retried failed",
-    "mailer 1 0 1 1 0 0",
+    "consumer waiting delayed leased done retried failed oldest due dead letters",
+    expect.stringMatching(/^mailer 1 0 1 1 0 0 [\d.]+ m?s 0$/),
   ]);
 });
 
