@@ -145,6 +145,9 @@ test("every method works, and stores nothing on the node that is called", async 
     offset: 1,
     reason: "no",
   });
+  expect(await log.replay("worker")).toMatchObject({ count: 1 });
+  expect(await log.cancel("none")).toMatchObject({ cancelled: false });
+  expect(await log.restoreJobs(new Uint8Array(0))).toMatchObject({ missing: 0 });
   expect(await consumer.seek(1)).toMatchObject({ next: 1 });
   expect(await log.consumers()).toMatchObject([{ name: "worker" }]);
   expect(await consumer.forget()).toMatchObject({ existed: true });

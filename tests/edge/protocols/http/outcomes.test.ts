@@ -39,6 +39,8 @@ async function scene(context: Partial<AppContext> = {}): Promise<Scene> {
   }, () => context);
   const node = cluster.nodes[0]!;
   const { services } = node;
+  // Without an old value, a purge would change nothing that `stateOf` shows.
+  await services.kv.put("user/ada", "old");
   for (const key of ["a", "user/ada"]) await services.kv.put(key, "hello", { ttlMs: 600_000 });
   await services.log("old").create();
   await services.log("audit").create();
@@ -97,6 +99,7 @@ async function failEachStep(name: string, act: (scene: Scene) => Promise<string 
 const longer: Readonly<Record<string, (scene: Scene) => Additions>> = {
   createLog: () => ({ path: { log: "new" }, query: { "max-records": "5", first: "100" } }),
   deleteEntries: () => ({ query: { everything: "1" } }),
+  purgeEntries: () => ({ query: { prefix: "user/" } }),
   putEntries: () => ({ body: '{"key":"b","text":"1"}\n{"key":"z","text":"2"}' }),
   settleRecords: ({ jobs }) => ({ body: JSON.stringify({ done: [jobs[0]], fail: [jobs[1]] }) }),
 };

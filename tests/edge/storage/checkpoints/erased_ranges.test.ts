@@ -109,7 +109,11 @@ test("a purge refuses readers immediately, and erases at former owners, whatever
   expect(change.value.entry.key).toBe("tenant/b");
   await watch.return!();
   expect((await admin.audit()).records[0])
-    .toMatchObject({ action: "purge", details: "start=tenant/ end=tenant0", outcome: "applied" });
+    .toMatchObject({
+      action: "purge",
+      details: "prefix=tenant/ start=tenant/ end=tenant0",
+      outcome: "applied",
+    });
   await erasedAt(cluster, "eu1");
   expect(await reportsAt(cluster, "eu1")).toBe(1);
 });
