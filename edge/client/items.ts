@@ -1,6 +1,14 @@
 /** Turns entries, records and messages that come over HTTP into the objects of the embedded API. */
 import { CarillonError } from "../../core/errors.ts";
-import type { Change, Delivered, Entry, Incremented, LogRecord, Value } from "../../services/api.ts";
+import type {
+  Change,
+  Delivered,
+  Entry,
+  Incremented,
+  LogDeleted,
+  LogRecord,
+  Value,
+} from "../../services/api.ts";
 import { parseValue, Reading } from "../../services/call/values.ts";
 import { widestServiceLimits } from "../../services/limits.ts";
 import { binaryBytes } from "../../services/memory/bytes.ts";
@@ -245,4 +253,9 @@ class RemoteMessage extends Reading implements Delivered {
     this.position = position;
     this.groups = groups;
   }
+}
+
+/** The deletion of a log, a consumer or a schedule. */
+export function deletedOf(result: Document): LogDeleted {
+  return { existed: result.existed === true, position: textOf(result, "position"), ...replayedOf(result) };
 }

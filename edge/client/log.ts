@@ -37,6 +37,7 @@ import { currentContext } from "./context.ts";
 import { follow } from "./follow.ts";
 import {
   contentOf,
+  deletedOf,
   type Document,
   documentOf,
   documentsOf,
@@ -53,14 +54,15 @@ import { laneOfAll, laneOfLog } from "./lanes.ts";
 import { explainMissingRoute } from "./missing_route.ts";
 import { iteratorIn, workerIn } from "./part.ts";
 import type { Parts } from "./parts.ts";
-import { consumerOf, deletedOf, hostOf, RemoteConsumer } from "./queue.ts";
+import { consumerOf, hostOf, RemoteConsumer } from "./queue.ts";
 import { type Body, type DataRequest, headersOf, jsonBody, polled, type Recorded, send } from "./request.ts";
+import type { SendToLog } from "./schedules.ts";
 import type { Transport } from "./transport.ts";
 import { parseRetention, parseTimes } from "../../services/log/arguments.ts";
 import { carillonOperations } from "../../services/operations/carillon.ts";
 import { InvokedConsumer, InvokedLog, logOperations } from "../../services/operations/log.ts";
 import { Runner } from "../../services/operations/operation.ts";
-import { parseConsumer, parseConsumers } from "../../services/log/names.ts";
+import { parseConsumers } from "../../services/log/names.ts";
 
 /** The content type of a batch in JSON. */
 const recordsType = "application/vnd.carillon.records+json";
@@ -219,7 +221,7 @@ class RemoteLog implements JobLog {
     return this.#parts.schedules.use(
       this.#transport,
       args[3] ?? {},
-      ({ schedule }) => schedule(this.#send.bind(this), ...args),
+      ({ schedule }) => schedule(this.#sender(), ...args),
     );
   }
 
@@ -227,7 +229,7 @@ class RemoteLog implements JobLog {
     return this.#parts.schedules.use(
       this.#transport,
       options,
-      ({ schedules }) => schedules(this.#send.bind(this), options),
+      ({ schedules }) => schedules(this.#sender(), options),
     );
   }
 
@@ -235,7 +237,7 @@ class RemoteLog implements JobLog {
     return this.#parts.schedules.use(
       this.#transport,
       options,
-      ({ unschedule }) => unschedule(this.#send.bind(this), name, options),
+      ({ unschedule }) => unschedule(this.#sender(), name, options),
     );
   }
 
@@ -288,13 +290,12 @@ class RemoteLog implements JobLog {
     });
   }
 
-  async restoreJobs(page: Uint8Array, options: CallOptions = {}): Promise<JobsRestored> {
-    return await this.#send(logOperations.restoreJobs, options, {
-      method: "POST",
-      path: "/jobs/restore",
-      content: () => ({ body: page, headers: { "content-type": "application/octet-stream" } }),
-      result: (result) => ({ missing: numberOf(result, "missing"), position: textOf(result, "position") }),
-    });
+  restoreJobs(page: Uint8Array, options: CallOptions = {}): Promise<JobsRestored> {
+    return this.#parts.schedules.use(
+      this.#transport,
+      options,
+      ({ restoreJobs }) => restoreJobs(this.#sender(), page, options),
+    );
   }
 
   async delay(delays: readonly Delay[], options: CallOptions = {}): Promise<{ readonly position: string }> {
@@ -314,25 +315,21 @@ class RemoteLog implements JobLog {
     );
   }
 
-  async replay(consumer: string, options: ReplayOptions = {}): Promise<Replayed> {
-    return await this.#send(logOperations.replay, options, {
-      method: "POST",
-      path: `/consumers/${parseConsumer(consumer)}/replay`,
-      result: (result) => ({
-        count: numberOf(result, "count"),
-        skipped: numberOf(result, "skipped"),
-        position: textOf(result, "position"),
-      }),
-    }).catch((error: CarillonError) => {
-      throw error.facts?.["log"] === undefined
-        ? explainMissingRoute(error, "replay dead letters", "joining")
-        : error;
-    });
+  replay(consumer: string, options: ReplayOptions = {}): Promise<Replayed> {
+    return this.#parts.schedules.use(
+      this.#transport,
+      options,
+      ({ replay }) => replay(this.#sender(), consumer, options),
+    );
   }
 
   async consumers(options: ReadOptions = {}): Promise<readonly ConsumerInfo[]> {
     const result = (list: Document): ConsumerInfo[] => documentsOf(list, "consumers").map(consumerOf);
     return await this.#send(logOperations.consumers, options, { method: "GET", path: "/consumers", result });
+  }
+
+  #sender(): SendToLog {
+    return (method, options, request) => this.#send(logOperations[method], options, request);
   }
 
   #callsOf(consumer: string): Pick<Consumer, "take" | "settle"> {

@@ -14,6 +14,6 @@ export interface Parts {
 export const lazyParts: Parts = {
   management: new LazyPart("admin, place and locate", () => import("./management.ts")),
   locks: new LazyPart("lock", () => import("../../services/kv/lock.ts")),
-  schedules: new LazyPart("schedules", () => import("./schedules.ts")),
+  schedules: new LazyPart("schedules and replay", () => import("./schedules.ts")),
   workers: new LazyPart("consume", () => import("../../services/queue/worker.ts")),
 };

@@ -20,12 +20,12 @@ import type { WorkerHost } from "../../services/queue/consume.ts";
 import { takeRemotely } from "../../services/queue/remote_take.ts";
 import { type Batched, batchItem } from "./batch_item.ts";
 import {
+  deletedOf,
   type Document,
   documentsOf,
   maybeNumber,
   numberOf,
   recordOf,
-  replayedOf,
   textOf,
   textsOf,
 } from "./items.ts";
@@ -149,11 +149,6 @@ export function hostOf(transport: Transport): WorkerHost {
       return transport.closed;
     },
   };
-}
-
-/** The deletion of a log or of a consumer. */
-export function deletedOf(result: Document): LogDeleted {
-  return { existed: result.existed === true, position: textOf(result, "position"), ...replayedOf(result) };
 }
 
 function jobOf(document: Document, log: string, consumer: string): Job {

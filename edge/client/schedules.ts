@@ -1,17 +1,33 @@
-/** The schedules of a log over HTTP. */
+/** The schedules of a log over HTTP, and its other rare calls on jobs. */
 import { CarillonError } from "../../core/errors.ts";
-import type { CallOptions, JobLog, LogDeleted, ReadOptions, Schedule } from "../../services/api.ts";
-import { parseScheduleName } from "../../services/log/names.ts";
-import { logOperations } from "../../services/operations/log.ts";
+import type {
+  CallOptions,
+  JobLog,
+  JobsRestored,
+  LogDeleted,
+  ReadOptions,
+  Replayed,
+  ReplayOptions,
+  Schedule,
+} from "../../services/api.ts";
+import { parseConsumer, parseScheduleName } from "../../services/log/names.ts";
 import { ruleOf } from "../../services/queue/schedule/timing.ts";
-import { contentOf, type Document, documentsOf, maybeNumber, numberOf, textOf, typeHeader } from "./items.ts";
+import {
+  contentOf,
+  deletedOf,
+  type Document,
+  documentsOf,
+  maybeNumber,
+  numberOf,
+  textOf,
+  typeHeader,
+} from "./items.ts";
 import { explainMissingRoute } from "./missing_route.ts";
-import { deletedOf } from "./queue.ts";
-import type { DataRequest, Recorded } from "./request.ts";
+import type { DataRequest } from "./request.ts";
 
-/** Sends a request whose path follows that of the log. */
+/** Sends a request whose path follows that of the log. Importing the operations here would split a page's first download. */
 export type SendToLog = <T>(
-  operation: Recorded,
+  method: "schedule" | "schedules" | "unschedule" | "replay" | "restoreJobs",
   options: object,
   request: Omit<DataRequest<T>, "lane">,
 ) => Promise<T>;
@@ -25,7 +41,7 @@ export async function schedule(
   const query = new URLSearchParams(
     cron === undefined ? { every: `${everyMs}ms` } : { cron, "time-zone": timeZone ?? "UTC" },
   );
-  return await send(logOperations.schedule, options, {
+  return await send("schedule", options, {
     method: "PUT",
     path: `/schedules/${parseScheduleName(name)}?${query}`,
     content: () => ({ headers: typeHeader(content), body: content.bytes }),
@@ -35,16 +51,45 @@ export async function schedule(
 
 export async function schedules(send: SendToLog, options: ReadOptions): Promise<readonly Schedule[]> {
   const result = (list: Document): Schedule[] => documentsOf(list, "schedules").map(scheduleOf);
-  return await send(logOperations.schedules, options, { method: "GET", path: "/schedules", result }).catch(
+  return await send("schedules", options, { method: "GET", path: "/schedules", result }).catch(
     explain,
   );
 }
 
 export async function unschedule(send: SendToLog, name: string, options: CallOptions): Promise<LogDeleted> {
   const path = `/schedules/${parseScheduleName(name)}`;
-  return await send(logOperations.unschedule, options, { method: "DELETE", path, result: deletedOf }).catch(
+  return await send("unschedule", options, { method: "DELETE", path, result: deletedOf }).catch(
     explain,
   );
+}
+
+export async function replay(send: SendToLog, consumer: string, options: ReplayOptions): Promise<Replayed> {
+  return await send("replay", options, {
+    method: "POST",
+    path: `/consumers/${parseConsumer(consumer)}/replay`,
+    result: (result) => ({
+      count: numberOf(result, "count"),
+      skipped: numberOf(result, "skipped"),
+      position: textOf(result, "position"),
+    }),
+  }).catch((error: CarillonError) => {
+    throw error.facts?.["log"] === undefined
+      ? explainMissingRoute(error, "replay dead letters", "joining")
+      : error;
+  });
+}
+
+export async function restoreJobs(
+  send: SendToLog,
+  page: Uint8Array,
+  options: CallOptions,
+): Promise<JobsRestored> {
+  return await send("restoreJobs", options, {
+    method: "POST",
+    path: "/jobs/restore",
+    content: () => ({ body: page, headers: { "content-type": "application/octet-stream" } }),
+    result: (result) => ({ missing: numberOf(result, "missing"), position: textOf(result, "position") }),
+  });
 }
 
 function scheduleOf(document: Document): Schedule {

@@ -9,7 +9,7 @@ import type { Activities } from "../call/activities.ts";
 import { parseCount } from "../call/parse.ts";
 import { policies, retry, type RetryHost, type RetryPolicy } from "../call/retry.ts";
 import { openMax } from "../machines/queue/consumer.ts";
-import { awaitsDeadLetterLog } from "./job.ts";
+import { awaitsDeadLetterLog } from "./dead_letter_wait.ts";
 import type { FailuresOptions } from "./options.ts";
 import { type JobAction, Settler } from "./settler.ts";
 import { leaseMsDefault, parseDelay, parseLease, recordsMax } from "./times.ts";

@@ -63,9 +63,3 @@ export function failureOf(
   if (whole.bytes.byteLength <= bytesMax) return { record: whole };
   return { record: written({ type, follows: true }), original: content };
 }
-
-/** The queue works, but its dead-letter log cannot be created now. That must not block the other jobs. */
-export function awaitsDeadLetterLog(error: unknown): error is CarillonError {
-  return error instanceof CarillonError && (error.code === "no-quorum" || "quota" in error.facts) &&
-    error.facts["failures"] !== undefined;
-}

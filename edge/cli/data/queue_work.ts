@@ -5,7 +5,7 @@
 import type { Carillon, JobLog, Log, RunningJob } from "../../../services/api.ts";
 import { sleep } from "../../../services/call/activities.ts";
 import { isTemporary, policies } from "../../../services/call/retry.ts";
-import { awaitsDeadLetterLog } from "../../../services/queue/job.ts";
+import { awaitsDeadLetterLog } from "../../../services/queue/dead_letter_wait.ts";
 import { leaseMsDefault, msMax, triesDefault } from "../../../services/queue/times.ts";
 import { backoffDefault } from "../../../services/queue/work_options.ts";
 import {
