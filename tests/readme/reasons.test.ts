@@ -18,6 +18,7 @@ test.each([["Errors", "ErrorKind"], ["Pending changes", "PendingKind"], ["Stoppi
     const section = page.text.split(`\n## ${title}\n`)[1]!.split("\n## ")[0]!;
     const listed = section.match(/^\| `[^|]*/gm)!.join().match(/[\w-]+/g)!;
     expect(listed.toSorted()).toEqual(kinds.toSorted());
-    expect(kinds.filter((kind) => !product.some(({ text }) => text.includes(`kind: "${kind}"`)))).toEqual([]);
+    expect(kinds.filter((kind) => !product.some(({ text }) => new RegExp(`kind(:| =) "${kind}"`).test(text))))
+      .toEqual([]);
   },
 );
