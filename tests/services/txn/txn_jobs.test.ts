@@ -8,6 +8,7 @@ import { wipe } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
 import { startRegional } from "../../harness/regional_cluster.ts";
 import { startServer } from "../../harness/server.ts";
+import { elapse } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { moveLog, startQueue } from "../queue/job_kit.ts";
 
@@ -228,7 +229,7 @@ test("an order's reminder is sent once, an hour later", async () => {
       tx.done(job);
     }), { concurrency: 20 });
   for (const [ms, sent] of [[3_599_000, undefined], [2_000, "1"]] as const) {
-    await new Promise((resolve) => setTimeout(resolve, ms));
+    await elapse(ms, "the job's delay passes");
     expect((await carillon.kv.get("sent"))?.text()).toBe(sent);
   }
   await worker.stop();
