@@ -6,6 +6,7 @@ import { join } from "node:path";
 import { runtime } from "#runtime";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
+import { mayStore } from "../../../edge/cluster/document/former_roles.ts";
 import { ConfigFile, readSaved } from "../../../edge/cluster/store/config_file.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { until } from "../../harness/until.ts";
@@ -13,9 +14,9 @@ import { until } from "../../harness/until.ts";
 const { crc32 } = runtime;
 const fixture = join(import.meta.dir, "../../data/cluster_2");
 
-function copyOfFixture(): Disposable & { readonly path: string } {
+function copyOfFixture(source = fixture): Disposable & { readonly path: string } {
   const path = mkdtempSync(join(tmpdir(), "carillon-copies-"));
-  cpSync(fixture, path, { recursive: true });
+  cpSync(source, path, { recursive: true });
   return { path, [Symbol.dispose]: () => rmSync(path, { recursive: true }) };
 }
 
@@ -59,4 +60,12 @@ test("a node with a damaged file starts, and repairs it", async () => {
   await cluster.restart([1], (directory) => writeFileSync(join(directory, "cluster"), "damaged"));
   expect(cluster.node(1).components.topology.groups).toHaveLength(2);
   await until("it is repaired", () => cluster.notices.some((one) => one.includes('/cluster" was damaged')));
+});
+
+test("a file with former roles stays readable", async () => {
+  using data = copyOfFixture(join(fixture, "../former_roles_1"));
+  const { document } = (await readSaved(await runtime.openDisk(data.path), crc32))!;
+  // Node 1 has group 1, node 2 has left it, and node 3 was in a group that is removed.
+  expect(document.formerRoles).toEqual({ 2: [1], 3: [0] });
+  expect([1, 2, 3, 4].map((node) => mayStore(document, node, [1]))).toEqual([true, true, true, false]);
 });

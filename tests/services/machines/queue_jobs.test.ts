@@ -273,3 +273,15 @@ test("the commands and rows of level 5 keep their bytes", async () => {
     records: [{ offset: 0, tries: 1 }, { offset: 1, tries: 2 }],
   });
 });
+
+test("so do the drop of kept jobs, and the cursor of a consumer that takes them over", async () => {
+  const drop = Buffer.from(command.encodeDropKept(log, 2));
+  // Records 0 to 3 are kept for "a". The cursor of "b" is at 1, and ends before 3.
+  const fixture = await Bun.file(new URL("../../data/queue_kept_5.json", import.meta.url)).json();
+  expect([drop.toString("hex"), levelOf(queueService, drop)]).toEqual([fixture.drop, 5]);
+  const group = new Group();
+  group.restore(5, Uint8Array.from(Buffer.from(fixture.checkpoint, "hex")));
+  expect(group.apply(2_000, take("b"))).toMatchObject({ records: [{ offset: 1 }, { offset: 2 }] });
+  group.apply(2_001, drop);
+  expect(group.apply(2_002, take("a"))).toMatchObject({ records: [{ offset: 2 }, { offset: 3 }] });
+});
