@@ -46,7 +46,9 @@ inChromium("the console shows only what the token may do", async () => {
   await using _other = await node.kv.lock("secret/vault");
   await page.click("Activity");
   await page.shows(".facts", "shop/stock");
-  expect([await texts(".tabs a"), await texts(".facts tbody th")]).toEqual([["Locks"], ["shop/stock"]]);
+  expect([await texts(".tabs a"), await texts(".facts tbody th")]).toEqual([["Locks", "Usage"], [
+    "shop/stock",
+  ]]);
   await page.type(".tabs input", "secret/");
   await page.shows(".empty", "may not list");
   await page.click("Keys");

@@ -41,7 +41,7 @@ export function services(): void {
       equal(a!.digest(), {
         "eu/kv": "e947a2d749f6e166",
         "us/kv": "fe2b69be4252ae2b",
-        "eu/log": "da78b79debc51c5b",
+        "eu/log": "1261e79ce310d019",
         "us/log": "a9dd63574b7bdc32",
         "eu/queue": "18b6b1bd8d2decd7",
         "us/queue": "18b6b1bd8d2decd7",

@@ -125,28 +125,36 @@ withPromtool("Prometheus accepts the configuration, the rules and the dashboard'
   );
 });
 
-withPromtool("each rule fires alone in its trouble, and none for a healthy node", () => {
+test("every rule has a story", () => {
   expect(Object.keys(stories).map((name) => `Carillon${name}`)).toEqual(alerts.map(({ name }) => name));
-  const tests = [null, ...Object.keys(stories)].map((troubled) => ({
-    interval: "1m",
-    input_series: Object.entries(stories).flatMap(([name, story]) =>
-      story.map(([series, healthy, trouble]) => ({
-        series: series.replace(
-          /\{|$/,
-          `{job="carillon",${series.includes("instance=") ? "" : 'instance="n1",'}`,
-        ).replace(/,$/, "}"),
-        values: name === troubled ? trouble : healthy,
-      }))
-    ),
-    promql_expr_test: [{
-      expr: 'count by (alertname) (ALERTS{alertstate="firing"})',
-      eval_time: "60m",
-      exp_samples: troubled === null ? [] : [{ labels: `{alertname="Carillon${troubled}"}`, value: 1 }],
-    }],
-  }));
-  writeFileSync(join(cwd, "tests.yml"), JSON.stringify({ rule_files: ["alerts.yml"], tests }));
-  expect(runHere(["promtool", "test", "rules", "tests.yml"], { cwd })).toContain("SUCCESS");
 });
+
+for (const troubled of [null, ...Object.keys(stories)]) {
+  withPromtool(
+    troubled === null ? "no rule fires for a healthy node" : `only ${troubled} fires in its story`,
+    () => {
+      const tests = [{
+        interval: "1m",
+        input_series: Object.entries(stories).flatMap(([name, story]) =>
+          story.map(([series, healthy, trouble]) => ({
+            series: series.replace(
+              /\{|$/,
+              `{job="carillon",${series.includes("instance=") ? "" : 'instance="n1",'}`,
+            ).replace(/,$/, "}"),
+            values: name === troubled ? trouble : healthy,
+          }))
+        ),
+        promql_expr_test: [{
+          expr: 'count by (alertname) (ALERTS{alertstate="firing"})',
+          eval_time: "60m",
+          exp_samples: troubled === null ? [] : [{ labels: `{alertname="Carillon${troubled}"}`, value: 1 }],
+        }],
+      }];
+      writeFileSync(join(cwd, "tests.yml"), JSON.stringify({ rule_files: ["alerts.yml"], tests }));
+      expect(runHere(["promtool", "test", "rules", "tests.yml"], { cwd })).toContain("SUCCESS");
+    },
+  );
+}
 
 test("docs/operating/monitoring.md lists every alert, with its severity", () => {
   const page = readFileSync(join(import.meta.dir, "../../../../docs/operating/monitoring.md"), "utf8");
