@@ -73,6 +73,15 @@ export async function clusterConfig(node: RealNode): Promise<ClusterConfig> {
   return await answer.json() as ClusterConfig;
 }
 
+/**
+ * The same without `survival`, which depends on the peers that the node reaches at this moment. A node is ready as soon
+ * as it reaches a quorum, and on a busy machine it may suspect a peer at any time.
+ */
+export async function comparableConfig(node: RealNode): Promise<ClusterConfig> {
+  const text = JSON.stringify(await clusterConfig(node));
+  return JSON.parse(text, (key, value) => key === "survival" ? undefined : value) as ClusterConfig;
+}
+
 export async function put(node: RealNode, key: string, value: string): Promise<void> {
   const answer = await fetch(`${node.url}/v1/kv/${key}`, { method: "PUT", body: value });
   if (!answer.ok) throw new Error(`Cannot put ${key} at ${node.name}: ${await answer.text()}`);

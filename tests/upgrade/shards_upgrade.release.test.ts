@@ -1,7 +1,16 @@
 /** Shards and hosts wait for the end of the upgrade from 0.2.0. */
 import { expect } from "bun:test";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
-import { carillon, clusterConfig, join, newMachine, ownCopy, put, succeed } from "../harness/operator.ts";
+import {
+  carillon,
+  clusterConfig,
+  comparableConfig,
+  join,
+  newMachine,
+  ownCopy,
+  put,
+  succeed,
+} from "../harness/operator.ts";
 import { RealCluster, type RealNode } from "../harness/real_cluster.ts";
 import { until } from "../harness/until.ts";
 import { reachesLevel, restart } from "./kit.ts";
@@ -29,7 +38,7 @@ needsRelease("a419f3e2")(
       async () => (await carillon(n1, "status --quiet")).code === 0,
     );
     await succeed(n1, "regions set fra --replicas all");
-    const before = await clusterConfig(n1);
+    const before = await comparableConfig(n1);
 
     const [atNew, atOld] = [
       await carillon(n1, "regions set fra --shards auto"),
@@ -38,7 +47,7 @@ needsRelease("a419f3e2")(
     expect(atNew.stderr).toContain("need all nodes to run 0.3.0");
     expect([atNew.code === 0, atOld.code === 0], atOld.stdout + atOld.stderr).toEqual([false, false]);
     expect(atOld.stderr).toContain('Cannot use query parameter "shards"');
-    expect([await hosts(), (await clusterConfig(n1)).regions]).toEqual(["- - -", before.regions]);
+    expect([await hosts(), (await comparableConfig(n1)).regions]).toEqual(["- - -", before.regions]);
 
     for (const node of [n2, n3]) await upgrade(node);
     await until("the hosts are announced", async () => await hosts() === "n1.example n2.example n3.example");

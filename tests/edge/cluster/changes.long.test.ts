@@ -5,6 +5,7 @@ import {
   allServe,
   carillon,
   clusterConfig,
+  comparableConfig,
   join,
   newMachine,
   ownCopy,
@@ -93,7 +94,7 @@ test("a drained node coordinates nothing and is not ready, until it is undrained
 }, 60_000);
 
 test("restarted with and without their files, the nodes are the cluster that the commands made", async () => {
-  const before = await clusterConfig(n1);
+  const before = await comparableConfig(n1);
   expect(before.nodes.map(({ name }) => name)).toEqual(["n1", "n4", "n5"]);
   // A node that is killed before it has saved the last change starts with the previous one, until it catches up.
   const hasSaved = ({ directory }: RealNode): boolean =>
@@ -103,7 +104,7 @@ test("restarted with and without their files, the nodes are the cluster that the
     await Promise.all([n1, n4, n5].map((node) => node.kill()));
     for (const node of [n1, n4, n5]) node.start();
     await Promise.all([n1, n4, n5].map((node) => node.ready()));
-    return await Promise.all([n1, n4, n5].map(clusterConfig));
+    return await Promise.all([n1, n4, n5].map(comparableConfig));
   };
   // The file of n1 still lists the first three nodes, and the invitations are used up.
   expect(await after()).toEqual([before, before, before]);
@@ -115,6 +116,12 @@ test("restarted with and without their files, the nodes are the cluster that the
   n5.args = ["--config", n5.config];
   expect(await after()).toEqual([before, before, before]);
   await allServe(cluster, "restarted");
+  for (const node of [n1, n4, n5]) {
+    await until(
+      `${node.name} counts on both peers again`,
+      async () => (await clusterConfig(node)).groups[0]!.survival!.nodes === 1,
+    );
+  }
   expect(await Promise.all(keys.map((key) => ownCopy(n5, key)))).toEqual(
     keys.map((key) => `value of ${key}`),
   );

@@ -6,6 +6,7 @@ import {
   allServe,
   carillon,
   clusterConfig,
+  comparableConfig,
   join,
   newMachine,
   put,
@@ -140,7 +141,7 @@ test("old voters who slept through a change acknowledge nothing when they wake u
 test("a node that missed its removal is told when it comes back, with its disk or a wiped one", async () => {
   await n3.kill();
   expect(await succeed(n1, "nodes remove n3")).toBe("Removed node n3\n");
-  const before = await clusterConfig(n1);
+  const before = await comparableConfig(n1);
   const told = async (): Promise<void> => {
     const from = n3.output.length;
     n3.start();
@@ -153,6 +154,6 @@ test("a node that missed its removal is told when it comes back, with its disk o
   mkdirSync(n3.directory);
   writeFileSync(n3.keyFile, key, { mode: 0o600 });
   await told();
-  expect(await clusterConfig(n1)).toEqual(before);
+  expect(await comparableConfig(n1)).toEqual(before);
   await allServe(cluster, "without n3");
 }, 90_000);

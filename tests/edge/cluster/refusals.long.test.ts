@@ -3,7 +3,7 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { setGroup } from "../../../edge/cluster/changes/membership.ts";
 import { initialDocument, withMeta } from "../../../edge/cluster/document/document.ts";
-import { carillon, clusterConfig, succeed } from "../../harness/operator.ts";
+import { carillon, clusterConfig, comparableConfig, succeed } from "../../harness/operator.ts";
 import { RealCluster, type RealNode } from "../../harness/real_cluster.ts";
 import { type Ended, fromSource } from "../../harness/program.ts";
 import { elapse, until } from "../../harness/until.ts";
@@ -87,9 +87,9 @@ const mistakes = [
 ] as const;
 
 test("each mistake has its reason and a remedy, and changes nothing", async () => {
-  const before = await clusterConfig(n1);
+  const before = await comparableConfig(n1);
   for (const [command, reason] of mistakes) await refused(command, reason);
-  expect(await clusterConfig(n1)).toEqual(before);
+  expect(await comparableConfig(n1)).toEqual(before);
 }, 90_000);
 
 test("acceptors that are none, or one of them twice, are refused for every caller", () => {
@@ -109,7 +109,7 @@ test("to remove a node that is not there is no error, but the name may be mistyp
 });
 
 test("--dry-run shows what would be, and changes nothing", async () => {
-  const before = await clusterConfig(n1);
+  const before = await comparableConfig(n1);
   for (
     const [command, shown] of [
       ["nodes invite n5", ""],
@@ -119,7 +119,7 @@ test("--dry-run shows what would be, and changes nothing", async () => {
       ["groups set main --acceptors n3,n2", "main\tn3 n2"],
     ] as const
   ) expect(await succeed(n1, `${command} --dry-run`)).toContain(shown);
-  expect(await clusterConfig(n1)).toEqual(before);
+  expect(await comparableConfig(n1)).toEqual(before);
 }, 60_000);
 
 test("a waiting command reports that another command has overwritten its change", async () => {
