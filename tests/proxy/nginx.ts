@@ -42,7 +42,7 @@ export class Proxy implements AsyncDisposable {
   static async start(cluster: RealCluster, page = ""): Promise<Proxy> {
     const folder = mkdtempSync(join(tmpdir(), "carillon-nginx-"));
     const [port] = await freePorts(1);
-    const names = ["fra-1:4100", "iad-1:4100", "sin-1:4100"];
+    const names = ["fra-1:4100", "fra-2:4100", "fra-3:4100"];
     let site = blocksOf(readFileSync(join(root, "docs/operating/proxy.md"), "utf8"), "nginx")[0]!.replace(
       "listen 80;",
       `listen 127.0.0.1:${port};`,
