@@ -5,6 +5,7 @@
 export const cases = {
   cluster: "puts, linearizable gets and appends on three nodes, compared with etcd",
   compare: "CPU time of calls at light load, compared with the last release, another build or etcd",
+  "one-caller": "a loop of awaited puts or gets, compared with etcd, bare servers and another build",
   clients: "puts and gets through each system's npm client, compared with etcd and NATS",
   etcd: "puts and linearizable reads of one etcd client, against etcd and our etcd port",
   fanout: "puts with 1 000 watchers, and 100 000 watches, compared with etcd",

@@ -6,6 +6,7 @@ import { horizontal } from "./horizontal.ts";
 import { hotKeys } from "./hot_keys.ts";
 import { log } from "./log.ts";
 import { lossy } from "./lossy.ts";
+import { oneCaller } from "./one_caller.ts";
 import { reads } from "./reads.ts";
 import { recovery } from "./recovery.ts";
 import { regionalLatency } from "./regional_latency.ts";
@@ -16,6 +17,7 @@ import { vertical } from "./vertical.ts";
 import { ycsb } from "./ycsb.ts";
 
 export const experiments: readonly Experiment<unknown>[] = [
+  oneCaller,
   servers,
   tail,
   regionalLatency,

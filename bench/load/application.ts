@@ -4,7 +4,8 @@ import { join } from "node:path";
 import process from "node:process";
 import { createInterface } from "node:readline";
 import type { Ran, Run } from "../programs/application.ts";
-import { cpuSeconds, type System } from "../systems/processes.ts";
+import { sum } from "../report/statistics.ts";
+import { cpuMeter, switchMeter, type System } from "../systems/processes.ts";
 
 export const applicationRuntimes = ["node", "bun"] as const;
 
@@ -12,6 +13,8 @@ export interface Measured extends Ran {
   /** CPU time for each completed call. */
   readonly clientMicros: number;
   readonly nodesMicros: number;
+  /** The context switches of the nodes, for each completed call. */
+  readonly switches: number;
 }
 
 export interface Application extends Disposable {
@@ -32,15 +35,16 @@ async function bundled(): Promise<string> {
   return outputs[0]!.path;
 }
 
-/** Resolves once the application has written its 10 000 keys. */
+/** Resolves once the application has written its 10 000 keys. `library`: a module to use in place of `mod.ts`. */
 export async function startApplication(
   system: System,
   runtime: typeof applicationRuntimes[number],
   valueBytes: number,
+  library = "",
 ): Promise<Application> {
   const [command, program] = runtime === "node" ? ["node", await bundled()] : [process.execPath, source];
   const hosts = system.endpoints.map(({ host, port }) => `${host}:${port}`);
-  const child = spawn(command, [program, system.name, String(valueBytes), ...hosts], {
+  const child = spawn(command, [program, system.name, String(valueBytes), library, ...hosts], {
     stdio: ["pipe", "pipe", "inherit"],
   });
   const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
@@ -52,12 +56,17 @@ export async function startApplication(
   await next();
   return {
     async run(run) {
-      const before = cpuSeconds(system.pids);
+      const [switches, cpu] = [system.pids.map(switchMeter), system.pids.map(cpuMeter)];
       child.stdin.write(`${JSON.stringify(run)}\n`);
       const ran = await next();
       const calls = ran.done * ran.seconds;
-      const nodesMicros = (cpuSeconds(system.pids) - before) * 1e6 / calls;
-      return { ...ran, clientMicros: ran.cpuSeconds * 1e6 / calls, nodesMicros };
+      const each = (meters: readonly (() => number)[]): number => sum(meters.map((used) => used())) / calls;
+      return {
+        ...ran,
+        clientMicros: ran.cpuSeconds * 1e6 / calls,
+        nodesMicros: each(cpu) * 1e6,
+        switches: each(switches),
+      };
     },
     [Symbol.dispose]: () => void child.stdin.end(),
   };

@@ -1,12 +1,11 @@
 /** The latency of puts at a steady rate, on a new cluster of Carillon, of etcd, or of bare servers. */
-import { join } from "node:path";
 import { open } from "../../edge/open.ts";
 import { RealCluster } from "../../tests/harness/real_cluster.ts";
 import type { Endpoint } from "../protocols/client.ts";
 import type { Dialect } from "../protocols/request.ts";
 import { percentile } from "../report/statistics.ts";
-import { startEtcd } from "../systems/etcd.ts";
-import { coreMeter, freePorts, scratchDirectory, startServers, syncDisk } from "../systems/processes.ts";
+import { type Led, ledBare, ledCarillon, ledEtcd } from "../systems/led.ts";
+import { coreMeter, syncDisk } from "../systems/processes.ts";
 import { connectClients } from "./clients.ts";
 
 export interface Pace {
@@ -66,15 +65,9 @@ export async function measurePaced(target: Target, pace: Pace): Promise<Paced> {
 
 /** `library`: the library's client, which batches the puts of one tick. `lean`: one request for each. */
 export function carillonTarget(command: readonly string[], client: "library" | "lean"): Target {
+  if (client === "lean") return atLeader((dir) => ledCarillon(dir, command));
   return async (pace, stack) => {
     const cluster = stack.use(await RealCluster.start({ parent: pace.dir, command }));
-    if (client === "lean") {
-      return await lean(
-        "carillon",
-        { host: "127.0.0.1", port: (await cluster.coordinator()).httpPort },
-        pace,
-      );
-    }
     // At a random node, the latencies of two rounds could not be compared.
     const { kv } = stack.use(await open(cluster.nodes.map(({ url }) => url), { nearest: false }));
     const value = crypto.getRandomValues(new Uint8Array(pace.valueBytes));
@@ -82,33 +75,15 @@ export function carillonTarget(command: readonly string[], client: "library" | "
   };
 }
 
-export const etcdTarget: Target = async (pace, stack) => {
-  const { endpoints } = stack.adopt(await startEtcd(pace.dir), (system) => system.stop());
-  for (const endpoint of endpoints) {
-    const metrics = await (await fetch(`http://${endpoint.host}:${endpoint.port}/metrics`)).text();
-    if (metrics.includes("\netcd_server_is_leader 1")) return await lean("etcd", endpoint, pace);
-  }
-  throw new Error("Cannot measure etcd: no member is the leader");
-};
+export const etcdTarget: Target = atLeader(ledEtcd);
+export const bareTarget: Target = atLeader(ledBare);
 
-export const bareTarget: Target = async (pace, stack) => {
-  const directory = await scratchDirectory(pace.dir);
-  const ports = await freePorts(3);
-  const program = join(import.meta.dirname!, "../programs/bare_replica.ts");
-  const leader = { host: "127.0.0.1", port: ports[0]! };
-  const servers = await startServers({
-    name: "bare servers",
-    directory,
-    commands: ports.map((port, at) =>
-      [process.execPath, program, join(directory, `journal-${at}`), ...at === 0 ? ports : [port]].map(String)
-    ),
-    endpoints: [leader],
-    ready: async ({ host, port }) =>
-      (await fetch(`http://${host}:${port}/`, { method: "PUT", body: "x" })).ok,
-  });
-  stack.defer(() => servers.stop());
-  return await lean("carillon", leader, pace);
-};
+function atLeader(start: (dir: string) => Promise<Led>): Target {
+  return async (pace, stack) => {
+    const system = stack.adopt(await start(pace.dir), (system) => system.stop());
+    return await lean(system.dialect, await system.leader(), pace);
+  };
+}
 
 async function lean(dialect: Dialect, endpoint: Endpoint, { valueBytes }: Pace): Promise<Put> {
   // Every server accepts this many streams on a connection. Further connections are used only when the first is full.

@@ -1,18 +1,25 @@
 /**
  * An application that uses one system through its npm client, on any runtime. It reads a `Run` from each line of its
- * input, and responds with a line that has the `Ran`. Arguments: the system, the value size, and the endpoints.
+ * input, and responds with a line that has the `Ran`. Arguments: the system, the value size, the path of another
+ * build's library or an empty string, and the endpoints.
  */
 import { Buffer } from "node:buffer";
 import process from "node:process";
 import { createInterface } from "node:readline";
-import { type CarillonError, open } from "../../mod.ts";
+import * as source from "../../mod.ts";
+import { connectPlain } from "../protocols/plain.ts";
 import { percentile } from "../report/statistics.ts";
 
 export interface Run {
   readonly operation: "put" | "get";
   readonly forMs: number;
-  /** A closed loop with this many concurrent calls, or an open loop at this rate. */
-  readonly load: { readonly calls: number } | { readonly perSecond: number; readonly timeoutMs: number };
+  /** A closed loop with this many concurrent calls, each paced by `everyMs`, or an open loop at this rate. */
+  readonly load: { readonly calls: number; readonly everyMs?: number } | {
+    readonly perSecond: number;
+    readonly timeoutMs: number;
+  };
+  /** First replaces the client: with a new npm client, or with plain requests to these hosts. */
+  readonly reconnect?: "npm" | { readonly plain: readonly string[] };
 }
 
 export interface Ran {
@@ -31,29 +38,42 @@ export interface Ran {
 interface Store {
   put(key: string, timeoutMs?: number): Promise<unknown>;
   /** Resolves to the value. */
-  get(key: string): Promise<Uint8Array | null | undefined>;
+  get?(key: string): Promise<Uint8Array | null | undefined>;
+  close(): unknown;
 }
 
-const [system, size, ...hosts] = process.argv.slice(2);
+const [system, size, library, ...hosts] = process.argv.slice(2);
 const value = Buffer.from(crypto.getRandomValues(new Uint8Array(Number(size))));
 const keys = Array.from({ length: 10_000 }, (_, index) => `key-${index}`);
 const anyKey = (): string => keys[Math.floor(Math.random() * keys.length)]!;
 
-/** Each client has all three nodes, and its default options. */
-async function connect(): Promise<Store> {
+/** An npm client has all three nodes, and its default options. */
+async function connect(route: NonNullable<Run["reconnect"]>): Promise<Store> {
+  if (route !== "npm") return connectPlain(system === "etcd" ? "etcd" : "carillon", route.plain, value);
   if (system === "etcd") {
     const client = new (await import("etcd3")).Etcd3({ hosts });
-    return { put: (key) => client.put(key).value(value).exec(), get: (key) => client.get(key).buffer() };
+    return {
+      put: (key) => client.put(key).value(value).exec(),
+      get: (key) => client.get(key).buffer(),
+      close: () => client.close(),
+    };
   }
   if (system === "nats") {
     const connection = await (await import("nats")).connect({ servers: hosts });
     const bucket = await connection.jetstream().views.kv("bench");
-    return { put: (key) => bucket.put(key, value), get: async (key) => (await bucket.get(key))?.value };
+    return {
+      put: (key) => bucket.put(key, value),
+      get: async (key) => (await bucket.get(key))?.value,
+      close: () => connection.close(),
+    };
   }
-  const { kv } = await open(hosts.map((host) => `http://${host}`));
+  const { open }: typeof source = library ? await import(library) : source;
+  const client = await open(hosts.map((host) => `http://${host}`));
+  const { kv } = client;
   return {
     put: (key, timeoutMs) => timeoutMs === undefined ? kv.put(key, value) : kv.put(key, value, { timeoutMs }),
     get: async (key) => (await kv.get(key))?.bytes(),
+    close: () => client.close(),
   };
 }
 
@@ -65,22 +85,26 @@ async function measure(store: Store, { operation, forMs, load }: Run): Promise<R
   const endsAt = startedAt + forMs;
   let isOver = false;
   let open = 0;
+  const sampleEvery = "calls" in load && load.calls === 1 ? 1 : 8;
   const done = (calledAt: number): void => {
-    if (!isOver && counts.done++ % 8 === 0) latencies.push(performance.now() - calledAt);
+    if (!isOver && counts.done++ % sampleEvery === 0) latencies.push(performance.now() - calledAt);
   };
   if ("calls" in load) {
     await Promise.all(Array.from({ length: load.calls }, async () => {
       for (let now = startedAt; now < endsAt; now = performance.now()) {
         counts.offered++;
         if (operation === "put") await store.put(anyKey());
-        else if ((await store.get(anyKey()))?.byteLength !== value.byteLength) {
+        else if ((await store.get?.(anyKey()))?.byteLength !== value.byteLength) {
           throw new Error("Cannot find a value");
         }
         done(now);
+        if (load.everyMs === undefined) continue;
+        const dueAt = startedAt + counts.offered * load.everyMs / load.calls;
+        await new Promise((resolve) => setTimeout(resolve, Math.max(0, dueAt - performance.now())));
       }
     }));
   } else {
-    const failed = (error: CarillonError): void => {
+    const failed = (error: source.CarillonError): void => {
       open--;
       if (!isOver) counts[error.code === "overloaded" ? "refused" : "failed"]++;
     };
@@ -112,13 +136,18 @@ async function measure(store: Store, { operation, forMs, load }: Run): Promise<R
   };
 }
 
-const store = await connect();
+let store = await connect(system === "bare" ? { plain: hosts } : "npm");
 const unwritten = [...keys];
 await Promise.all(Array.from({ length: 64 }, async () => {
   while (unwritten.length > 0) await store.put(unwritten.pop()!);
 }));
 console.log("{}");
 for await (const line of createInterface({ input: process.stdin })) {
-  console.log(JSON.stringify(await measure(store, JSON.parse(line) as Run)));
+  const run = JSON.parse(line) as Run;
+  if (run.reconnect !== undefined) {
+    await store.close();
+    store = await connect(run.reconnect);
+  }
+  console.log(JSON.stringify(await measure(store, run)));
 }
 process.exit(0);

@@ -50,6 +50,19 @@ export function template(work: Work, authority: string, isTls = false): Template
   return work.transport === "h1" ? http1Template(shape, authority) : http2Template(shape, authority, isTls);
 }
 
+/** A put as an HTTP/2 library takes it. */
+export function plainPut(
+  dialect: "carillon" | "etcd",
+  key: string,
+  value: Buffer,
+): { headers: Record<string, string>; body: Buffer } {
+  const shape = dialect === "etcd" ? etcdGrpc("put", value, key) : carillonPut(value, key);
+  return {
+    headers: { ":method": shape.method, ":path": shape.path, ...Object.fromEntries(headersOf(shape)) },
+    body: shape.body,
+  };
+}
+
 interface Shape {
   readonly method: "GET" | "PUT" | "POST";
   readonly path: string;
@@ -59,12 +72,15 @@ interface Shape {
   encodeKey(key: number): string;
 }
 
+const binary = [["content-type", "application/octet-stream"]] as const;
+
 function describe(work: Work): Shape {
   const value = valueOf(work.valueBytes);
-  const binary = [["content-type", "application/octet-stream"]] as const;
   const empty = Buffer.alloc(0);
   if (work.dialect === "etcd") {
-    return work.transport === "h2" ? etcdGrpc(work.operation, value) : etcdJson(work.operation, value);
+    return work.transport === "h2"
+      ? etcdGrpc(work.operation, value, keyText(0))
+      : etcdJson(work.operation, value);
   }
   if (work.dialect === "echo") {
     return { method: "POST", path: "/echo", headers: binary, body: value, encodeKey: keyText };
@@ -72,13 +88,7 @@ function describe(work: Work): Shape {
   switch (work.operation) {
     case "put":
     case "insert":
-      return {
-        method: "PUT",
-        path: `/v1/kv/${keyText(0)}`,
-        headers: binary,
-        body: value,
-        encodeKey: keyText,
-      };
+      return carillonPut(value, keyText(0));
     case "get":
       return { method: "GET", path: `/v1/kv/${keyText(0)}`, headers: [], body: empty, encodeKey: keyText };
     case "append":
@@ -100,6 +110,10 @@ function describe(work: Work): Shape {
     default:
       throw new Error(`Cannot build a request: carillon has no "${work.operation}"`);
   }
+}
+
+function carillonPut(value: Buffer, key: string): Shape {
+  return { method: "PUT", path: `/v1/kv/${key}`, headers: binary, body: value, encodeKey: keyText };
 }
 
 /** Encodes a CBOR byte string (RFC 8949). */
@@ -128,8 +142,8 @@ function etcdJson(operation: Operation, value: Buffer): Shape {
  * PutRequest { key = 1, value = 2 }, RangeRequest { key = 1 } or TxnRequest { success = 2 } behind gRPC's
  * five-byte prefix. etcd has no logs: a record is a key of its own.
  */
-function etcdGrpc(operation: Operation, value: Buffer): Shape {
-  const [method, message] = etcdMessage(operation, value);
+function etcdGrpc(operation: Operation, value: Buffer, key: string): Shape {
+  const [method, message] = etcdMessage(operation, value, key);
   const prefix = Buffer.alloc(5);
   prefix.writeUInt32BE(message.length, 1);
   return {
@@ -141,13 +155,17 @@ function etcdGrpc(operation: Operation, value: Buffer): Shape {
   };
 }
 
-function etcdMessage(operation: Operation, value: Buffer): readonly [method: string, message: Buffer] {
+function etcdMessage(
+  operation: Operation,
+  value: Buffer,
+  key: string,
+): readonly [method: string, message: Buffer] {
   const put = (key: string) => Buffer.concat([field(1, Buffer.from(key)), field(2, value)]);
   switch (operation) {
     case "get":
-      return ["Range", field(1, Buffer.from(keyText(0)))];
+      return ["Range", field(1, Buffer.from(key))];
     case "append":
-      return ["Put", put(`log/${keyText(0)}`)];
+      return ["Put", put(`log/${key}`)];
     case "appendMany":
       return [
         "Txn",
@@ -155,12 +173,12 @@ function etcdMessage(operation: Operation, value: Buffer): readonly [method: str
         Buffer.concat(
           Array.from(
             { length: batchRecords },
-            (_, index) => field(2, field(2, put(`log/${keyText(0)}/${index}`))),
+            (_, index) => field(2, field(2, put(`log/${key}/${index}`))),
           ),
         ),
       ];
     default:
-      return ["Put", put(keyText(0))];
+      return ["Put", put(key)];
   }
 }
 

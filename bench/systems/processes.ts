@@ -34,15 +34,35 @@ export function cpuSeconds(pids: readonly number[]): number {
 
 /** Returns a function that gives the CPU seconds of a process since this call, in nanosecond steps instead of 10 ms. */
 export function cpuMeter(pid: number): () => number {
-  const before = threadSeconds(pid);
-  return () => sum([...threadSeconds(pid)].map(([thread, seconds]) => seconds - (before.get(thread) ?? 0)));
+  return threadMeter(pid, "schedstat", (text) => parseInt(text) / 1e9);
 }
 
-function threadSeconds(pid: number): Map<string, number> {
+/** Returns a function that gives the context switches of a process since this call, voluntary or not. */
+export function switchMeter(pid: number): () => number {
+  return threadMeter(
+    pid,
+    "status",
+    (text) => sum([...text.matchAll(/ctxt_switches:\s+(\d+)/g)].map((match) => Number(match[1]))),
+  );
+}
+
+/** Returns a function that gives the packets on this network namespace's loopback since this call. */
+export function packetMeter(): () => number {
+  const packets = (): number => Number(/\blo: *\d+ +(\d+)/.exec(readFileSync("/proc/net/dev", "latin1"))![1]);
+  const before = packets();
+  return () => packets() - before;
+}
+
+function threadMeter(pid: number, file: string, parse: (text: string) => number): () => number {
+  const before = byThread(pid, file, parse);
+  return () => sum([...byThread(pid, file, parse)].map(([thread, now]) => now - (before.get(thread) ?? 0)));
+}
+
+function byThread(pid: number, file: string, parse: (text: string) => number): Map<string, number> {
   return new Map(
     readdirSync(`/proc/${pid}/task`).flatMap((thread) => {
       try {
-        return [[thread, parseInt(readFileSync(`/proc/${pid}/task/${thread}/schedstat`, "latin1")) / 1e9]];
+        return [[thread, parse(readFileSync(`/proc/${pid}/task/${thread}/${file}`, "latin1"))]];
       } catch (error) {
         // The thread has ended.
         if (["ENOENT", "ESRCH"].includes((error as { code: string }).code)) return [];
