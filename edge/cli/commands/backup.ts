@@ -116,7 +116,7 @@ export const backupCommands: readonly Command[] = [
       },
       {
         name: "dry-run",
-        help: "verify the backup and show the changes of the layout, without changing anything",
+        help: "verify the backup and only show the changes of the layout, quotas and credentials",
       },
     ],
     client: true,

@@ -150,7 +150,7 @@ async function memberWarnings(
   const disk = await runtime.openDisk(data);
   if (await readSaved(disk, runtime.crc32) !== null) {
     return [
-      "this cluster has been reconfigured at runtime, so its stored nodes, keys and groups override the file: " +
+      "this cluster has a stored configuration, whose nodes, keys and groups override the file: " +
       'see them with "carillon config export"',
     ];
   }
