@@ -3,6 +3,7 @@
  * messages, with the public key or with a member's own key. These rules must hold:
  * - A sender that does not know the public key gets no response, and a response is shorter than the message.
  * - Nothing is agreed on that a member did not write, and each INIT is agreed on once.
+ * - Only a removed node is told that it is, and a node believes that only from its peer.
  * - The number of waiting handshakes is bounded.
  */
 import type { Millis } from "../../../core/ids.ts";
@@ -18,6 +19,7 @@ import {
   parseHandshake,
   writeCookie,
   writeInit,
+  writeRemoved,
   writeResponse,
 } from "../../../edge/network/link/udp/messages.ts";
 import type { Address } from "../../../edge/network/link/udp/address.ts";
@@ -29,6 +31,7 @@ import type { Target } from "./target.ts";
 
 const stepsMax = 150;
 const waitingMax = 3;
+const removedNode = 3;
 const places: readonly Address[] = [1, 2, 3].map((at) => ({ host: `10.${at}.0.1`, port: at }));
 const key = macKey(cryptography, keyOf(2).publicKey);
 const told = (init: Uint8Array): string => Buffer.from(init.subarray(0, -macBytes)).toString("latin1");
@@ -54,7 +57,7 @@ class Story {
 
   constructor() {
     this.#responder = new Responder({
-      identity: { self: 2, cluster, roster, keys: [keyOf(2)] },
+      identity: { self: 2, cluster, roster, keys: [keyOf(2)], hasLeft: (node) => node === removedNode },
       cryptography,
       random: chance(20),
       now: 0,
@@ -157,6 +160,9 @@ class Story {
     if (answer.bytes.byteLength >= bytes.byteLength) throw new Error("it answers with as much as it got");
     this.#answers.push(answer.bytes);
     const kind = parseHandshake(answer.bytes)?.kind;
+    if (kind === "removed" && message.from !== removedNode) {
+      throw new Error(`it tells node ${message.from} that it was removed`);
+    }
     if (kind !== "response") return;
     const agreements = this.#written.get(told(bytes));
     if (agreements === undefined) throw new Error("it agrees with what no member has written");
@@ -174,6 +180,11 @@ class Story {
       this.#attempt.onCookie(message, this.#now);
       if (this.#cookies < 4) this.#cookies++;
       this.#take();
+    } else if (message.kind === "removed") {
+      const isGenuine = this.#responses.some((response) => sameBytes(response, bytes));
+      if (this.#attempt.isFromPeer(message) !== isGenuine) {
+        throw new Error(isGenuine ? "it ignores its removal" : "it believes a forged removal");
+      }
     } else if (message.kind === "response" && this.#attempt.onResponse(message, this.#now) !== null) {
       if (!this.#responses.some((response) => sameBytes(response, bytes))) {
         throw new Error("it takes for an answer what nobody said");
@@ -182,9 +193,9 @@ class Story {
     }
   }
 
-  /** An INIT of a member, listed or not, with any content. */
+  /** An INIT of a member or of a removed node, with any content. */
   #ofMember(tape: Tape): Uint8Array {
-    const from = tape.below(4) === 0 ? 3 : 1;
+    const from = tape.below(4) === 0 ? removedNode : 1;
     const connectionId = this.#random(8);
     const handshake = new Handshake({
       cryptography,
@@ -202,7 +213,7 @@ class Story {
     return init;
   }
 
-  /** A response from a node that has the responder's key, with any content. */
+  /** A removal, and a response with any content, from a node that has the responder's key. */
   #ofResponder(tape: Tape): void {
     const init = parseHandshake(tape.pick(this.#inits));
     if (init?.kind !== "init") return;
@@ -223,7 +234,10 @@ class Story {
       init.connectionId,
       tape.below(4) === 0 ? tape.rest(tape.byte()) : response,
     );
-    this.#responses.push(bytes);
+    const removal = writeRemoved(cryptography, payload.responseKey, init.connectionId);
+    this.#responses.push(bytes, removal);
+    this.#hear(removal);
+    this.#hear(tape.damaged(removal, bytes));
     this.#hear(bytes);
   }
 }
