@@ -94,7 +94,7 @@ export async function connectFromHere(
   const pem = ca === undefined
     ? ca
     : await (await import("./security/tls/load.ts")).loadAuthorities(ca, "the option ca");
-  const { send, pass, close } = await newHttpClient((url) => !here.test(url), pem, on);
+  const { send, pass, close, newController } = await newHttpClient((url) => !here.test(url), pem, on);
   const onClose = async (): Promise<void> => {
     await close();
     await options.onClose?.();
@@ -112,6 +112,7 @@ export async function connectFromHere(
     {
       platform: on,
       waitsForRate,
+      ...!("send" in options) && { newController },
       isObserved: () => options.send !== undefined || usesWrappedFetch(),
     },
   );

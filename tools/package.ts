@@ -41,8 +41,7 @@ const leftOut: Bun.BunPlugin = {
 const onlyAgent: Bun.BunPlugin = {
   name: "only undici's Agent",
   setup(build): void {
-    const contents = `exports.Agent = require("./lib/dispatcher/agent");
-require("./lib/dispatcher/dispatcher").prototype.request = require("./lib/api/api-request");`;
+    const contents = 'exports.Agent = require("./lib/dispatcher/agent");';
     build.onLoad({ filter: /[\\/]undici[\\/]index\.js$/ }, () => ({ contents, loader: "js" }));
   },
 };

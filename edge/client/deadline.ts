@@ -13,7 +13,8 @@ export function graceFor(ms: number, share: number = 1): number {
 /** One signal that aborts when the caller cancels, the client closes, or the timeout expires. */
 export class Deadline {
   readonly clock: Timers;
-  readonly #controller = new AbortController();
+  readonly newController: () => AbortController;
+  readonly #controller: AbortController;
   readonly #caller: AbortSignal | undefined;
   readonly #client: Closing;
   readonly #onCancel = (): void => this.#end("cancelled", this.#caller?.reason);
@@ -24,8 +25,16 @@ export class Deadline {
   /** Why the signal aborted; null until then. */
   ended: "timeout" | "cancelled" | "closed" | null = null;
 
-  constructor(clock: Timers, caller: AbortSignal | undefined, client: Closing, ms: number) {
+  constructor(
+    clock: Timers,
+    caller: AbortSignal | undefined,
+    client: Closing,
+    ms: number,
+    newController: () => AbortController = () => new AbortController(),
+  ) {
     this.clock = clock;
+    this.newController = newController;
+    this.#controller = newController();
     this.ms = ms;
     this.#caller = caller;
     this.#client = client;
@@ -75,13 +84,14 @@ export class Deadline {
  */
 export class Share {
   readonly ms: number;
-  readonly #controller = new AbortController();
+  readonly #controller: AbortController;
   readonly #cancel: () => void;
   /** Whether the node has used up its time. */
   over = false;
 
   /** `waitMs`: the long-poll part of the timeout, which every node gets in full. */
   constructor(deadline: Deadline, nodes: number, waitMs = 0) {
+    this.#controller = deadline.newController();
     this.ms = waitMs + Math.ceil((deadline.ms - waitMs) / nodes);
     const end = (): void => this.#controller.abort(deadline.reason);
     this.#cancel = deadline.clock.after(this.ms + graceFor(this.ms, 1 / nodes), () => {

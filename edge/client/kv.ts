@@ -403,12 +403,13 @@ class RemoteKv implements PurgingKv {
       request: () => ({
         method: "PUT",
         path: pathOf(binary),
-        headers: {
-          ...condition,
-          ...typeHeader(content),
-          ...ttlMs !== undefined && headersOf({ ttlMs }),
-          ...wantsCurrent,
-        },
+        headers: Object.assign(
+          {},
+          condition,
+          typeHeader(content),
+          ttlMs === undefined ? null : headersOf({ ttlMs }),
+          wantsCurrent,
+        ),
         body: content.bytes,
         expected: [412],
       }),
@@ -432,7 +433,8 @@ function subjectOfRange({ prefix, start }: CountOptions): { readonly lane: strin
 /** A key that is not UTF-8, or is "." or "..", cannot be a path segment, so it is sent as base64url in the query. */
 function pathOf(binary: string): string {
   const text = binaryText(binary);
-  const faithful = text !== "." && text !== ".." && binaryString(new TextEncoder().encode(text)) === binary;
+  const faithful = text !== "." && text !== ".." &&
+    (text === binary || binaryString(new TextEncoder().encode(text)) === binary);
   return faithful ? `/v1/kv/${encodeURIComponent(text)}` : `/v1/kv?key64=${toBase64Url(binaryBytes(binary))}`;
 }
 
@@ -467,7 +469,7 @@ function writeResult(result: Document): WriteResult {
 
 function writeReply(reply: FullAnswer): WriteResult {
   if (reply.status === 412) return refusedResult(resultIn(reply));
-  return writeResult({ ...headIn(reply), version: versionOf(reply), expiresAtMs: expiryOf(reply) });
+  return writeResult({ version: versionOf(reply), expiresAtMs: expiryOf(reply), ...headIn(reply) });
 }
 
 function refusedResult(result: Document): Refused {

@@ -97,6 +97,7 @@ export interface Path {
   readonly isObserved?: () => boolean;
   /** See `TransportOptions`. */
   readonly waitsForRate?: boolean;
+  readonly newController?: (() => AbortController) | undefined;
 }
 
 /**
@@ -131,6 +132,7 @@ export function connectWith(
     platform: globalPlatform,
     isObserved,
     waitsForRate: false,
+    newController: undefined,
     ...path,
   });
 }
@@ -172,6 +174,7 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Extens
       discover,
       backOff,
       waitsForRate: path.waitsForRate,
+      newController: path.newController,
     });
     const calls: Calls = {
       callers: transport,

@@ -301,7 +301,8 @@ export class Scheduler {
     call.dueAt = Infinity;
     const timeoutMs = leftMs(call, this.#clock.mono());
     const send = async (): Promise<unknown> => {
-      const request = { ...operation.request(), ...operation.settings, timeoutMs };
+      // On Node 20, adding fields after a spread creates new hidden classes each time.
+      const request = Object.assign({}, operation.request(), operation.settings, { timeoutMs });
       const reply = await this.#options.request(request, this.#attemptsOf(call, this.#firstNode(call)));
       this.#resultSizes.add(operation, reply.bytes.byteLength);
       try {

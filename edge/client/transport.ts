@@ -17,7 +17,7 @@ import {
 } from "../requests/failure.ts";
 import { forNode } from "../requests/next_hop.ts";
 import { inWorkerd } from "../requests/platform.ts";
-import type { Answer, Pass, Send } from "../requests/send.ts";
+import { type Answer, type Pass, type Send, withHeaders } from "../requests/send.ts";
 import type { Platform, Timers } from "../util/timer.ts";
 import { warnOnce } from "../util/warnings.ts";
 import { untilAborted } from "./abandoning.ts";
@@ -65,6 +65,8 @@ export interface TransportOptions {
   readonly backOff?: boolean;
   /** A call that exceeds its credential's rate waits, until its timeout, instead of failing. */
   readonly waitsForRate?: boolean;
+  /** See `HttpClient`. */
+  readonly newController?: (() => AbortController) | undefined;
 }
 
 export interface Stream extends Answer {
@@ -103,6 +105,7 @@ export class Transport {
   readonly #nodes: Nodes;
   readonly #sendPublic: Send;
   readonly #pass: Pass;
+  readonly #newController: TransportOptions["newController"];
   readonly #token: string | null;
   readonly #tokenFunction: TokenFunction | null;
   readonly #mayShare: () => boolean;
@@ -133,6 +136,7 @@ export class Transport {
       discover = false,
       backOff = false,
       waitsForRate,
+      newController,
     }: TransportOptions,
   ) {
     this.platform = platform;
@@ -140,6 +144,7 @@ export class Transport {
     const nodes = this.#nodes = new Nodes(platform, urls, waitsForRate);
     this.#sendPublic = send;
     this.#pass = pass;
+    this.#newController = newController;
     this.#token = typeof token === "function" ? null : token;
     this.#tokenFunction = typeof token === "function" ? token : null;
     this.#mayShare = mayShare ?? (() => false);
@@ -260,16 +265,13 @@ export class Transport {
   }
 
   #sendFor({ token = this.#token }: CallSettings): Send {
-    const send = this.#sendPublic;
-    if (token === null) return send;
-    return (url, outgoing) =>
-      send(url, { ...outgoing, headers: { ...outgoing.headers, authorization: `Bearer ${token}` } });
+    return withHeaders(this.#sendPublic, token === null ? undefined : { authorization: `Bearer ${token}` });
   }
 
   async #request(call: Call, attempts: Attempts | null): Promise<FullAnswer> {
     const timeoutMs = timeoutOf(call) +
       (call.waitMs === undefined ? 0 : checkDuration(call.waitMs, "waitMs"));
-    const deadline = new Deadline(this.clock, call.signal, this.#closing, timeoutMs);
+    const deadline = new Deadline(this.clock, call.signal, this.#closing, timeoutMs, this.#newController);
     try {
       return await this.#exchange(sendingOf(call), deadline, attempts, async (attempt) => {
         const answer = await this.#ask(attempt, call, deadline);
@@ -277,8 +279,9 @@ export class Transport {
         if (answer.status >= 300 && !call.expected?.includes(answer.status)) {
           throw failureOf(answer, bytes, writes(call));
         }
-        if (answer.header("carillon-position") === null) throw foreign(attempt.node.url, writes(call));
-        this.#nodes.seen.add(answer.header("carillon-position"));
+        const position = answer.header("carillon-position");
+        if (position === null) throw foreign(attempt.node.url, writes(call));
+        this.#nodes.seen.add(position);
         if (answer.status < 300 && writes(call)) effectsOf(call)?.add();
         return { status: answer.status, bytes, header: (name) => answer.header(name) };
       });
@@ -464,12 +467,8 @@ export class Transport {
     const { signal, ms } = share ?? deadline;
     const cancelPing = this.#pingBefore(node, ms, waitMs);
     try {
-      const answer = await this.#sendFor(call)(`${url}${path}`, {
-        method,
-        headers,
-        signal,
-        ...(body === undefined ? {} : { body }),
-      });
+      const outgoing = body === undefined ? { method, headers, signal } : { method, headers, signal, body };
+      const answer = await this.#sendFor(call)(`${url}${path}`, outgoing);
       this.#nodes.responded(node);
       this.#routes?.learn(answer);
       if (answer.header("carillon-via") !== null) attempt.source = "cluster";

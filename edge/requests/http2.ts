@@ -28,7 +28,7 @@ export function withHttp2(
 ): HttpClient {
   const origins = new Map<string, Origin>();
   return {
-    pass: client.pass,
+    ...client,
     send(url, outgoing) {
       if (isLongLived(url, outgoing)) return client.send(url, outgoing);
       const name = url.slice(0, url.indexOf("/", "https://".length));
@@ -62,7 +62,8 @@ class Origin {
 
   send(url: string, outgoing: Outgoing): Promise<Answer> {
     const session = this.#sessions.at(-1);
-    return session?.hasRoom ? session.send(url, outgoing) : this.#sendByHttp1(url, outgoing);
+    if (session?.hasRoom) return session.send(url, outgoing);
+    return url.endsWith("/v1/batch") ? this.#batchByHttp1(url, outgoing) : this.#http1(url, outgoing);
   }
 
   close(): void {
@@ -72,9 +73,9 @@ class Origin {
   }
 
   /** Earlier releases, which have no batches, reset streams on Node when large responses overlap. */
-  async #sendByHttp1(url: string, outgoing: Outgoing): Promise<Answer> {
+  async #batchByHttp1(url: string, outgoing: Outgoing): Promise<Answer> {
     const answer = await this.#http1(url, outgoing);
-    if (answer.status === 200 && url.endsWith("/v1/batch")) this.#upgrade(url);
+    if (answer.status === 200) this.#upgrade(url);
     return answer;
   }
 

@@ -15,6 +15,8 @@ export type Pass = (url: string, outgoing: Outgoing) => Promise<Response>;
 export interface HttpClient {
   readonly send: Send;
   readonly pass: Pass;
+  /** Gives cheaper signals than the platform's, which only this client accepts. */
+  readonly newController?: () => AbortController;
   /** Call this once all requests have ended. */
   close(): Promise<void>;
 }
@@ -28,7 +30,7 @@ export function withHeaders<T>(
   headers: Outgoing["headers"] | undefined,
 ): (url: string, outgoing: Outgoing) => T {
   if (headers === undefined) return send;
-  return (url, outgoing) => send(url, { ...outgoing, headers: { ...outgoing.headers, ...headers } });
+  return (url, outgoing) => send(url, { ...outgoing, headers: Object.assign({}, outgoing.headers, headers) });
 }
 
 /** Whether the request is a stream or a long poll. */

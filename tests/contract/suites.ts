@@ -4,6 +4,7 @@ import { addresses } from "./addresses.ts";
 import { carillon } from "./carillon.ts";
 import { http2Upgrade } from "./http2_upgrade.ts";
 import { httpClients } from "./http_clients.ts";
+import { httpResponses } from "./http_responses.ts";
 import { client } from "./client.ts";
 import { clock } from "./clock.ts";
 import { core } from "./core.ts";
@@ -57,6 +58,7 @@ export const suites: readonly Suite[] = [
   once,
   jobs,
   httpClients,
+  httpResponses,
   http2Upgrade,
   gateways,
   lengths,
