@@ -9,40 +9,46 @@ import { builtCommand } from "../tests/harness/real_cluster.ts";
 import { childCommand } from "./command/child.ts";
 import { flag, parseCommand, usageError } from "./command/flags.ts";
 import { settingsOf } from "./evaluation/experiment.ts";
-import { experiments } from "./evaluation/experiments.ts";
-import { manualFolder, writePages } from "./evaluation/page.ts";
+import { experiments, soaks } from "./evaluation/experiments.ts";
+import { benchFolder, manualFolder, writePages, writeSoaks, type Written } from "./evaluation/page.ts";
 import { saveRun } from "./evaluation/runs.ts";
 import { machine, progress } from "./report/results.ts";
 import { enterNamespace, loopbackMtu } from "./systems/namespace.ts";
 import { coreMeter, onExit, scratchDirectory, syncDisk } from "./systems/processes.ts";
+import { bullmq } from "./systems/redis.ts";
 
+const all = [...experiments, ...soaks];
 const options = parseCommand(
   {
     command: "npm run evaluate --",
     summary:
-      "Compares Carillon with other systems, and repeats the experiments of the Multi-Ring Paxos paper. Takes over an hour without --quick.",
+      "Compares Carillon with other systems, and repeats the experiments of the Multi-Ring Paxos paper. Takes about 40 minutes without --quick.",
     args: process.argv.slice(2),
   },
   {
     quick: flag.quick,
     only: flag.choices(
-      experiments.map(({ name }) => name),
+      all.map(({ name }) => name),
       "experiments",
-      experiments.flatMap(({ name, isOptional }) => isOptional ? [] : name).join(","),
+      experiments.map(({ name }) => name).join(","),
     ),
     rounds: flag.count("rounds of each measurement", 3, 1),
     scale: flag.number("multiplies durations and the sizes of data sets", 1),
     page: flag.toggle("run nothing, and write the pages from the saved results"),
-    out: flag.path("where the pages and their data are written (default: docs/reference)"),
+    out: flag.path(
+      "where the pages and their data are written (default: docs/reference, and bench for soak tests)",
+    ),
     dir: flag.directory,
     "host-network": flag.hostNetwork,
     child: flag.internal,
   },
   `Needs Linux and an idle machine. Other systems are started on loopback, and left out if they are missing:
 apt-get install etcd-server nats-server mariadb-server zookeeper
+${bullmq.install}
 An experiment that fails or is not selected keeps its saved results. The exit code is 1 if one failed.`,
 );
 const out = options.out ?? manualFolder;
+const soaksOut = options.out ?? benchFolder;
 if (options.scale === 0) usageError("--scale needs a number above 0");
 if (options.rounds === 0) usageError("--rounds needs a number above 0");
 
@@ -78,11 +84,19 @@ async function measure(name: string): Promise<never> {
   const [{ busy }, startedAt] = [cores(), performance.now()];
   const elapsed = (): number => Math.round((performance.now() - startedAt) / 1_000);
   const say = (line: string): void => progress(`  ${String(elapsed()).padStart(4)} s  ${line}`);
-  const data = await experiments.find((one) => one.name === name)!.measure(
+  const experiment = all.find((one) => one.name === name)!;
+  const data = await experiment.measure(
     settingsOf({ quick, scale, rounds, dir, command, say }),
   );
   const date = new Date().toISOString().slice(0, 10);
-  saveRun(out, name, { date, ...conditions, busy, stolen: cores().stolen, seconds: elapsed(), data });
+  saveRun(soaks.includes(experiment) ? soaksOut : out, name, {
+    date,
+    ...conditions,
+    busy,
+    stolen: cores().stolen,
+    seconds: elapsed(),
+    data,
+  });
   // The clients of other systems leave timers behind.
   return process.exit(0);
 }
@@ -117,8 +131,12 @@ async function runChild(name: string, limitSeconds: number): Promise<string | nu
   return isLate ? `it did not finish within ${limitSeconds} s` : `it exited with ${code ?? signal}`;
 }
 
+function write(): Written[] {
+  return [writePages(out, experiments), writeSoaks(soaksOut, soaks)];
+}
+
 async function main(): Promise<void> {
-  const selected = options.page ? [] : experiments.filter(({ name }) => options.only.includes(name));
+  const selected = options.page ? [] : all.filter(({ name }) => options.only.includes(name));
   if (selected.length > 0) {
     progress("Building dist/carillon, unless it is up to date");
     builtCommand();
@@ -134,10 +152,11 @@ async function main(): Promise<void> {
       progress(`${name} failed: ${failure}. Its earlier results, if any, are kept.`);
     }
     // An interrupted run leaves pages that match the data.
-    writePages(out, experiments);
+    write();
   }
-  const { paths, problems } = writePages(out, experiments);
-  console.log(`Wrote ${paths.join(" and ")}`);
+  const written = write();
+  const problems = written.flatMap(({ problems }) => problems);
+  console.log(`Wrote ${written.flatMap(({ paths }) => paths).join(", ")}`);
   for (const problem of problems) console.error(problem);
   if (problems.length > 0) process.exitCode = 1;
   if (failed.length === 0) return;

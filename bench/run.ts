@@ -12,7 +12,7 @@ Cases:
 ${columns(Object.entries(cases))}
 
 The default case is ${defaultCase}. For the flags of a case: npm run bench -- ${defaultCase} --help
-Run npm run build first to measure the binary. Methods and results are in docs/reference/performance.md.`);
+Run npm run build first to measure the binary. Methods and results are in bench/README.md.`);
 } else {
   const name = first === undefined || first.startsWith("-") ? defaultCase : first;
   if (!Object.hasOwn(cases, name)) {

@@ -28,7 +28,7 @@ import {
 import { ratios, verdict } from "./verdict.ts";
 
 const [smallest, largest] = [512, 32_768];
-const sizes = [smallest, 2_048, 8_192, largest];
+const sizes = [smallest, largest];
 const durabilities = ["memory", "async", "sync"] as const;
 const modes = durabilities.flatMap((durability) =>
   (["ring", "star"] as const).map((shape) => ({ durability, shape }))
@@ -64,7 +64,7 @@ interface Data {
 export const baseline: Experiment<Data> = {
   name: "baseline",
   title: "Baseline",
-  seconds: { full: 280, quick: 60 },
+  seconds: { full: 165, quick: 60 },
   paper:
     `One ring of three processes orders values of 512 B to 32 KB for ten clients each, without batching. Large values fill the
 network, the coordinator's CPU limits small ones, and latency depends on whether writes are synced.`,

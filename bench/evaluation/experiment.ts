@@ -9,8 +9,6 @@ export interface Experiment<Data> {
   readonly title: string;
   /** The usual duration on two idle cores. */
   readonly seconds: { readonly full: number; readonly quick: number };
-  /** Runs only if `--only` names it. */
-  readonly isOptional?: boolean;
   /** What the paper did and found, if it has this experiment. The others are on the performance page. */
   readonly paper?: string;
   readonly method: string;

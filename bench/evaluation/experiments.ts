@@ -1,9 +1,10 @@
-/** The experiments, in the order of the pages. */
+/** The experiments, in the order of the pages. Those that the performance page draws on run first. */
 import { baseline } from "./baseline.ts";
 import type { Experiment } from "./experiment.ts";
 import { failover } from "./failover.ts";
 import { horizontal } from "./horizontal.ts";
 import { hotKeys } from "./hot_keys.ts";
+import { jobs } from "./jobs.ts";
 import { log } from "./log.ts";
 import { lossy } from "./lossy.ts";
 import { oneCaller } from "./one_caller.ts";
@@ -19,18 +20,20 @@ import { ycsb } from "./ycsb.ts";
 export const experiments: readonly Experiment<unknown>[] = [
   oneCaller,
   servers,
+  jobs,
   tail,
   regionalLatency,
   reads,
   failover,
   lossy,
   hotKeys,
-  soak,
-  acceleratedSoak,
-  baseline,
   ycsb,
   log,
+  baseline,
   vertical,
   horizontal,
   recovery,
 ];
+
+/** They take an hour each, so they run only when named, and have a page of their own. */
+export const soaks: readonly Experiment<unknown>[] = [soak, acceleratedSoak];

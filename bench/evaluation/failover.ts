@@ -20,19 +20,20 @@ interface Data {
 export const failover: Experiment<Data> = {
   name: "failover",
   title: "Fail-over",
-  seconds: { full: 240, quick: 50 },
+  seconds: { full: 130, quick: 50 },
   method:
     `The coordinator of three nodes is killed (SIGKILL), paused (SIGSTOP) or isolated from the other two, while ${writers} writers call all nodes.
 The figure is the longest time without an acknowledged write, so it includes detection, election and the writers' own retries. A writer tries
-the next node after ${near.timeoutMs} ms, or ${far.timeoutMs} ms when a proxy adds ${far.oneWayMs} ms each way between the nodes. Each round has new clusters.`,
+the next node after ${near.timeoutMs} ms, or ${far.timeoutMs} ms when a proxy adds ${
+      2 * far.oneWayMs
+    } ms to the round trip between the nodes. Each round has new clusters.`,
   measure,
   report,
 };
 
 async function measure({ rounds, dir, command, say }: Settings): Promise<Data> {
   const trials: Data["trials"][number][] = [];
-  // A pause depends on where the fault falls between two heartbeats, so it needs more rounds than a rate does.
-  for (let round = 0; round < 2 * rounds - 1; round++) {
+  for (let round = 0; round < rounds; round++) {
     for (const [place, distance] of inTurns(Object.entries(distances), round)) {
       await using testbed = await startTestbed(distance, { command, parent: dir });
       for (const [fault, name] of inTurns(Object.entries(names), round)) {

@@ -2,16 +2,18 @@
 import { median } from "../report/statistics.ts";
 import { type Experiment, figure, ranged, type Report, rounds, type Settings, table } from "./experiment.ts";
 import { type Merge, regionalLayout, regionNames } from "./scaling/layouts.ts";
-import { crowding, perSecond, type Row, type Study, study } from "./scaling/study.ts";
+import { perSecond, type Row, type Study, study } from "./scaling/study.ts";
 import { ratios, type Verdict, verdict } from "./verdict.ts";
 
 const titles: Readonly<Record<Merge, string>> = { ts: "our merge", rr: "global ring" };
 const merges: readonly Merge[] = ["ts", "rr"];
+const crowding =
+  "The nodes of all regions share the cores and their caches. The table shows how busy they keep the machine.";
 
 export const horizontal: Experiment<Study> = {
   name: "horizontal",
   title: "Horizontal scaling",
-  seconds: { full: 200, quick: 45 },
+  seconds: { full: 135, quick: 45 },
   paper:
     `With a ring in each of one to four regions and a global ring, throughput grows almost linearly. More regions do not hurt local latency,
 except for the wait for the global ring.`,
@@ -19,11 +21,11 @@ except for the wait for the global ring.`,
     `Each region has three \`async\` nodes and a group, which gets ${perSecond} commands of 1 KB per second. Throughput grows linearly if more regions add nothing to the
 work of the busiest node. The regions are ${
       regionNames.join(", ")
-    }, with the approximate round trips between those cloud regions. Of the commands, 0, 1 or 10 % also
+    }, with the approximate round trips between those cloud regions. Of the commands, 0 or 10 % also
 address another region, each in turn; the rest are local appends, because here only logs merge the global ring. With **our merge** (\`ts\`), such a command is a transaction
 on a new key in each region, which only the two groups order. The paper's merge (\`rr\`, Δ = 20 ms, λ = 2 000) has no such transactions, so it is a
 message through a **global ring** of all nodes. This load favours our merge in one respect: its transactions do not conflict, whereas all cross-region
-messages do. [Many regions](performance.md#many-regions) has ten regions at a lighter load.`,
+messages do. [Many regions](../../bench/README.md#many-regions) has ten regions at a lighter load.`,
   measure,
   report,
 };
@@ -33,10 +35,10 @@ function measure(settings: Settings): Promise<Study> {
     merges.map((merge) => ({
       variant: titles[merge],
       layout: regionalLayout(regions, merge),
-      crossPercents: regions === 1 ? [0] : [10, 1, 0],
+      crossPercents: regions === 1 ? [0] : [10, 0],
     }))
   );
-  return study(settings, { leadMs: settings.ms(1, 0.8), measureMs: settings.ms(3, 1) }, plans);
+  return study(settings, { leadMs: settings.ms(1, 0.8), measureMs: settings.ms(2, 1) }, plans);
 }
 
 function report({ rows, measureMs }: Study): Report {
@@ -51,7 +53,7 @@ function report({ rows, measureMs }: Study): Report {
       values: ratios(one.cpu, many.cpu),
       bound: "≥",
       threshold: 0.8,
-      cause: crowding(one, many),
+      cause: crowding,
     });
   };
   const [one, crossing] = [of("ts")[0]!, of("ts").at(-1)!];
@@ -65,7 +67,7 @@ function report({ rows, measureMs }: Study): Report {
         values: crossing.localMs.map((ms, round) => Math.max(0, ms - one.localMs[round]!)),
         bound: "≤",
         threshold: 5,
-        cause: crowding(one, crossing),
+        cause: crowding,
       }),
     ],
     body: [
@@ -75,6 +77,7 @@ function report({ rows, measureMs }: Study): Report {
           "regions",
           "cross-region, %",
           "busiest node, % of a core",
+          "machine busy, %",
           "local p50 ms",
           "cross-region p50 ms",
         ],
@@ -82,6 +85,7 @@ function report({ rows, measureMs }: Study): Report {
           row.variant,
           ...[row.groups, row.crossPercent].map(String),
           ranged(row.cpu.map((cpu) => 100 * cpu)),
+          figure(100 * median(row.machine)),
           ranged(row.localMs),
           figure(median(row.crossMs)),
         ]),

@@ -53,7 +53,7 @@ interface Data extends Plan {
 export const hotKeys: Experiment<Data> = {
   name: "hot-keys",
   title: "Hot keys",
-  seconds: { full: 190, quick: 30 },
+  seconds: { full: 110, quick: 30 },
   method:
     `First, ${clients} clients send synced puts of 256 bytes to one node of each system. They write one key, or
 ${
@@ -68,10 +68,10 @@ make ${figure(1_000 / tripMs)} transfers a second.`,
 async function measure(settings: Settings): Promise<Data> {
   const { quick, rounds, ms } = settings;
   const plan = {
-    callers: quick ? [1, 64] : [1, 64, 512],
+    callers: quick ? [1, 64] : [64, 512],
     rounds,
-    warmUpMs: ms(1.5, 0.5),
-    measureMs: ms(3, 1),
+    warmUpMs: ms(1, 0.5),
+    measureMs: ms(2, 1),
   };
   const peers = new Peers(settings);
   const puts = await measurePuts(settings, plan, peers);

@@ -39,7 +39,7 @@ interface Data {
 export const lossy: Experiment<Data> = {
   name: "lossy",
   title: "Lossy paths",
-  seconds: { full: 290, quick: 40 },
+  seconds: { full: 180, quick: 40 },
   method:
     `Three nodes are ${roundTripMs} ms of round trip apart, and a relay below the IP stack drops packets at random in each direction.
 ${callers} callers send synced 1 KB puts to the coordinator or leader, so no system can exceed ${
@@ -52,12 +52,12 @@ with its default links on a host with CUBIC.`,
 };
 
 async function measure(settings: Settings): Promise<Data> {
-  const { quick, dir, command, ms, say } = settings;
+  const { dir, command, ms, say } = settings;
   const plan = {
-    losses: quick ? [0, 2] : [0, 0.5, 2],
+    losses: [0, 2],
     rounds: settings.rounds,
     warmUpMs: ms(4, 2),
-    measureMs: ms(4, 1.5),
+    measureMs: ms(3, 1.5),
   };
   const startEtcd: Start = (network) => startWideEtcd(network, dir);
   const systems: readonly (readonly [Peer, LossyPlan["tcp"], Start])[] = [

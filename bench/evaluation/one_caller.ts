@@ -36,7 +36,7 @@ interface Data extends Plan {
 export const oneCaller: Experiment<Data> = {
   name: "one-caller",
   title: "One caller",
-  seconds: { full: 180, quick: 45 },
+  seconds: { full: 175, quick: 45 },
   method:
     `A program on Node awaits one call after another, with 1 KB values. Three nodes of each system run throughout, and take turns of a second or less.
 Plain puts are requests of Node's own HTTP/2 client. The npm clients have all three URLs and their default options, and each turn has a new client.

@@ -1,7 +1,6 @@
-/** Writes the pages and their charts from the stored runs: the paper's experiments, and the generated parts of the performance page. */
+/** Writes the pages and their charts from the stored runs: the paper's experiments, the soak tests, and the generated parts of the performance page. */
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { sum } from "../report/statistics.ts";
 import { count } from "../report/table.ts";
 import { type Chart, type Experiment, ranged, type Report, table } from "./experiment.ts";
 import { type Comparison, promises } from "./peers.ts";
@@ -10,6 +9,8 @@ import type { Verdict } from "./verdict.ts";
 
 /** Where the manual has the two pages. */
 export const manualFolder: string = join(import.meta.dir, "../../docs/reference");
+
+export const benchFolder: string = join(import.meta.dir, "..");
 
 /** Above this, the page warns that the machine was not idle. */
 const busyMax = 0.3;
@@ -29,12 +30,7 @@ export interface Written {
 }
 
 export function writePages(out: string, experiments: readonly Experiment<unknown>[]): Written {
-  mkdirSync(join(out, folder), { recursive: true });
-  for (const file of readdirSync(join(out, folder))) {
-    const isChart = file.endsWith(".svg") && experiments.some(({ name }) => file.startsWith(`${name}-`));
-    if (isChart) rmSync(join(out, folder, file));
-  }
-  const sections = experiments.map((experiment) => load(out, experiment));
+  const sections = prepare(out, experiments);
   const on = (page: string): string[] =>
     sections.filter((section) => pageOf(section) === page).flatMap((section) => describe(out, section));
   const paths = [join(out, paperPage), join(out, usersPage)] as const;
@@ -47,6 +43,31 @@ export function writePages(out: string, experiments: readonly Experiment<unknown
   const written = readFileSync(existsSync(paths[1]) ? paths[1] : join(manualFolder, usersPage), "utf8");
   writeFileSync(paths[1], Object.entries(parts).reduce((text, part) => fill(text, ...part), written));
   return { paths, problems: sections.flatMap(({ problem }) => problem ?? []) };
+}
+
+/** Soak tests are run separately, so each names its own conditions. */
+export function writeSoaks(out: string, soaks: readonly Experiment<unknown>[]): Written {
+  const sections = prepare(out, soaks);
+  const path = join(out, "soaks.md");
+  const blocks = sections.flatMap((section) => [
+    ...describe(out, section),
+    ...runsOf([section]).map(({ version, machine }) => `Measured with version ${version}, on ${machine}.`),
+  ]);
+  const command = `\`npm run evaluate -- --only ${
+    soaks.map(({ name }) => name)
+  }\` repeats these tests, in an hour each.`;
+  writeFileSync(path, `${joined(["# Soak tests", generated, command, ...blocks])}\n`);
+  return { paths: [path], problems: sections.flatMap(({ problem }) => problem ?? []) };
+}
+
+/** Removes the old charts, and loads the saved runs. */
+function prepare(out: string, experiments: readonly Experiment<unknown>[]): Section[] {
+  mkdirSync(join(out, folder), { recursive: true });
+  for (const file of readdirSync(join(out, folder))) {
+    const isChart = file.endsWith(".svg") && experiments.some(({ name }) => file.startsWith(`${name}-`));
+    if (isChart) rmSync(join(out, folder, file));
+  }
+  return experiments.map((experiment) => load(out, experiment));
 }
 
 /** One unreadable file must not end a run of an hour. */
@@ -74,12 +95,15 @@ function fill(page: string, name: string, blocks: readonly string[]): string {
   return page.slice(0, from) + joined([begin, ...blocks, page.slice(to)]);
 }
 
+const generated = "<!-- Written by npm run evaluate. Its text is in bench/evaluation. -->";
+
 const introduction: readonly string[] = [
   "# The paper's experiments",
-  "<!-- Written by npm run evaluate. Its text is in bench/evaluation. -->",
+  generated,
   `This page repeats the experiments of *Building global and scalable systems with atomic multicast* (Benz, Marandi, Pedone, Garbinato; Middleware 2014).
 The paper used four 32-core servers and four EC2 regions. Here all nodes and clients share [one machine](${usersPage}#conditions), so trust ratios more than rates.
-A figure is the median of its rounds, followed by their range. Each finding of the paper is tested against a threshold that we chose.`,
+A figure is the median of its rounds, followed by their range. A ratio is taken within each round, so it can differ from the ratio of two medians.
+The paper states its findings in words; "taken as" is how we read each as a number.`,
   `[Performance](${usersPage}) says what an application can expect, and has the ratios to other systems.`,
 ];
 
@@ -144,9 +168,6 @@ function conditions(sections: readonly Section[]): string[] {
   const shared = Object.entries(circumstances).filter(([name]) =>
     name !== "build" && !different.some(([other]) => other === name)
   );
-  const usual = sections.filter(({ experiment }) => !experiment.isOptional);
-  const minutes = (form: "full" | "quick"): number =>
-    Math.ceil(sum(usual.map(({ experiment }) => experiment.seconds[form])) / 60);
   return [
     runs.length === 0 ? "" : [
       ...shared.map(([name, of]) => `- ${name[0]!.toUpperCase()}${name.slice(1)}: ${of(runs[0]!)}`),
@@ -162,17 +183,6 @@ function conditions(sections: readonly Section[]): string[] {
       ),
       different.length + 1,
     ),
-    [
-      "```sh",
-      "apt-get install etcd-server nats-server mariadb-server zookeeper  # optional; stop the services that this starts",
-      `npm run evaluate                     # about ${
-        minutes("full")
-      } minutes; rewrites both pages, their data and charts`,
-      `npm run evaluate -- --quick          # about ${minutes("quick")} minutes`,
-      "npm run evaluate -- --only recovery  # keeps the results of the other experiments",
-      "npm run evaluate -- --only soak,accelerated  # an hour each, so they run only when named",
-      "```",
-    ].join("\n"),
   ];
 }
 
@@ -211,15 +221,16 @@ function findings(verdicts: readonly Verdict[]): string[] {
   const missed = Map.groupBy(verdicts.filter(({ held, tested }) => held < tested), ({ cause }) => cause);
   return [
     table(
-      ["the paper's finding", "figure", "threshold", "found", "holds"],
+      ["the paper's finding", "figure", "taken as", "found", "holds"],
       verdicts.map((one) => [
         ...[one.claim, one.what, `${one.bound} ${amount(one.threshold)}`],
         ...[ranged(one.values), answer(one)],
       ]),
       2,
     ),
-    [...missed].map(([cause, some]) => `- ${some.map(({ claim }) => `*${claim}.*`).join(" ")} ${cause}`).join(
-      "\n",
-    ),
+    [...missed].map(([cause, some]) => `- *${some.map(({ claim }) => claim).join("* and *")}.* ${cause}`)
+      .join(
+        "\n",
+      ),
   ];
 }

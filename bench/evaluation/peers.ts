@@ -9,6 +9,7 @@ export interface Lineup {
 }
 
 const titles: Readonly<Record<string, string>> = {
+  bullmq: "BullMQ on Redis",
   carillon: "Carillon",
   nats: "NATS",
   mariadb: "MariaDB",
@@ -31,7 +32,8 @@ export class Peers {
     if (this.#dropped.has(peer)) return null;
     const name = titleOf(peer);
     if (!peer.installed()) {
-      return this.#drop(peer, `${name} is left out. Install it with \`apt-get install ${peer.debian}\`.`);
+      const install = peer.install ?? `apt-get install ${peer.debian}`;
+      return this.#drop(peer, `${name} is left out. Install it with \`${install}\`.`);
     }
     if (!this.lineup.systems.some((system) => system.name === name)) {
       this.lineup.systems.push({ name, version: versionOf(peer), ...peer.notes });

@@ -43,7 +43,7 @@ interface Data {
 export const reads: Experiment<Data> = {
   name: "reads",
   title: "Global reads",
-  seconds: { full: 210, quick: 25 },
+  seconds: { full: 160, quick: 25 },
   method: `One node in each of Frankfurt, Virginia and Singapore (round trips of 88, 158 and 221 ms) holds a
 [read lease](protocol.md#read-leases) on global data. In each region the library alternates between kinds of read, while other global keys are written ${writesPerSecond}
 times a second. "No leases" is a key that also survives a region and is stored everywhere; \`local\` reads check nothing. Then nodes fail, while one caller
@@ -54,7 +54,7 @@ counts up in a global key and all nodes read it. A read is stale if it misses a 
 
 async function measure(settings: Settings): Promise<Data> {
   const { quick, command, dir: parent, ms, say } = settings;
-  const plan = { warmUpMs: ms(2, 1), measureMs: ms(5, 1), writesPerSecond };
+  const plan = { warmUpMs: ms(2, 1), measureMs: ms(2.5, 1), writesPerSecond };
   const summary = (times: readonly number[]): Latency => ({
     p50Ms: median(times),
     p99Ms: percentile(times, 0.99),
@@ -70,7 +70,7 @@ async function measure(settings: Settings): Promise<Data> {
   };
   const faults = async (round: number): Promise<Round["faults"]> => {
     await using cluster = await startGlobal(1, { command, parent, middlebox: true });
-    const wanted = disturbances.filter(({ fault }) => quick ? fault === "frozen" : fault !== "restarted");
+    const wanted = disturbances.filter(({ fault }) => fault === "frozen" || (!quick && fault === "killed"));
     const observed = [];
     for (const disturbance of inTurns(wanted, round)) {
       const { gapsMs, reads, stale } = await observe(cluster, disturbance);

@@ -82,7 +82,7 @@ interface Data extends Plan {
 export const recovery: Experiment<Data> = {
   name: "recovery",
   title: "Recovery",
-  seconds: { full: 345, quick: 35 },
+  seconds: { full: 195, quick: 35 },
   paper:
     `Over 300 s at 75 % of the peak load, a replica is killed, the others write checkpoints, the log is trimmed, and the replica recovers.
 Clients do not notice the kill, checkpoints and trims cause short dips, and recovery causes a bounded disturbance.`,
@@ -97,10 +97,10 @@ started again later. The load continues until it is ready and at most ${lagSecon
 async function measure(settings: Settings): Promise<Data> {
   const { ms, size } = settings;
   const plan: Plan = {
-    keys: size(200_000, 20_000),
-    peakMs: ms(10, 3),
-    calmMs: ms(15, 4),
-    downMs: ms(25, 8),
+    keys: size(100_000, 20_000),
+    peakMs: ms(5, 3),
+    calmMs: ms(6, 4),
+    downMs: ms(20, 8),
     waitMsMax: 180_000,
   };
   const rounds: Round[] = [];
@@ -279,7 +279,7 @@ function verdicts({ rounds }: Data): Verdict[] {
       values: lowest(at("S"), () => Infinity),
       bound: "≥",
       threshold: 0.5,
-      cause: `${crowded} ${calm}`,
+      cause: crowded,
     }),
     verdict({
       claim: "The replica recovers under load",
@@ -289,7 +289,7 @@ function verdicts({ rounds }: Data): Verdict[] {
       threshold: recoverySecondsMax,
       cause: `Its peers have ${
         ranged(rounds.map(({ dataBytes }) => dataBytes / 1e6))
-      } MB of data files to fetch, while the load replaces them. ${crowded}`,
+      } MB of data files to fetch, while the load replaces them.`,
     }),
     verdict({
       claim: "No put fails",
@@ -299,7 +299,7 @@ function verdicts({ rounds }: Data): Verdict[] {
       threshold: 0,
       cause: `They end as ${reasons.map((why) => `\`${why}\``).join(" or ")}; the generator drops puts once ${
         count(pendingMax)
-      } are waiting. ${crowded}`,
+      } are waiting.`,
     }),
   ];
 }

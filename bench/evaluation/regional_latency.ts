@@ -30,13 +30,14 @@ interface Data {
 export const regionalLatency: Experiment<Data> = {
   name: "regions",
   title: "Latency in each region",
-  seconds: { full: 75, quick: 20 },
+  seconds: { full: 50, quick: 20 },
   method:
     `One client in each region alternates synced 1 KB puts and linearizable gets of its own key. The round trips are
 ${
       [...delaysOf(regions)].map(([pair, ms]) => `${pair} ${2 * ms} ms`).join(", ")
     }. etcd has a member in each region, whereas each Carillon client has a group that its own region coordinates.
-Like etcd, a group with acceptors in all regions survives the loss of one; a group with acceptors at home does not.`,
+Like etcd, a group with acceptors in all regions survives the loss of one; a group with acceptors at home does not.
+The clients pause between calls, and the nodes of all regions share the cores, so a local call takes longer than in [One caller](#one-caller).`,
   measure,
   report,
 };

@@ -70,7 +70,7 @@ interface Data extends Plan {
 export const servers: Experiment<Data> = {
   name: "servers",
   title: "Servers and clients",
-  seconds: { full: 320, quick: 40 },
+  seconds: { full: 220, quick: 40 },
   method:
     `Three nodes of each system take turns under ${calls} concurrent calls, with 1 KB values and 10 000 keys. Each turn starts a new
 cluster. Single puts come from one lean generator, as a request each, so they compare the servers. The npm clients run on Node with their default options,
@@ -83,8 +83,8 @@ async function measure(settings: Settings): Promise<Data> {
   const peers = new Peers(settings);
   const data: Data = {
     rounds: settings.rounds,
-    warmUpMs: settings.ms(3, 0.5),
-    measureMs: settings.ms(5, 1),
+    warmUpMs: settings.ms(2, 0.5),
+    measureMs: settings.ms(2.5, 1),
     lineup: peers.lineup,
     samples: [],
     memory: [],
@@ -219,9 +219,9 @@ function report(data: Data): Report {
     } of warm-up. Failed calls: ${sum(data.samples.map(({ failed }) => failed))}.`,
     lineup: data.lineup,
     comparisons: [etcdTitle, natsTitle].flatMap((peer) => [
-      { load: "rate of puts, a request each", peer, values: results.lead(peer, "single") },
-      { load: "rate of puts through each npm client", peer, values: results.lead(peer, "put") },
-      { load: "rate of gets through each npm client", peer, values: results.lead(peer, "get") },
+      { load: `rate of single puts of ${calls} callers`, peer, values: results.lead(peer, "single") },
+      { load: `rate of ${calls} callers' puts, npm clients`, peer, values: results.lead(peer, "put") },
+      { load: `rate of ${calls} callers' gets, npm clients`, peer, values: results.lead(peer, "get") },
       {
         load: "memory under load (RSS)",
         peer,

@@ -81,11 +81,10 @@ export const soak: Experiment<Data> = {
   name: "soak",
   title: "Soak test",
   seconds: { full: 3_630, quick: 80 },
-  isOptional: true,
   method:
     `The demo's three regions have three nodes each, with default settings and synced writes. In each region, a client makes the calls
 of the table on schedule, and keeps a watch, a listener and a queue worker open. The data set is bounded: keys are overwritten or expire, and logs
-have a retention limit. History and idempotency records fill up to their [limits](limits.md#history) in the first third of the run, so the test
+have a retention limit. History and idempotency records fill up to their [limits](../docs/reference/limits.md#history) in the first third of the run, so the test
 compares the last third with the second. A figure is the median of the three regions.`,
   measure: (settings) => measure(settings, { nodesEach: 3, speed: 1, forMs: settings.ms(3_600, 60) }),
   report: reportHour,
@@ -95,7 +94,6 @@ export const acceleratedSoak: Experiment<Data> = {
   name: "accelerated",
   title: "Accelerated soak test",
   seconds: { full: 3_630, quick: 80 },
-  isOptional: true,
   method:
     `The [soak test](#soak-test) at ${acceleration} times its rates, with one node in each region, to save CPU time. Each node has
 the same replicas as there. History and idempotency records reach their limits in a few minutes. The cache and the open data files take longer.`,
@@ -331,7 +329,7 @@ function reportHour(data: Data): Report {
       } descriptors, of which ${added("dataFiles")} are data files, ` +
       `and ${added("memoryMib")} MiB, of which its cache takes ${
         added("cacheMib")
-      }. See [what grows](#what-grows-in-the-soak-test).`,
+      }. See [what grows](README.md#what-grows-in-the-soak-test).`,
       `The nine nodes use ${figure(cores)} cores, and already ${
         figure(trickleCores)
       } with ${tricklePerSecond} puts per second in each region. ` +

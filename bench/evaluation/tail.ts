@@ -17,7 +17,7 @@ import { type Experiment, inTurns, ranged, type Report, rounds, type Settings, t
 import { type Lineup, Peers } from "./peers.ts";
 import { ratios } from "./verdict.ts";
 
-const names = { library: "Carillon, library", lean: "Carillon", etcd: "etcd", bare: "bare servers" } as const;
+const names = { ours: "Carillon", etcd: "etcd", bare: "bare servers" } as const;
 
 interface Data extends Omit<Pace, "dir"> {
   readonly lineup: Lineup;
@@ -28,11 +28,11 @@ interface Data extends Omit<Pace, "dir"> {
 export const tail: Experiment<Data> = {
   name: "tail",
   title: "Tail latency",
-  seconds: { full: 200, quick: 20 },
+  seconds: { full: 120, quick: 20 },
   method:
     `Each round has a new cluster. One process sends 1 KB puts of new keys at a steady rate, and a put is acknowledged when two of three servers have synced it.
-Latency counts from the call, and is infinite for a put that fails. The first row uses the library's client; the others send one HTTP/2 request for each put to the leader. In a full round, Carillon
-writes a data file, a checkpoint and two journal segments. The [bare servers](../../bench/programs/bare_replica.ts) only copy and sync the values: they show this machine's floor.`,
+Latency counts from the call, and is infinite for a put that fails. Each put is one HTTP/2 request to the coordinator or leader. In a full round, Carillon
+writes a data file, a checkpoint and two journal segments. The bare servers are those of [One caller](#one-caller).`,
   measure,
   report,
 };
@@ -41,8 +41,7 @@ async function measure(settings: Settings): Promise<Data> {
   const { dir, command, ms, say } = settings;
   const pace = { perSecond: 1_500, valueBytes: 1_024, warmUpMs: ms(2, 1), forMs: ms(10.5, 3) };
   const targets: [string, Target][] = [
-    [names.library, carillonTarget(command, "library")],
-    [names.lean, carillonTarget(command, "lean")],
+    [names.ours, carillonTarget(command)],
     [names.etcd, etcdTarget],
     [names.bare, bareTarget],
   ];
@@ -61,17 +60,15 @@ async function measure(settings: Settings): Promise<Data> {
 
 function report({ perSecond, forMs, lineup, rows }: Data): Report {
   const of = (name: string, figure: keyof Paced): number[] => rows[name]!.map((paced) => paced[figure]);
-  const percent = (name: string, figure: "busy" | "stolen" | "periodic"): string =>
-    ranged(of(name, figure).map((share) => 100 * share));
   const measured = Object.keys(rows).filter((name) => rows[name]!.length > 0);
   const percentiles = { median: "p50Ms", p99: "p99Ms", "p99.9": "p999Ms" } as const;
   return {
-    run: `${count(perSecond)} puts per second; ${rounds(rows[names.library]!.length, forMs)}, in turns.`,
+    run: `${count(perSecond)} puts per second; ${rounds(rows[names.ours]!.length, forMs)}, in turns.`,
     lineup,
     comparisons: ([["median", "p50Ms"], ["p99", "p99Ms"]] as const).map(([title, figure]) => ({
-      load: `${title} latency of paced puts`,
+      load: `${title} latency at ${count(perSecond)} puts a second`,
       peer: names.etcd,
-      values: ratios(of(names.lean, figure), of(names.etcd, figure)),
+      values: ratios(of(names.ours, figure), of(names.etcd, figure)),
       isCost: true,
     })),
     body: [
@@ -95,20 +92,14 @@ function report({ perSecond, forMs, lineup, rows }: Data): Report {
           "p99.9, ms",
           "failed",
           "cores busy, %",
-          "withheld by the hypervisor, %",
-          "periodic, %",
         ],
         measured.map((name) => [
           name,
           ...Object.values(percentiles).map((figure) => ranged(of(name, figure))),
           count(sum(of(name, "failed"))),
-          percent(name, "busy"),
-          percent(name, "stolen"),
-          percent(name, "periodic"),
+          ranged(of(name, "busy").map((share) => 100 * share)),
         ]),
       ),
-      "The last column is the share of the slowest 1 % of puts that begin in the same fifth of a 100 ms cycle. A high share points to a host that " +
-      "pauses a busy virtual machine at that interval.",
     ],
   };
 }

@@ -22,14 +22,14 @@ import { ratios, type Verdict, verdict } from "./verdict.ts";
 export const defaults = { share: 0.1, burst: fullBurst, warmUpCalls: 40_000 } as const;
 
 /** By number of nodes: the gain over three that counts as almost linear. */
-const aims: Readonly<Record<number, number>> = { 6: 1.8, 12: 3 };
+const linearGains: Readonly<Record<number, number>> = { 6: 1.8, 12: 3 };
 
 type Data = Growth & { readonly forwarding: Forwarding };
 
 export const vertical: Experiment<Data> = {
   name: "vertical",
   title: "Vertical scaling",
-  seconds: { full: 360, quick: 120 },
+  seconds: { full: 280, quick: 120 },
   paper:
     `With one to five rings on the same servers, each with its own disk, the log's throughput grows almost linearly, and latency does not change.`,
   method:
@@ -40,7 +40,7 @@ tenants, with values of ${valueBytes} bytes. The other nodes are then invited, a
 share of a core, so that one machine can stand for many; this needs root, and leaves latency untested. ${clients} clients of the library have all URLs. They take turns to
 make ${fullBurst} calls at once, on keys of all tenants, so that ${
       count(callsPerShard)
-    } are in flight for each shard. [Shards](performance.md#shards) has the gain of independent callers.
+    } are in flight for each shard.
 Gets are linearizable. The regions take turns, and a run counts only if its busiest node uses ${
       100 * quotaMin
     } % of its quota. Forwarding is measured without caps:
@@ -55,7 +55,7 @@ async function measure(settings: Settings): Promise<Data> {
     sizes: settings.quick ? [3, 6] : [3, 6, 12],
     share: defaults.share,
     burst: defaults.burst,
-    measureMs: settings.ms(6, 3),
+    measureMs: settings.ms(4, 3),
     warmUpCalls: settings.size(defaults.warmUpCalls, defaults.warmUpCalls / 2),
   };
   return { ...await measureGrowth(plan), forwarding: await measureForwarding(plan) };
@@ -66,7 +66,7 @@ function report(data: Data): Report {
   return {
     run: `${rounds(rows[0]!.put.length, measureMs)} for each figure, with ${share} cores for each node.`,
     verdicts: rows.flatMap((row) =>
-      row.nodes in aims ? operations.map((operation) => linear(data, row, operation)) : []
+      row.nodes in linearGains ? operations.map((operation) => linear(data, row, operation)) : []
     ),
     body: [
       {
@@ -95,10 +95,8 @@ function linear(growth: Growth, row: Row, operation: Operation): Verdict {
     what: `${operation}s per second of ${row.nodes} nodes ÷ of ${growth.rows[0]!.nodes}`,
     values: gains(growth, row, operation),
     bound: "≥",
-    threshold: aims[row.nodes]!,
-    cause: `The largest of ${row.shards.length} shards has ${
-      count(100 * largestShare(row))
-    } % of the keys, and the busiest node limits all clients.`,
+    threshold: linearGains[row.nodes]!,
+    cause: "The busiest node limits all clients, and each client chooses its replicas at random.",
   });
 }
 

@@ -76,7 +76,7 @@ interface Data {
 export const ycsb: Experiment<Data> = {
   name: "ycsb",
   title: "Key-value store",
-  seconds: { full: 510, quick: 70 },
+  seconds: { full: 285, quick: 70 },
   paper:
     `Under YCSB with 100 clients and 1 GB of data, a store of three partitions is comparable to one MySQL server, and the global ring
 costs little. Cassandra, which orders nothing, is fastest except at scans.`,
@@ -130,10 +130,10 @@ interface Subject {
 async function measure(settings: Settings): Promise<Data> {
   const { dir, ms, size, say } = settings;
   const plan = {
-    records: size(100_000, 10_000),
+    records: size(30_000, 10_000),
     rounds: settings.rounds,
-    warmUpMs: ms(1, 0.3),
-    measureMs: ms(2.5, 1.1),
+    warmUpMs: ms(0.5, 0.3),
+    measureMs: ms(1.5, 1.1),
   };
   const peers = new Peers(settings);
   const other = (peer: Peer, connect: (system: System, clients: number) => Promise<Store>) => ({

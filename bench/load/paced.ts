@@ -1,6 +1,4 @@
 /** The latency of puts at a steady rate, on a new cluster of Carillon, of etcd, or of bare servers. */
-import { open } from "../../edge/open.ts";
-import { RealCluster } from "../../tests/harness/real_cluster.ts";
 import type { Endpoint } from "../protocols/client.ts";
 import type { Dialect } from "../protocols/request.ts";
 import { percentile } from "../report/statistics.ts";
@@ -22,11 +20,6 @@ export interface Paced {
   readonly p999Ms: number;
   /** Puts that failed. In the percentiles, they take for ever. */
   readonly failed: number;
-  /**
-   * The largest share of the slowest 1 % of puts that began in the same fifth of a 100 ms cycle; by chance it is little
-   * over 0.2. A host that enforces a CPU quota pauses the whole machine at the end of such cycles.
-   */
-  readonly periodic: number;
   /** Shares of all cores' time: what the machine's processes used, and what its hypervisor withheld from them. */
   readonly busy: number;
   readonly stolen: number;
@@ -52,29 +45,17 @@ export async function measurePaced(target: Target, pace: Pace): Promise<Paced> {
   const calls = await offer(() => put(key++), pace.perSecond, pace.forMs);
   const shares = cores();
   const latencies = calls.map(({ ms }) => ms);
-  const p99Ms = percentile(latencies, 0.99);
   return {
     p50Ms: percentile(latencies, 0.5),
-    p99Ms,
+    p99Ms: percentile(latencies, 0.99),
     p999Ms: percentile(latencies, 0.999),
     failed: latencies.filter((ms) => ms === Infinity).length,
-    periodic: periodicShare(calls.filter(({ ms }) => ms >= p99Ms)),
     ...shares,
   };
 }
 
-/** `library`: the library's client, which batches the puts of one tick. `lean`: one request for each. */
-export function carillonTarget(command: readonly string[], client: "library" | "lean"): Target {
-  if (client === "lean") return atLeader((dir) => ledCarillon(dir, command));
-  return async (pace, stack) => {
-    const cluster = stack.use(await RealCluster.start({ parent: pace.dir, command }));
-    // At a random node, the latencies of two rounds could not be compared.
-    const { kv } = stack.use(await open(cluster.nodes.map(({ url }) => url), { nearest: false }));
-    const value = crypto.getRandomValues(new Uint8Array(pace.valueBytes));
-    return (key) => kv.put(`key-${key}`, value);
-  };
-}
-
+export const carillonTarget = (command: readonly string[]): Target =>
+  atLeader((dir) => ledCarillon(dir, command));
 export const etcdTarget: Target = atLeader(ledEtcd);
 export const bareTarget: Target = atLeader(ledBare);
 
@@ -130,9 +111,4 @@ export async function offer(put: () => Promise<unknown>, perSecond: number, forM
   while (calls.length < sent) await Bun.sleep(1);
   if (failures.length > sent / 2) throw failures[0];
   return calls;
-}
-
-function periodicShare(calls: readonly Call[]): number {
-  const within = (phase: number): number => calls.filter(({ at }) => (at + phase) % 100 < 20).length;
-  return Math.max(...Array.from({ length: 100 }, (_, phase) => within(phase))) / calls.length;
 }

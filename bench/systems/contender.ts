@@ -6,6 +6,8 @@ export interface Peer {
   readonly name: string;
   /** Its Debian package; null for this project. */
   readonly debian: string | null;
+  /** The command that installs it, if the package is not enough. */
+  readonly install?: string;
   installed(): boolean;
   /** Starts its servers, which keep their data in a new directory below `directory`. */
   start(directory: string): Promise<System>;

@@ -2,10 +2,10 @@
 import { expect, test } from "bun:test";
 import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import { type Experiment, inTurns, settingsOf } from "../../bench/evaluation/experiment.ts";
-import { experiments } from "../../bench/evaluation/experiments.ts";
-import { manualFolder, writePages } from "../../bench/evaluation/page.ts";
+import { experiments, soaks } from "../../bench/evaluation/experiments.ts";
+import { benchFolder, manualFolder, writePages, writeSoaks } from "../../bench/evaluation/page.ts";
 import { Peers } from "../../bench/evaluation/peers.ts";
 import { type Run, saveRun } from "../../bench/evaluation/runs.ts";
 import { ratios, verdict } from "../../bench/evaluation/verdict.ts";
@@ -221,16 +221,36 @@ test("results in another format are reported, and the rest of the page is writte
   for (const part of ["npm run evaluate -- --only e0", "|2.00|yes|"]) expect(paper).toContain(part);
 });
 
-test("the manual's pages and charts are what `npm run evaluate -- --page` writes", () =>
-  inFolder((out) => {
-    const contents = (folder: string) =>
-      [
-        "performance.md",
-        "experiments.md",
-        ...readdirSync(join(folder, "experiments")).sort().map((name) => `experiments/${name}`),
-      ]
-        .map((path) => [path, readFileSync(join(folder, path), "utf8")]);
-    cpSync(join(manualFolder, "experiments"), join(out, "experiments"), { recursive: true });
-    expect(writePages(out, experiments).problems).toEqual([]);
-    expect(contents(out)).toEqual(contents(manualFolder));
-  }));
+test.each(
+  [
+    ["manual", manualFolder, (out: string) => writePages(out, experiments)],
+    ["soak tests", benchFolder, (out: string) => writeSoaks(out, soaks)],
+  ] as const,
+)(
+  "the pages and charts of the %s are what `npm run evaluate -- --page` writes",
+  (_, committed, write) =>
+    inFolder((out) => {
+      cpSync(join(committed, "experiments"), join(out, "experiments"), { recursive: true });
+      const { paths, problems } = write(out);
+      const contents = (folder: string) =>
+        [
+          ...paths.map((path) => basename(path)),
+          ...readdirSync(join(folder, "experiments")).sort().map((name) => `experiments/${name}`),
+        ]
+          .map((path) => [path, readFileSync(join(folder, path), "utf8")]);
+      expect(problems).toEqual([]);
+      expect(contents(out)).toEqual(contents(committed));
+    }),
+);
+
+test.each(["performance.md", "experiments.md"])(
+  "%s names no aim or exit code, and repeats no cause",
+  (name) => {
+    const page = readFileSync(join(manualFolder, name), "utf8");
+    expect(page.match(/\b(aims?|bars?|exits with)\b/gi)).toBeNull();
+    const sentences = (page.match(/^- \*.*/gm) ?? []).flatMap((line) =>
+      line.split(/\.\**(?: |$)/).slice(1, -1)
+    );
+    expect(sentences).toEqual([...new Set(sentences)]);
+  },
+);

@@ -118,3 +118,12 @@ test("the jobs case has a rate for each layout", async () => {
   const rates = rows.filter(([system]) => /^(one|three) node/.test(system!)).map((row) => parseInt(row[1]!));
   expect(rates.map((rate) => rate > 0)).toEqual([true, true, true]);
 }, 180_000);
+
+test("the one-caller case measures each load, and counts the packets of a put", async () => {
+  const rows = await run(..."one-caller --peers bare --rounds 1 --turns 1 --seconds 0.1".split(" "));
+  const measured = rows.filter(([, system]) => system === "this");
+  expect(measured.map(([load]) => load)).toEqual(["leader", "follower", "put", "get", "paced", "saturated"]);
+  for (const row of measured) expect(parseFloat(row[2]!)).toBeGreaterThan(0);
+  // A request, a proposal, a vote and a response.
+  expect(Number(measured[0]!.at(-2))).toBeGreaterThanOrEqual(4);
+}, 180_000);

@@ -86,11 +86,3 @@ async function measure(
   }
   return samples;
 }
-
-/** Why a larger cluster on one machine looks worse than it would on several. */
-export function crowding(one: Row, many: Row): string {
-  const percent = ({ machine }: Row): string => (100 * median(machine)).toFixed(0);
-  return `${3 * many.groups} nodes share the cores and their caches. With the generator, they use ${
-    percent(many)
-  } % of the machine, and three use ${percent(one)} %.`;
-}
