@@ -28,10 +28,7 @@ export class Election {
   #hasBegun = false;
   /** When a coordinator next checks that it is connected to a quorum. */
   #watchAt: Millis = 0;
-  /**
-   * The last ballot of the previous epoch, if this node coordinated it and has not handed over yet;
-   * else 0.
-   */
+  /** Until the next flush: the last ballot of the previous epoch, if this node coordinated it; else 0. */
   #left: Ballot = 0;
 
   constructor(group: Group) {
@@ -71,25 +68,23 @@ export class Election {
 
   /** A new epoch has begun. `led`: the ballot that this node coordinated until now; 0 for none. */
   enter(led: Ballot): void {
-    const { lease, context } = this.#group;
+    const { lease, context, spec } = this.#group;
+    const isVacated = lease.holder !== 0 && !spec.acceptors.includes(lease.holder);
     lease.end("handed-over");
     // The new acceptors may not know the last ballot of the old ones.
     lease.ballot = 0;
     this.#candidacy = null;
     this.#left = led;
-    // The previous coordinator begins the first ballot or names a successor.
-    this.#standAt = context.now + this.#backOffMs(1);
+    // The previous coordinator begins the first ballot, or the preferred acceptor if that one has lost its vote.
+    this.#standAt = context.now + (isVacated && this.#rank() === 0 ? 0 : this.#backOffMs(1));
   }
 
-  /** Begins the first ballot of an epoch, or lets the best placed acceptor do it. */
+  /** Begins the first ballot of an epoch, if this node coordinated the previous one. */
   flush(): void {
     const led = this.#left;
     if (led === 0) return;
     this.#left = 0;
-    const { isAcceptor, voting, context, id } = this.#group;
-    if (isAcceptor && voting) return this.#stand(led);
-    const successor = this.transfer.bestPlaced();
-    if (successor !== 0) context.out.send([successor], { kind: "release", group: id, ballot: led });
+    if (this.#group.isAcceptor && this.#group.voting) this.#stand(led);
   }
 
   #farMs(): Millis {
@@ -118,10 +113,16 @@ export class Election {
    * to reach this node. Jitter breaks ties.
    */
   #backOffMs(extra: number): Millis {
-    const { spec, context, lease } = this.#group;
+    const { spec, context: { limits: { electionMs }, random } } = this.#group;
     if (spec.acceptors.length === 1) return 0;
+    return (extra + this.#rank()) * (electionMs + this.#farMs() / 2) + electionMs * random.unit();
+  }
+
+  /** The number of acceptors that are preferred to this one, and may campaign. */
+  #rank(): number {
+    const { spec, context, lease } = this.#group;
     const resigned = lease.hasResigned(lease.ballot) ? ballotNode(lease.ballot) : 0;
-    let rank = extra;
+    let rank = 0;
     for (const node of spec.acceptors) {
       if (node === context.self) break;
       if (
@@ -130,8 +131,7 @@ export class Election {
       ) continue;
       rank++;
     }
-    const { electionMs } = context.limits;
-    return rank * (electionMs + this.#farMs() / 2) + electionMs * context.random.unit();
+    return rank;
   }
 
   #others(): NodeId[] {

@@ -59,6 +59,24 @@ test("others vote from one entry on, and the group continues without the old one
   expect(env.take().filter((line) => line.includes('"after"') && line.includes("delivers"))).toHaveLength(2);
 });
 
+test("when the coordinator loses its vote, the preferred acceptor takes over without a back-off", () => {
+  // A former acceptor, a new one, and a set without any former one.
+  for (const [voters, acceptors] of [[3, [3, 2, 4]], [3, [4, 2, 3]], [1, [2, 3, 4]]] as const) {
+    const env = started(voters);
+    const began = env.now;
+    vote(env, 1, acceptors, () => leader(env) > 1);
+    expect([leader(env), Math.round(env.now - began)]).toEqual([acceptors[0], 0]);
+  }
+});
+
+test("a coordinator that keeps its vote begins the new epoch without a rival", () => {
+  const env = started(3);
+  env.take();
+  vote(env, 1, [2, 1, 4]);
+  expect(env.take().filter((line) => /^n[^1] -> .* prepare/.test(line))).toEqual([]);
+  expect(leader(env)).toBe(1);
+});
+
 test("one acceptor becomes two, although it takes both to begin", () => {
   const env = started(1);
   vote(env, 1, [1, 2]);
