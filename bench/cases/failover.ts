@@ -15,7 +15,8 @@ const options = parseFlags(
     only: flag.words('only faults whose name contains one of these, such as "coordinator killed,disk"'),
   },
   `Injects one fault at a time into three nodes on loopback. Eight writers with short timeouts try the next node when
-one does not respond. Reports the longest time without an acknowledged write, and exits with 1 if a bound is missed.`,
+one does not respond. Reports the longest time without an acknowledged write, and exits with 1 if a bound is missed.
+After a restart of all nodes, the bounds apply from the moment when the last one listens.`,
 );
 const { trials, wan } = options;
 const distance = wan ? far : near;
@@ -41,10 +42,11 @@ for (const shape of ["star", "ring"] as const) {
     const done: Trial[] = [];
     while (done.length < trials) done.push(await testbed.attempt(fault));
     const gaps = done.map(({ gapMs }) => gapMs);
+    const bounded = done.map(({ gapMs, startMs }) => gapMs - startMs);
     const changes = Math.max(...done.map((trial) => trial.changes));
     const enough = done.every((trial) => trial.changes >= (fault.changesMin ?? 0));
     const bounds = distance.bounds[fault.kind];
-    const met = median(gaps) <= bounds.medianMs && Math.max(...gaps) <= bounds.longestMs &&
+    const met = median(bounded) <= bounds.medianMs && Math.max(...bounded) <= bounds.longestMs &&
       changes <= fault.changesMax && enough;
     if (!met) missed++;
     rows.push([
@@ -52,6 +54,7 @@ for (const shape of ["star", "ring"] as const) {
       String(done.length),
       count(median(gaps)),
       count(Math.max(...gaps)),
+      fault.kind === "restart" ? `${count(median(bounded))} / ${count(Math.max(...bounded))}` : "",
       `${count(bounds.medianMs)} / ${count(bounds.longestMs)}`,
       String(changes),
       met ? "met" : "missed",
@@ -65,5 +68,5 @@ for (const shape of ["star", "ring"] as const) {
 }
 const network = wan ? "40 ms one way between nodes" : "loopback";
 printLine(`${network}, ${writers} writers, ${distance.timeoutMs} ms timeouts; ${machine()}`);
-printTable(["fault", "trials", "median ms", "max ms", "bounds", "changes", ""], rows);
+printTable(["fault", "trials", "median ms", "max ms", "after start-up", "bounds", "changes", ""], rows);
 process.exit(missed === 0 ? 0 : 1);

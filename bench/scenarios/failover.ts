@@ -14,7 +14,7 @@ export interface Distance {
   readonly timeoutMs: number;
   /** How long a fault lasts. */
   readonly faultMs: number;
-  /** The median and the longest pause that each kind of fault may cause. */
+  /** The median and the longest pause that each kind of fault may cause, without `Trial.startMs`. */
   readonly bounds: Readonly<Record<Fault["kind"], { readonly medianMs: number; readonly longestMs: number }>>;
 }
 
@@ -25,7 +25,7 @@ export const near: Distance = {
   bounds: {
     change: { medianMs: 500, longestMs: 1_000 },
     calm: { medianMs: 300, longestMs: 300 },
-    restart: { medianMs: 1_000, longestMs: 1_000 },
+    restart: { medianMs: 300, longestMs: 500 },
   },
 };
 
@@ -36,7 +36,7 @@ export const far: Distance = {
   bounds: {
     change: { medianMs: 1_200, longestMs: 2_000 },
     calm: { medianMs: 600, longestMs: 600 },
-    restart: { medianMs: 2_000, longestMs: 2_000 },
+    restart: { medianMs: 1_000, longestMs: 1_200 },
   },
 };
 
@@ -126,6 +126,11 @@ function slowDisk(): Pick<Fault, "begin" | "end"> {
 
 export interface Trial {
   readonly gapMs: number;
+  /**
+   * After a restart of all nodes, the part of the gap until the last one listens; else 0. It is CPU time for loading and
+   * for replaying the journal, on cores that the nodes share, so it measures the machine.
+   */
+  readonly startMs: number;
   readonly changes: number;
 }
 
@@ -220,13 +225,24 @@ async function attempt(
     await Promise.all(cluster.nodes.map((node) => node.exited()));
     const start = performance.now();
     await fault.end?.(cluster, victim);
+    await Promise.all(cluster.nodes.map(listening));
+    const startMs = performance.now() - start;
     await until("a write after the start", () => (load.acknowledgedAt.at(-1) ?? 0) > start);
-    return { gapMs: load.acknowledgedAt.find((time) => time > start)! - start, changes: 0 };
+    const gapMs = load.acknowledgedAt.find((time) => time > start)! - start;
+    return { gapMs, startMs: Math.min(startMs, gapMs), changes: 0 };
   }
   const changes = await changesWithin(distance.faultMs);
   const gapMs = load.gap(at, performance.now());
   if (!victim.running) await victim.exited();
   await fault.end?.(cluster, victim);
   restoreNetwork(cluster, distance);
-  return { gapMs, changes };
+  return { gapMs, startMs: 0, changes };
+}
+
+/** `until` polls too rarely for a measurement. */
+async function listening(node: RealNode): Promise<void> {
+  while (!await fetch(`${node.url}/livez`).then(({ ok }) => ok, () => false)) {
+    if (!node.running) throw new Error(`Cannot restart ${node.name}: it exited. Its output:\n${node.output}`);
+    await Bun.sleep(10);
+  }
 }
