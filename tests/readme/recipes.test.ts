@@ -1,6 +1,6 @@
 /**
  * The stores of docs/building/recipes.md, with the real packages. Keyv's suite takes the test runner as an argument, and
- * never loads its dependencies vitest and sqlite3, so package.json replaces them with a small package.
+ * never loads its dependencies vitest and sqlite3, so package.json replaces them with compat/empty-package.
  */
 import keyvSuite, { keyvIteratorTests } from "@keyv/test-suite";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "bun:test";
