@@ -9,7 +9,7 @@ before it takes the place of an older one. Changes nothing outside one folder, a
 #>
 param(
   [string] $To = (Join-Path $HOME ".local\bin"),
-  # What `npm run release` has made beside this script. Replace it by the address of the published release.
+  # In a checkout, what `npm run release` has made. The copy that is published with a release has its address here.
   [string] $Release = (Join-Path $PSScriptRoot "dist\release")
 )
 

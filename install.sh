@@ -5,10 +5,10 @@
 #   sh install.sh [--to FOLDER] [--release ADDRESS]
 #
 #   --to       folder for the program (default: ~/.local/bin)
-#   --release  where the archives and SHA256SUMS are: an http(s):// or file:// address, or a folder (default: what
-#              `npm run build` or `npm run release` has made beside this script)
+#   --release  where the archives and SHA256SUMS are: an http(s):// or file:// address, or a folder (default: the
+#              address below, or else what `npm run build` or `npm run release` has made beside this script)
 
-# To publish this script, put the address of the release here.
+# The copy that is published with a release has its address here.
 release=
 
 # The last line calls this, so that a script of which only a part has arrived does nothing.

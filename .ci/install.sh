@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs the programs that the long tests need: from Debian's packages, and Kubernetes and MinIO from
+# Installs the programs that the long tests need: from Debian's packages, and Kubernetes, MinIO and actionlint from
 # conda-forge into .programs. Without them those tests are skipped, and in CI they fail.
 set -u
 cd "$(dirname "$0")/.." || exit
@@ -57,4 +57,5 @@ from_debian || code=1
 from_conda_forge kube-apiserver kubernetes-server=1.34.3 || code=1
 from_conda_forge kube-controller-manager kubernetes-server=1.34.3 || code=1
 from_conda_forge minio minio-server=2025.01.20.14.49.07 || code=1
+from_conda_forge actionlint actionlint=1.7.12 || code=1
 exit "$code"
