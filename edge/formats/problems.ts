@@ -52,7 +52,7 @@ export const problems: Readonly<Record<ErrorCode, Problem>> = {
   "exists-differently": problem(
     409,
     "Exists with other settings",
-    "The log exists with other settings. Creating a log again is possible only with the same ones.",
+    "The log exists with other settings. Creating a log again is possible only with the same ones. For a placement, its move was cancelled, or a later one has followed it.",
   ),
   "in-progress": problem(
     409,
@@ -87,7 +87,7 @@ export const problems: Readonly<Record<ErrorCode, Problem>> = {
   "too-large": problem(
     413,
     "Too large",
-    "The body, a key, a content type or the number of items in the request exceeds a limit. `detail` names it, and `limit` is the maximum.",
+    "The body, a key, a content type or the number of items in the request exceeds a limit, or a quota or the memory of a node is used up. `detail` names it, and `limit` is the maximum.",
   ),
   "unsupported-type": problem(
     415,
@@ -119,7 +119,7 @@ export const problems: Readonly<Record<ErrorCode, Problem>> = {
   joining: problem(
     503,
     "Still joining",
-    "This node has not caught up yet. Use another node, or retry later. With `restoring`, the data is closed until that backup is restored.",
+    "This node has not caught up yet. Use another node, or retry later. With `restoring`, the data is closed until that backup is restored. A feature of a new release also gets this error until the upgrade is finished.",
   ),
   draining: problem(503, "Draining", "This node is stopping. Use another node."),
   "disk-full": problem(503, "Disk full", "The journal of this node has no room left. Use another node."),
