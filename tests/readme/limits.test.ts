@@ -180,9 +180,9 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Size of a region": () =>
     ["perRegionMax", "perMachineMax"].map((name) => constant("edge/cli/deploy", name)),
   "Unfinished key moves": () => [constant("edge/", "openMovesMax"), constant("edge/", "movesPerJob")],
-  "Unfinished jobs, such as calls of `place`":
+  "Unfinished move jobs, such as calls of `place`":
     () => [constant("edge/", "moveJobsMax"), constant("edge/cluster/", "queuedMax")],
-  "Jobs that wait for a group without a quorum": () => [constant("edge/", "blockedJobsMax")],
+  "Move jobs that wait for a group without a quorum": () => [constant("edge/", "blockedJobsMax")],
   "Size of a move": () => [constant("services/call/room", "journalBytes")],
   "Unfinished log moves": () => [constant("edge/", "logMovesMax"), constant("services/", "logsPerBatch")],
   "Slow requests in the log": () =>

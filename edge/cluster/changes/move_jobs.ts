@@ -1,6 +1,6 @@
 /**
  * A job moves any number of key ranges to one group, and then their logs. It starts a few ordinary moves at a time, in the
- * changes that end earlier ones, so it has no state outside the configuration (docs/design/placement.md#jobs).
+ * changes that end earlier ones, so it has no state outside the configuration (docs/design/placement.md#move-jobs).
  */
 import type { GroupId } from "../../../core/ids.ts";
 import { overlapsAny } from "../../../core/key_ranges.ts";
