@@ -2,7 +2,7 @@
  * One node's log of one group. It has no gaps, it is a prefix of the log of one ballot, and its decided
  * prefix never changes. A bounded suffix stays in memory; older entries are on disk.
  */
-import { assert } from "../assert.ts";
+import { assert, fail } from "../assert.ts";
 import type { Volume } from "../context.ts";
 import { type Entry, entryBytes } from "../entry.ts";
 import type { SnapshotMetadata, SparseIndexEntry } from "../snapshot_metadata.ts";
@@ -154,15 +154,15 @@ export class Log {
   }
 
   append(entry: Entry): void {
-    assert(entry.instance === this.last + 1, `Cannot append ${entry.instance}: the log ends at ${this.last}`);
-    assert(
-      entry.stamp > this.topStamp,
-      `Cannot append ${entry.instance}: its stamp ${entry.stamp} is not above ${this.topStamp} (I3)`,
-    );
-    assert(
-      entry.slotBase === this.slots,
-      `Cannot append ${entry.instance}: slots begin at ${entry.slotBase}, not ${this.slots} (I7)`,
-    );
+    if (entry.instance !== this.last + 1) {
+      fail(`Cannot append ${entry.instance}: the log ends at ${this.last}`);
+    }
+    if (entry.stamp <= this.topStamp) {
+      fail(`Cannot append ${entry.instance}: its stamp ${entry.stamp} is not above ${this.topStamp} (I3)`);
+    }
+    if (entry.slotBase !== this.slots) {
+      fail(`Cannot append ${entry.instance}: slots begin at ${entry.slotBase}, not ${this.slots} (I7)`);
+    }
     this.#entries.push(entry);
     this.rosters.append(entry);
     if (entry.kind === "epoch") this.#epochAt = Math.min(this.#epochAt, entry.instance);
