@@ -135,6 +135,7 @@ export class Learner {
       coordinator.learned(entry);
       proposer.learned(entry);
       this.#group.receipts.learned(entry);
+      this.#group.acceptor.fanout.learned(entry);
       shape.forget(entry);
       if (entry.kind === "roster") this.#group.readLeases.learned();
       if (entry.kind === "epoch") this.#group.epochs.enter(entry);

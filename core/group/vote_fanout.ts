@@ -19,6 +19,8 @@ import type { Group } from "./group.ts";
  * its vote.
  */
 const coordinatorLaterMs = 2;
+/** A decision that takes longer is not waited for: the acceptors are distant, and would learn it a round trip late. */
+const quickDecisionMs = 10;
 /** How long the other acceptors wait for the coordinator to announce the decision. */
 const laterMs = 20;
 
@@ -38,6 +40,9 @@ export class VoteFanout {
    */
   #vote: Vote | null = null;
   #left: readonly NodeId[] = [];
+  /** When that vote was cast, and when its entry was decided. */
+  #votedAt: Millis = -Infinity;
+  #decidedAt: Millis = Infinity;
   /**
    * While this node coordinates: all members have been notified that entries up to here are
    * decided.
@@ -85,12 +90,28 @@ export class VoteFanout {
     this.#told = log.decided;
     const dueAt = this.#passesOn
       ? Infinity
-      : context.now + (this.#coordinates ? coordinatorLaterMs : laterMs);
+      : context.now + (this.#coordinates ? this.#callerWaitsMs + coordinatorLaterMs : laterMs);
     this.laterAt = this.#passesOn || log.decided >= this.#upTo ? dueAt : Math.min(this.laterAt, dueAt);
     this.#leave(told.length === shape.others.length ? [] : shape.others.filter((node) => !waits(node)));
     this.#concerned.clear();
     this.#vote = vote;
+    this.#votedAt = context.now;
+    this.#decidedAt = Infinity;
     return told;
+  }
+
+  learned({ instance }: Entry): void {
+    if (instance === this.#upTo) this.#decidedAt = this.#group.context.now;
+  }
+
+  /**
+   * An entry that closely follows the last decision suggests a caller that awaits one command after another. Its next
+   * one cannot come before this one is decided, which should take as long as the last did.
+   */
+  get #callerWaitsMs(): Millis {
+    const tookMs = this.#decidedAt - this.#votedAt;
+    const isSequential = this.#group.context.now - this.#decidedAt <= coordinatorLaterMs;
+    return isSequential && tookMs <= quickDecisionMs ? tookMs : 0;
   }
 
   /**
