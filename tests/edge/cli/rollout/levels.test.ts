@@ -4,6 +4,7 @@ import { spawnSync } from "node:child_process";
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { DeployNode } from "../../../../edge/cli/deploy/platform.ts";
+import { withClusterId } from "../../../../edge/cli/rollout/cluster_id_line.ts";
 import { refreshScripts } from "../../../../edge/cli/deploy/scripts.ts";
 import { finish } from "../../../../edge/cli/rollout/levels.ts";
 import { type Release, releaseIn } from "../../../../edge/cli/deploy/release.ts";
@@ -179,7 +180,7 @@ test("up.sh, also that of 0.2.0, lets 0.2.0 install itself only below level 4", 
   await deployed(cwd, ["systemd", "--out", "d"]);
   const script = join(cwd, "d/up.sh");
   const text = readFileSync(script, "utf8");
-  writeFileSync(script, text.replace(/ {4}# The rollout of[^]*?\n {4}fi\n/, ""));
+  writeFileSync(script, text.replace(/ {4}# The rollout of[^]*\n {4}fi\n/, ""));
   expect(readFileSync(script, "utf8")).not.toContain("0.2.0");
   for (const _ of [1, 2]) await inRealTime(() => refreshScripts(join(cwd, "d")))();
   expect(readFileSync(script, "utf8")).toBe(text);
@@ -196,4 +197,25 @@ test("up.sh, also that of 0.2.0, lets 0.2.0 install itself only below level 4", 
     "0.3.0",
     expect.stringContaining("too old"),
   ]);
+});
+
+test("up.sh, also that of 0.3.0, keeps earlier releases from a directory with cluster.id", async () => {
+  const [cwd, bin] = [folder(), folder()];
+  await deployed(cwd, ["systemd", "--out", "d"]);
+  const [script, config] = [join(cwd, "d/up.sh"), join(cwd, "d/carillon.toml")];
+  const text = readFileSync(script, "utf8");
+  writeFileSync(script, text.replace(/ {4}# Releases before[^]*\n {4}fi\n/, ""));
+  expect(readFileSync(script, "utf8")).not.toContain("cluster.id");
+  for (const _ of [1, 2]) await inRealTime(() => refreshScripts(join(cwd, "d")))();
+  expect(readFileSync(script, "utf8")).toBe(text);
+  const run = (inDirectory: string, inPath: string): string => {
+    for (const [directory, version] of [[join(cwd, "d"), inDirectory], [bin, inPath]] as const) {
+      writeFileSync(join(directory, "carillon"), `#!/bin/sh\necho ${version}\n`, { mode: 0o755 });
+    }
+    return runHere(["sh", "-c", "sh d/up.sh 2>&1 || true"], { cwd, bin }).trim();
+  };
+  expect(run("0.3.0", "0.4.0")).toBe("0.3.0");
+  writeFileSync(config, withClusterId(readFileSync(config, "utf8"), "ab".repeat(16)));
+  expect([run("0.3.0", "0.4.0"), run("0.4.0", "0.3.0")]).toEqual(["0.4.0", "0.4.0"]);
+  for (const older of ["0.2.0", "0.3.0"]) expect(run(older, "0.3.0")).toContain("too old");
 });
