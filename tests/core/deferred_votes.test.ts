@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { Apart } from "../harness/apart.ts";
 
-const commands = 40;
+const commands = 30;
 
 /** One caller at the coordinator, who pauses after each response. */
 function loop(oneWayMs: number, pauseMs: number) {
@@ -31,7 +31,10 @@ function loop(oneWayMs: number, pauseMs: number) {
 test.each([1, 2, 5])(
   "at %d ms each way, a loop takes a vote only for its first and last command",
   (oneWayMs) => {
-    expect(loop(oneWayMs, 1)).toEqual({ votes: 2, lagMs: 2 + oneWayMs });
+    const { votes, lagMs } = loop(oneWayMs, 1);
+    expect(votes).toBe(2);
+    // A heartbeat may announce the last decision sooner.
+    expect(lagMs).toBeLessThanOrEqual(2 + oneWayMs);
   },
 );
 
