@@ -23,7 +23,9 @@ import { callerBackends } from "./backends.ts";
 import { backupFiles } from "./backups.ts";
 import type { Caller } from "./caller.ts";
 import { visibleBlocked } from "./filters.ts";
+import { loopRequest } from "../formats/hints.ts";
 import { Hints } from "./hints.ts";
+import { MainWriters } from "./main_writers.ts";
 import type { KeySamples } from "./key_samples.ts";
 import { Latency } from "./latency.ts";
 import type { Need } from "./needs.ts";
@@ -145,6 +147,7 @@ export class Access {
     const quotas = new Quotas(clock, credentials);
     const { samples = null } = node;
     const shared = { admission, quotas, tokens, credentials, policy, samples, latency };
+    const writers = new MainWriters();
     this.#stages = {
       nodeName,
       limits: this.limits,
@@ -164,9 +167,10 @@ export class Access {
       supports: (...args) => node.carillon.supports?.(...args) ?? true,
       namesTenants: () => node.carillon.context?.upgraded.reached(5) ?? false,
       backendOf: backends(node, shared),
-      hintsFor(caller, hasUrls) {
+      hintsFor(caller, asked) {
         const { context } = node.carillon;
-        return context?.peers.isNeeded ? new Hints(context, policy, caller, hasUrls) : null;
+        if (!context || !context.peers.isNeeded && !asked.startsWith(loopRequest)) return null;
+        return new Hints(context, policy, caller, asked, writers);
       },
     };
     const carillon = { ...node.carillon, ...node.carillon.forRestore };

@@ -1,6 +1,7 @@
 /**
  * Collects the hints of one request: where the keys and logs of its calls are, if this node has no replica of them. A
- * boundary may name a tenant, so a hint covers only what its caller has a grant on.
+ * boundary may name a tenant, so a hint covers only what its caller has a grant on. A group's main writer also learns
+ * its coordinator.
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
@@ -11,9 +12,17 @@ import { type Partition, partitionsOf } from "../../services/call/partitions.ts"
 import { knownLog } from "../../services/log/find.ts";
 import { type KeyRange, parseBound } from "../../services/machines/keys.ts";
 import type { Operation } from "../../services/operations/operation.ts";
-import { groupFields, hintsBytesMax, logField, rangeField } from "../formats/hints.ts";
+import {
+  coordinatorField,
+  groupFields,
+  hintsBytesMax,
+  logField,
+  loopRequest,
+  rangeField,
+} from "../formats/hints.ts";
 import type { Caller } from "./caller.ts";
 import { needsOf } from "./intents.ts";
+import type { MainWriters } from "./main_writers.ts";
 import type { Need } from "./needs.ts";
 import type { Policy } from "./policy.ts";
 
@@ -22,6 +31,9 @@ export class Hints {
   readonly #policy: Policy;
   readonly #caller: Caller;
   readonly #hasUrls: boolean;
+  readonly #writers: MainWriters;
+  /** The request for the coordinator, until a key or log has used it. */
+  #loop: string | null;
   /** The text of each group's hint. */
   readonly #texts = new Map<GroupId, string>();
   /** The fields that they have. */
@@ -31,11 +43,14 @@ export class Hints {
   /** The last range that needs no further hint. The next key is usually in it. */
   #settled: KeyRange = { from: "", to: "" };
 
-  constructor(context: Context, policy: Policy, caller: Caller, hasUrls: boolean) {
+  /** `asked`: the request's header. */
+  constructor(context: Context, policy: Policy, caller: Caller, asked: string, writers: MainWriters) {
     this.#context = context;
     this.#policy = policy;
     this.#caller = caller;
-    this.#hasUrls = hasUrls;
+    this.#hasUrls = asked === "urls";
+    this.#writers = writers;
+    this.#loop = asked.startsWith(loopRequest) ? asked : null;
   }
 
   /** "" if there are none. */
@@ -64,7 +79,10 @@ export class Hints {
     const { orderer, peers } = this.#context;
     const partition = partitionsOf(orderer.topology).around(key);
     if (partition === undefined) return;
-    if (peers.has(partition.group)) return void (this.#settled = partition);
+    if (peers.has(partition.group)) {
+      if (this.#loop !== null && this.#clipped(partition, key) !== null) this.#noteLoop(partition.group);
+      return void (this.#settled = partition);
+    }
     const range = this.#clipped(partition, key);
     if (range !== null) this.#add([partition.group], rangeField(this.#settled = range));
   }
@@ -85,8 +103,22 @@ export class Hints {
     if (home === undefined || !hasGroup(topology, home)) return;
     // The replicas of a log merge the groups that span its own.
     const groups = groupsReaching(topology, home);
-    if (groups.every((group) => peers.has(group)) || !this.#policy.allows(this.#caller, need)) return;
-    this.#add([home, ...groups], logField(need.name));
+    const isHere = groups.every((group) => peers.has(group));
+    if (isHere && this.#loop === null || !this.#policy.allows(this.#caller, need)) return;
+    if (isHere) this.#noteLoop(home);
+    else this.#add([home, ...groups], logField(need.name));
+  }
+
+  #noteLoop(group: GroupId): void {
+    const { orderer, orderer: { topology: { nodes } }, replicas } = this.#context;
+    const isMain = this.#writers.confirms(group, this.#loop!, replicas.kvs.get(group)?.replica.commands ?? 0);
+    this.#loop = null;
+    if (!isMain) return;
+    const [self, coordinator] = [orderer.self, orderer.coordinatorOf(group)]
+      .map((wanted) => nodes.find(({ id }) => id === wanted));
+    if (coordinator && coordinator.region === self?.region) {
+      this.#add([group], coordinatorField(coordinator.name));
+    }
   }
 
   /** `groups`: the owner, and any others that a node needs to serve the data. */

@@ -33,7 +33,7 @@ export interface Stages {
   /** Whether all nodes accept an idempotency key that names a tenant. */
   readonly namesTenants: () => boolean;
   /** Null if this node has all groups. */
-  readonly hintsFor: (caller: Caller, hasUrls: boolean) => Hints | null;
+  readonly hintsFor: (caller: Caller, asked: string) => Hints | null;
 }
 
 /**

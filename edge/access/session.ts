@@ -80,8 +80,8 @@ export class Session {
   }
 
   /** Notes where the data of its further calls is. `hasUrls`: with the advertised URLs of the replicas. */
-  collectHints(hasUrls: boolean): void {
-    this.#pipeline.hints = this.#stages.hintsFor(this.#caller, hasUrls);
+  collectHints(asked: string): void {
+    this.#pipeline.hints = this.#stages.hintsFor(this.#caller, asked);
   }
 
   /** The text of `Carillon-Hints`; "" if there are none. */

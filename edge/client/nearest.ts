@@ -140,6 +140,7 @@ export class Nearest {
   #spread(measured: Map<Node, Measurement>): void {
     const nodes = this.#nodes;
     if (!this.#usesData || !nodes.all.every((node) => measured.has(node))) return;
+    if (nodes.followed === nodes.current) return;
     const node = preferred(nodes.neighbours());
     if (node?.rank === 0 && node !== nodes.current) nodes.use(node);
   }

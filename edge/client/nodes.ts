@@ -56,6 +56,8 @@ export class Nodes {
   readonly waitsForRate: boolean;
   /** The node that gets the next call, unless a hint names another. */
   current: Node;
+  /** The coordinator, while write_loop.ts keeps the client there. */
+  followed: Node | null = null;
   /** Whether any node has ever responded. */
   hasResponded = false;
   /** Grows whenever `current` or `neighbours` may have changed. */

@@ -9,6 +9,7 @@ import type { Subject } from "./call.ts";
 import { laneOfGroup } from "./lanes.ts";
 import { type Node, type Nodes, preferred } from "./nodes.ts";
 import { RangeCache } from "./range_cache.ts";
+import { WriteLoop } from "./write_loop.ts";
 
 /** About 65 000 ranges with short keys. */
 const rangesBytesMax = 8 << 20;
@@ -36,6 +37,7 @@ export interface RoutesOptions {
 }
 
 export class Routes {
+  readonly loop: WriteLoop;
   readonly #options: RoutesOptions;
   readonly #ranges: RangeCache<Shard>;
   /** Oldest first. */
@@ -47,6 +49,7 @@ export class Routes {
 
   constructor(options: RoutesOptions) {
     this.#options = options;
+    this.loop = new WriteLoop(options.nodes);
     this.#ranges = new RangeCache(rangesBytesMax, () => randomFraction(options.nodes.platform));
   }
 
@@ -69,7 +72,7 @@ export class Routes {
 
   /** Makes a request ask for hints. */
   addTo(headers: Record<string, string>): void {
-    headers[hintsHeader] = this.#options.wantsUrls ? "urls" : "names";
+    headers[hintsHeader] = this.loop.ask() ?? (this.#options.wantsUrls ? "urls" : "names");
   }
 
   learn(answer: Pick<Answer, "header">): void {
@@ -81,7 +84,8 @@ export class Routes {
       if (hint.version !== this.#version) {
         [this.#version, this.#versionUntil] = [hint.version, now + versionMs];
       }
-      this.#add(hint);
+      if (hint.coordinator === undefined) this.#add(hint);
+      else this.loop.follow(hint.coordinator, now);
     }
   }
 

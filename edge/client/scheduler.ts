@@ -8,6 +8,7 @@ import { CarillonError } from "../../core/errors.ts";
 import { errorFrom } from "../../core/reasons.ts";
 import { effectsOf } from "../../services/call/effects.ts";
 import { cancelled, closed, errorOfProblem, NoResponse } from "../requests/failure.ts";
+import { inWorkerd } from "../requests/platform.ts";
 import type { Send } from "../requests/send.ts";
 import type { Timers } from "../util/timer.ts";
 import { Attempts, type Source } from "./attempts.ts";
@@ -92,6 +93,8 @@ export class Scheduler {
       if (signal?.aborted) return reject(cancelled("none", signal.reason));
       if (!mayShare && this.#gathering.hasWaiting) this.#flush(false);
       const now = this.#clock.mono();
+      // In workerd, a scheduler does not see the client's other calls.
+      routes?.loop.onCall(operation, this.#pending.size === 0 && !inWorkerd, now);
       const shard = routes?.shardOf(operation);
       const name = routes !== null && operation.writes ? operation.key ?? operation.log : undefined;
       const pipeline = name === undefined ? null : this.#pipelines.enter(name, shard?.lane ?? operation.lane);
@@ -519,6 +522,7 @@ export class Scheduler {
     this.#unlisten(call);
     if (this.#pending.delete(call)) {
       const { lane, pipeline, node } = call;
+      if (call.operation.writes) this.#options.routes?.loop.onWritten();
       this.#lanes.leave(lane);
       if (pipeline !== null && this.#pipelines.leave(pipeline, node !== null)) this.#resume(pipeline);
     }

@@ -333,6 +333,7 @@ export class Transport {
       ...(body ? { body: new Uint8Array(body) } : {}),
     };
     this.#nearest?.poll();
+    this.#routes?.loop.onRequest(search);
     // Only the caller limits the request. The timeout is that of a probe.
     const deadline = new Deadline(this.clock, request.signal, this.#closing, defaultTimeoutMs);
     deadline.disarm();
@@ -457,6 +458,7 @@ export class Transport {
       "carillon-timeout": `${Math.ceil(timeoutMs / nodes)}ms`,
       ...call.headers,
     };
+    this.#routes?.loop.onRequest(path);
     this.#routes?.addTo(headers);
     if (writes(call)) this.#nodes.seen.addTo(headers);
     if (writes(call) && call.session !== undefined) headers["carillon-session"] = call.session;

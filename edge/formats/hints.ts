@@ -8,6 +8,9 @@ import { fromBase64Url, toBase64Url } from "../../services/memory/text.ts";
 
 /** In a request, it asks for hints: `names`, or `urls` for the advertised URLs too. */
 export const hintsHeader = "carillon-hints";
+/** Followed by an id, it also asks for the coordinator. A client sends it with one in `loopWrites` successive writes. */
+export const loopRequest = "loop=";
+export const loopWrites = 8;
 /** A proxy may have only 4 KiB for all headers of a response. */
 export const hintsBytesMax = 2_048;
 
@@ -21,6 +24,8 @@ export interface Hint {
   readonly urls: readonly string[];
   readonly ranges: readonly KeyRange[];
   readonly logs: readonly string[];
+  /** Only in response to `loopRequest`, in a hint without ranges and logs. */
+  readonly coordinator?: string;
 }
 
 /** The beginning of a hint. Any number of `rangeField` and `logField` follow it. */
@@ -38,6 +43,10 @@ export function logField(name: string): string {
   return field("log", name);
 }
 
+export function coordinatorField(name: string): string {
+  return field("coordinator", name);
+}
+
 /** Leaves out whatever it cannot read, since a missing hint only costs a forward. */
 export function parseHints(header: string): Hint[] {
   if (header.length > hintsBytesMax) return [];
@@ -52,6 +61,7 @@ export function parseHints(header: string): Hint[] {
       urls: fields.getAll("url"),
       ranges: fields.getAll("range").flatMap(parseRange),
       logs: fields.getAll("log"),
+      ...fields.has("coordinator") && { coordinator: fields.get("coordinator")! },
     };
   });
 }

@@ -6,7 +6,7 @@ import { neverSent } from "../../edge/requests/failure.ts";
 import { newHttpClient } from "../../edge/requests/http_client.ts";
 import type { HttpClient, Outgoing } from "../../edge/requests/send.ts";
 import type { Runtime } from "../../edge/runtime.ts";
-import { until } from "../harness/until.ts";
+import { elapse, until } from "../harness/until.ts";
 import { equal, ok, rejects, test } from "./check.ts";
 
 export function httpResponses(runtime: Runtime): void {
@@ -100,7 +100,7 @@ export function httpResponses(runtime: Runtime): void {
       for await (const { byteLength } of (await respond(send(`${url}/a`, get()))).chunks()) {
         ok(byteLength <= 256 << 10, "the connection is paused");
         received += byteLength;
-        await new Promise((resolve) => setTimeout(resolve, 2));
+        await elapse(2, "the reader is slow");
       }
       equal(received, size);
       equal((await (await respond(send(`${url}/a`, get()))).bytes()).byteLength, size);

@@ -84,7 +84,7 @@ export class Exchange implements Arrival {
     attachSession(this.#request, session);
     session.timer = this.#timer;
     const hints = this.#received.headers.get(hintsHeader);
-    if (hints !== null) session.collectHints(hints === "urls");
+    if (hints !== null) session.collectHints(hints);
     // Forwarding is work like any other, and takes as long as the other node likes.
     if (this.#route.exempt === true && this.#otherNode === undefined) return session.charge();
     const { responses, access, limits } = this.#server;

@@ -47,6 +47,30 @@ test("a hint covers only what its caller has a grant on, and is sent only on req
   expect(plain.headers.get("access-control-expose-headers")).toMatch(/Carillon-Region.*Carillon-Hints/);
 });
 
+test("the coordinator is named only after eight to twelve commands of one loop, and with a grant", async () => {
+  await using cluster = await twoShards({}, { options: () => ({ token: root }) });
+  const client = await cluster.client("a2", root);
+  await client.log("jobs").create({ group: "low" });
+  const { token } = await client.admin.createToken("ada", {
+    grants: [{ kind: "keys", prefix: "ada/", rights: ["read"] }],
+  });
+  const after = async (writes: number, loop: string, path: string = "kv/ada/1") => {
+    for (let at = 0; at < writes; at++) await client.kv.put("a", "1");
+    const { headers } = await fetch(`${cluster.url("a2")}/v1/${path}`, {
+      headers: { authorization: `Bearer ${token}`, "carillon-hints": `loop=${loop}` },
+    });
+    return parseHints(headers.get("carillon-hints") ?? "")[0]?.coordinator ?? null;
+  };
+  // The nodes order commands of their own after a start.
+  await cluster.sleep(3_000);
+  const named = [];
+  for (const writes of [8, 7, 8, 12, 13]) named.push(await after(writes, "1"));
+  expect(named).toEqual([null, null, "a1", "a1", null]);
+  expect(await after(8, "2")).toBeNull();
+  expect(await after(8, "2", "kv/bob/1")).toBeNull();
+  expect(await after(0, "2", "logs/jobs")).toBeNull();
+});
+
 test("the hints of a batch name each range once, and fit into a proxy's buffer", async () => {
   const keys = (odd: number) =>
     Array.from({ length: 100 }, (_, at) => ({ from: tenant(2 * at + odd), to: tenant(2 * at + odd + 1) }));

@@ -282,7 +282,7 @@ export const strictHeader = {
 
 const hintsHeader = {
   "carillon-hints": plain(
-    "Asks where the data is, if this node has no replica of it: the `names` of the replicas, or also their `urls`.",
+    "Asks where the data is, if this node has no replica of it: the `names` of the replicas, or also their `urls`. `loop=ID` also asks for the coordinator.",
     "names",
   ),
 };

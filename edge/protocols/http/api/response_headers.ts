@@ -26,7 +26,7 @@ export const commonHeaders = {
   "Carillon-Served-By": text("The name of the node that served the request."),
   "Carillon-Via": text("The nodes that forwarded the request, in order. Absent if none did."),
   "Carillon-Hints": text(
-    "If the request has this header, and the node has no replica of its keys or logs: the nodes of its region that have one.",
+    "If the request has this header, and the node has no replica of its keys or logs: the nodes of its region that have one. For a group's main writer: its coordinator.",
   ),
   "Carillon-Draining": text("`true` while the node is stopping. Send writes to another one."),
   "Server-Timing": text(

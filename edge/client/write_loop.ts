@@ -1,0 +1,91 @@
+/**
+ * Moves a client that awaits one write after another to its group's coordinator, and back when it stops. The nodes allow
+ * that only to a group's main writer, so other clients stay spread (docs/design/calls.md).
+ */
+import { loopRequest, loopWrites } from "../formats/hints.ts";
+import type { Operation } from "./call.ts";
+import { isLocal, type Node, type Nodes, preferred } from "./nodes.ts";
+
+/** The client returns if no hint has confirmed its loop for this long. */
+const staysMs = 2_000;
+/** A hint costs both sides more than the rest of the headers, so the client does not ask for this long after one. */
+const pauseMs = 250;
+
+export class WriteLoop {
+  readonly #nodes: Nodes;
+  /** The writes since the client last had concurrent calls. */
+  #writes = 0;
+  #id = 0;
+  #isDue = false;
+  #askedAt = -Infinity;
+  #hintedAt = -Infinity;
+  #writtenAt = 0;
+  /** Its `local` reads show its own writes only while it stays at one node. */
+  #readsLocally = false;
+
+  constructor(nodes: Nodes) {
+    this.#nodes = nodes;
+  }
+
+  /** Before the call is routed. `isAlone`: no other is pending. */
+  onCall({ writes, item }: Operation<unknown>, isAlone: boolean, now: number): void {
+    this.#readsLocally ||= (item?.consistency ?? "linearizable") !== "linearizable";
+    if (!isAlone || this.#readsLocally) this.#writes = 0;
+    this.#isDue = writes && ++this.#writes % loopWrites === 0;
+    if (this.#isDue) {
+      // A slow writer would move back and forth, so it begins a new loop each time.
+      if (now - this.#askedAt > staysMs / 2) this.#writes = loopWrites;
+      this.#askedAt = now;
+      this.#isDue = now >= this.#hintedAt + pauseMs;
+    }
+    const nodes = this.#nodes;
+    if (nodes.followed !== nodes.current || now < this.#hintedAt + staysMs) return;
+    // A read without an item may be the first `local` one. For those, the other replicas need time to apply the last write.
+    const mayBeLocal = this.#readsLocally || !writes && item === null;
+    if (mayBeLocal && (!isAlone || now < this.#writtenAt + staysMs)) return;
+    this.#use(preferred(nodes.neighbours()) ?? nodes.current);
+    nodes.followed = null;
+  }
+
+  /** When a write has ended. */
+  onWritten(): void {
+    const { followed, platform } = this.#nodes;
+    if (followed !== null) this.#writtenAt = platform.clock.mono();
+  }
+
+  onRequest(path: string): void {
+    this.#readsLocally ||= /[?&](consistency=(local|session)|local=)/.test(path);
+  }
+
+  /** The value of `Carillon-Hints` if the next request should ask for the coordinator, and otherwise null. */
+  ask(): string | null {
+    if (!this.#isDue) return null;
+    this.#isDue = false;
+    // A node compares only the requests of one loop.
+    if (this.#writes === loopWrites) this.#id = this.#nodes.platform.entropy();
+    return loopRequest + this.#id;
+  }
+
+  /** A node has named the coordinator, in its response to a write. */
+  follow(name: string, now: number): void {
+    // A call that began after the write may be on its way.
+    if (this.#writes < loopWrites || this.#readsLocally) return;
+    const nodes = this.#nodes;
+    const node = nodes.neighbours().find((node) => node.name === name);
+    this.#hintedAt = now;
+    if (node === undefined || node !== nodes.current && isFarther(node, nodes.current)) return;
+    this.#use(node);
+    nodes.followed = node;
+  }
+
+  #use(node: Node): void {
+    if (node === this.#nodes.current) return;
+    this.#nodes.use(node);
+    // It has not responded since its last probe.
+    node.isResponsive = false;
+  }
+}
+
+function isFarther(node: Node, other: Node): boolean {
+  return node.rank > other.rank || isLocal(new URL(other.url)) && !isLocal(new URL(node.url));
+}
