@@ -8,7 +8,7 @@ import {
   startPairs,
 } from "../../tests/harness/outage/outage.ts";
 import { Scheduling } from "../../tests/harness/outage/scheduling.ts";
-import { describeIncident, type Incident } from "../../tests/harness/outage/timings.ts";
+import { describeIncident, type Incident, type Timings } from "../../tests/harness/outage/timings.ts";
 import { builtCommand } from "../../tests/harness/real_cluster.ts";
 import { Regions } from "../../tests/harness/regions.ts";
 import { flag, parseFlags, usageError } from "../command/flags.ts";
@@ -17,6 +17,11 @@ import { percentile } from "../report/statistics.ts";
 import { count } from "../report/table.ts";
 
 const incidentsShown = 12;
+/**
+ * The wait for a core is deducted only in this last part of a request, so that a busy machine cannot hide a long stall.
+ * A refusal mostly waits for a timer, which runs meanwhile.
+ */
+const windowsMs = { served: 1_000, refused: 500 } as const;
 const options = parseFlags(
   "outage",
   {
@@ -33,7 +38,8 @@ const options = parseFlags(
     binary: flag.binary,
   },
   `Exits with 1 if a request that does not need the lost region fails or takes more than a second, if one that does is
-not rejected within 2.25 s, if a journal exceeds its bound, or if the data is wrong afterwards.`,
+not rejected within 2.25 s, if a journal exceeds its bound, or if the data is wrong afterwards. The time for which
+the clients and each node of the request's region waited for a core is deducted, up to 1 s, or 0.5 s from a refusal.`,
 );
 const chosen = options.modes;
 const names = options.regions.toSorted();
@@ -53,21 +59,32 @@ async function run(mode: Mode): Promise<boolean> {
   const restarted = names.filter((name) => name !== lost).flatMap((name) => regions.nodesOf(name));
   using scheduling = new Scheduling(regions.cluster.nodes);
   const report = await rideOut(regions, await startPairs(regions), { mode, lost, forMs, bytes, restarted });
-  return printStatus(mode, report, (incident) => {
-    const nodes = regions.nodesOf(incident.region).map(({ name }) => name);
-    const cores = incident.span && scheduling.describe(nodes, ...incident.span);
+  const nodesOf = ({ region }: Incident): string[] => regions.nodesOf(region).map(({ name }) => name);
+  const lateOf = ({ late, limitMs }: Timings, windowMs: number): Incident[] =>
+    late.filter((incident) => {
+      const [fromMs, toMs] = incident.span!;
+      return toMs - fromMs > limitMs + scheduling.waitedMs(nodesOf(incident), toMs - windowMs, toMs);
+    });
+  const late = [...lateOf(report.served, windowsMs.served), ...lateOf(report.refused, windowsMs.refused)];
+  return printStatus(mode, report, late, (incident) => {
+    const cores = incident.span && scheduling.describe(nodesOf(incident), ...incident.span);
     return describeIncident(incident) + (cores ? `; ${cores}` : "");
   });
 }
 
 /** Prints the report, and returns whether the run passed. */
-function printStatus(mode: Mode, report: OutageReport, describe: (incident: Incident) => string): boolean {
+function printStatus(
+  mode: Mode,
+  report: OutageReport,
+  late: readonly Incident[],
+  describe: (incident: Incident) => string,
+): boolean {
   const { served, refused } = report;
   const seconds = (ms: number): string => `${(ms / 1_000).toFixed(1)} s`;
   const megabytes = (bytes: number): string => `${count(bytes / 1e6)} MB`;
   const bound = journalBytesMax(defaultCheckpointLimits, 0);
   const failures = [...served.failures, ...refused.failures];
-  const late = [...served.late, ...refused.late];
+  const starved = served.late.length + refused.late.length - late.length;
   const passed = failures.length + late.length === 0 && report.journalBytesMax <= bound;
   const rows = [...served.durations, ...refused.durations].map(([what, all]) => [
     refused.durations.has(what) ? `refused: ${what}` : what,
@@ -75,7 +92,10 @@ function printStatus(mode: Mode, report: OutageReport, describe: (incident: Inci
   ]);
   printLine([
     `${passed ? "PASSED" : "FAILED"}: ${lost} ${mode} for ${seconds(report.lastedMs)}, ` +
-    `${megabytes(report.writtenBytes)} written; ${failures.length} requests failed, ${late.length} were late`,
+    `${
+      megabytes(report.writtenBytes)
+    } written; ${failures.length} requests failed, ${late.length} were late, ` +
+    `and ${starved} more only by their wait for a core`,
     `largest journal ${megabytes(report.journalBytesMax)} (bound ${megabytes(bound)}), ` +
     `slowest restart ${seconds(report.restartMsMax)}, all commands work ${
       seconds(report.recoveryMs)
@@ -87,8 +107,8 @@ function printStatus(mode: Mode, report: OutageReport, describe: (incident: Inci
   for (const incidents of [failures, late]) {
     for (const incident of incidents.slice(0, incidentsShown)) printLine(describe(incident));
   }
-  const returning = served.slowest.get(`${lost} returns`);
-  if (returning !== undefined) printLine(`slowest independent request at ${describe(returning)}`);
+  printLine("The slowest independent request of each phase:");
+  for (const incident of served.slowest.values()) printLine(describe(incident));
   return passed;
 }
 

@@ -12,6 +12,12 @@ interface Sample {
   readonly queuedMs: number;
 }
 
+/** What one process did between two samples. */
+interface Span extends Pick<Sample, "ranMs" | "queuedMs"> {
+  readonly name: string;
+  readonly lastedMs: number;
+}
+
 const sampleMs = 50;
 
 export class Scheduling implements Disposable {
@@ -30,16 +36,26 @@ export class Scheduling implements Disposable {
 
   /** What these nodes and the clients did between two times of `performance.now()`. Empty without counters. */
   describe(names: readonly string[], fromMs: number, toMs: number): string {
-    const spans = [...names, "clients"].flatMap((name) => {
+    const spans = this.#spans(names, fromMs, toMs)
+      .map(({ name, ranMs, queuedMs }) => `${name} ${Math.round(ranMs)}/${Math.round(queuedMs)}`);
+    return spans.length === 0 ? "" : `ms on a core/waiting for one: ${spans.join(", ")}`;
+  }
+
+  /** How long each of them has at least waited for a core in that time. 0 without counters. */
+  waitedMs(names: readonly string[], fromMs: number, toMs: number): number {
+    const shares = this.#spans(names, fromMs, toMs).map(({ queuedMs, lastedMs }) => queuedMs / lastedMs);
+    return shares.length === 0 ? 0 : Math.min(1, ...shares) * (toMs - fromMs);
+  }
+
+  #spans(names: readonly string[], fromMs: number, toMs: number): Span[] {
+    return [...names, "clients"].flatMap((name) => {
       const samples = this.#samples.get(name) ?? [];
       const first = samples.findLast(({ atMs }) => atMs <= fromMs);
       const last = samples.find(({ atMs }) => atMs >= toMs);
       if (first === undefined || first.pid !== last?.pid) return [];
-      return [
-        `${name} ${Math.round(last.ranMs - first.ranMs)}/${Math.round(last.queuedMs - first.queuedMs)}`,
-      ];
+      const [ranMs, queuedMs] = [last.ranMs - first.ranMs, last.queuedMs - first.queuedMs];
+      return [{ name, lastedMs: last.atMs - first.atMs, ranMs, queuedMs }];
     });
-    return spans.length === 0 ? "" : `ms on a core/waiting for one: ${spans.join(", ")}`;
   }
 
   [Symbol.dispose](): void {

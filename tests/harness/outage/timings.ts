@@ -19,11 +19,11 @@ export class Timings {
   readonly slowest = new Map<string, Incident & { readonly ms: number }>();
   readonly failures: Incident[] = [];
   readonly late: Incident[] = [];
-  readonly #limitMs: number;
+  readonly limitMs: number;
   readonly #began = performance.now();
 
   constructor(limitMs: number) {
-    this.#limitMs = limitMs;
+    this.limitMs = limitMs;
   }
 
   /** Resolves to whether it succeeded. */
@@ -43,11 +43,11 @@ export class Timings {
     if (this.phase === null) return;
     if (!this.durations.get(what)?.push(ms)) this.durations.set(what, [ms]);
     const isSlowest = ms > (this.slowest.get(this.phase)?.ms ?? 0);
-    if (!isSlowest && ms <= this.#limitMs) return;
+    if (!isSlowest && ms <= this.limitMs) return;
     const span = [performance.now() - ms, performance.now()] as const;
     const incident = { ...this.#incident(what, region, `took ${Math.round(ms)} ms`), span, ms };
     if (isSlowest) this.slowest.set(this.phase, incident);
-    if (ms > this.#limitMs) this.late.push(incident);
+    if (ms > this.limitMs) this.late.push(incident);
   }
 
   failed(what: string, region: string, error: unknown): void {
