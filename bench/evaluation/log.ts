@@ -45,7 +45,7 @@ interface Data {
 export const log: Experiment<Data> = {
   name: "log",
   title: "Log",
-  seconds: { full: 165, quick: 50 },
+  seconds: { full: 180, quick: 50 },
   paper:
     `With 1 to 200 clients that append 1 KB and wait for the sync, the log has a higher throughput and a lower latency than BookKeeper at
 every load.`,
@@ -63,7 +63,7 @@ async function measure(settings: Settings): Promise<Data> {
   const plan = {
     clients: [1, 10, 200],
     rounds: settings.rounds,
-    warmUpMs: ms(5, 1.5),
+    warmUpMs: ms(10, 1.5),
     compileMs: ms(60, 12),
     measureMs: ms(2, 1),
   };

@@ -19,13 +19,13 @@ import { ratios } from "./verdict.ts";
 
 const titles = { ours: "Carillon", etcd: "etcd", bare: "bare servers" } as const;
 
-const compared: Readonly<Record<Load, string>> = {
+/** The table of the peers takes saturation from the servers experiment, which sustains it. */
+const compared: Readonly<Record<Exclude<Load, "saturated">, string>> = {
   leader: "rate of one caller's plain puts, at the coordinator or leader",
   follower: "rate of one caller's plain puts, at another node",
   put: "rate of one caller's puts, npm clients",
   get: "rate of one caller's gets, npm clients",
   paced: `CPU time at ${loads.paced}`,
-  saturated: `rate of ${loads.saturated}, in bursts of a second`,
 };
 
 interface Data extends Plan {
@@ -68,10 +68,11 @@ async function measure(settings: Settings): Promise<Data> {
 function report(data: Data): Report {
   const of = (title: string, load: Load, field: keyof Figures): number[] =>
     figuresOf(data.samples, title, load, field);
+  const bursts = ratios(of(titles.ours, "saturated", "perSecond"), of(titles.etcd, "saturated", "perSecond"));
   return {
     run: `${rounds(data.rounds, data.turns * data.turnMs)}, and twice as long for the last two loads.`,
     lineup: data.lineup,
-    comparisons: data.loads.map((load) => {
+    comparisons: data.loads.filter((load) => load !== "saturated").map((load) => {
       const isCost = load === "paced";
       const field = isCost ? "nodesMicros" : "perSecond";
       const values = ratios(of(titles.ours, load, field), of(titles.etcd, load, field));
@@ -92,6 +93,11 @@ function report(data: Data): Report {
         ),
         2,
       ),
+      bursts.some(Number.isFinite)
+        ? `In these bursts of saturation, Carillon's rate is ${
+          ranged(bursts)
+        } times etcd's. [Servers and clients](#servers-and-clients) sustains that load for longer.`
+        : "",
     ],
   };
 }

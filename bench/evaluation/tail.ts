@@ -3,6 +3,7 @@ import {
   bareTarget,
   carillonTarget,
   etcdTarget,
+  libraryTarget,
   measurePaced,
   type Pace,
   type Paced,
@@ -17,7 +18,7 @@ import { type Experiment, inTurns, ranged, type Report, rounds, type Settings, t
 import { type Lineup, Peers } from "./peers.ts";
 import { ratios } from "./verdict.ts";
 
-const names = { ours: "Carillon", etcd: "etcd", bare: "bare servers" } as const;
+const names = { library: "Carillon, library", ours: "Carillon", etcd: "etcd", bare: "bare servers" } as const;
 
 interface Data extends Omit<Pace, "dir"> {
   readonly lineup: Lineup;
@@ -28,10 +29,10 @@ interface Data extends Omit<Pace, "dir"> {
 export const tail: Experiment<Data> = {
   name: "tail",
   title: "Tail latency",
-  seconds: { full: 120, quick: 20 },
+  seconds: { full: 160, quick: 20 },
   method:
     `Each round has a new cluster. One process sends 1 KB puts of new keys at a steady rate, and a put is acknowledged when two of three servers have synced it.
-Latency counts from the call, and is infinite for a put that fails. Each put is one HTTP/2 request to the coordinator or leader. In a full round, Carillon
+Latency counts from the call, and is infinite for a put that fails. All go to the coordinator or leader: in the first row through the library on Bun, and in the others as one HTTP/2 request each. In a full round, Carillon
 writes a data file, a checkpoint and two journal segments. The bare servers are those of [One caller](#one-caller).`,
   measure,
   report,
@@ -41,6 +42,7 @@ async function measure(settings: Settings): Promise<Data> {
   const { dir, command, ms, say } = settings;
   const pace = { perSecond: 1_500, valueBytes: 1_024, warmUpMs: ms(2, 1), forMs: ms(10.5, 3) };
   const targets: [string, Target][] = [
+    [names.library, libraryTarget(command)],
     [names.ours, carillonTarget(command)],
     [names.etcd, etcdTarget],
     [names.bare, bareTarget],

@@ -96,7 +96,8 @@ function linear(growth: Growth, row: Row, operation: Operation): Verdict {
     values: gains(growth, row, operation),
     bound: "≥",
     threshold: linearGains[row.nodes]!,
-    cause: "The busiest node limits all clients, and each client chooses its replicas at random.",
+    cause:
+      "The busiest node limits all clients. The table shows the share of the keys that the largest shard has.",
   });
 }
 

@@ -1,4 +1,5 @@
 /** The latency of puts at a steady rate, on a new cluster of Carillon, of etcd, or of bare servers. */
+import { open } from "../../edge/open.ts";
 import type { Endpoint } from "../protocols/client.ts";
 import type { Dialect } from "../protocols/request.ts";
 import { percentile } from "../report/statistics.ts";
@@ -58,6 +59,17 @@ export const carillonTarget = (command: readonly string[]): Target =>
   atLeader((dir) => ledCarillon(dir, command));
 export const etcdTarget: Target = atLeader(ledEtcd);
 export const bareTarget: Target = atLeader(ledBare);
+
+/** The library's client, which batches the puts of one tick. */
+export function libraryTarget(command: readonly string[]): Target {
+  return async (pace, stack) => {
+    const system = stack.adopt(await ledCarillon(pace.dir, command), (system) => system.stop());
+    const { host, port } = await system.leader();
+    const { kv } = stack.use(await open(`http://${host}:${port}`));
+    const value = crypto.getRandomValues(new Uint8Array(pace.valueBytes));
+    return (key) => kv.put(`key-${key}`, value);
+  };
+}
 
 function atLeader(start: (dir: string) => Promise<Led>): Target {
   return async (pace, stack) => {

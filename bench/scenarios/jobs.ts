@@ -55,6 +55,8 @@ export async function measureJobs(
   const results: Rounds = {};
   for (let round = 1; round <= rounds; round++) {
     say(`round ${round}`);
+    // Each round starts with another system.
+    if (round > 1) programs.push(programs.shift()!);
     for (const { title, run } of programs) {
       await syncDisk(dir);
       (results[title] ??= []).push({

@@ -124,7 +124,9 @@ async function takeTurn(
     load: load === "paced" ? { calls: 1, everyMs: 1_000 / pacedPerSecond } : { calls: 1 },
   };
   // A client may choose its node at random, so one client for all turns would measure its luck.
-  await application.run({ ...run, forMs: forMs / 4, reconnect: await routeOf(system, load) });
+  // An npm client needs longer to settle on a node.
+  const warmUpMs = load === "put" || load === "get" ? forMs * 0.6 : forMs / 4;
+  await application.run({ ...run, forMs: warmUpMs, reconnect: await routeOf(system, load) });
   const packets = packetMeter();
   const ran = await application.run(run);
   return { ...ran, perSecond: ran.done, packets: (packets() / ran.seconds - idlePackets) / ran.done };
