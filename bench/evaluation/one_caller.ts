@@ -40,6 +40,7 @@ export const oneCaller: Experiment<Data> = {
   method:
     `A program on Node awaits one call after another, with 1 KB values. Three nodes of each system run throughout, and take turns of a second or less.
 Plain puts are requests of Node's own HTTP/2 client. The npm clients have all three URLs and their default options, and each turn has a new client.
+They are \`etcd3\` and \`@carillon/carillon\`, which [moves a loop of writes to the coordinator](../design/calls.md#a-loop-of-writes). Its entry point \`/client\` uses \`fetch\`, and is slower on Node.
 The last two loads show the same servers nearly idle, and saturated by a lean generator. The [bare servers](../../bench/programs/bare_replica.ts) only copy and sync the values: they show this machine's floor.`,
   measure,
   report,
