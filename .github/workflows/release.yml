@@ -102,7 +102,6 @@ jobs:
       - uses: actions/setup-node@v6
         with:
           node-version: 24
-          registry-url: https://registry.npmjs.org
       - uses: actions/download-artifact@v8
         with:
           name: staged
@@ -115,5 +114,6 @@ jobs:
       - run: bash tools/release/publish.sh
         env:
           GH_TOKEN: ${{ github.token }}
-          NODE_AUTH_TOKEN: ${{ secrets.NPM_TOKEN }}
+          GH_CONTAINER_REGISTRY: ${{ vars.GH_CONTAINER_REGISTRY }}
+          NPM_TOKEN: ${{ secrets.NPM_TOKEN }}
           SKIP_NPM: ${{ vars.SKIP_NPM }}

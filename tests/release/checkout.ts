@@ -27,6 +27,7 @@ const github: Variables = {
   GITHUB_REF: "refs/tags/v1.2.3",
   GITHUB_ACTOR: "ada",
   GH_TOKEN: "the-token",
+  GH_CONTAINER_REGISTRY: "images.invalid",
 };
 
 /** Does what smoke.sh expects, except for `$FAULT`. A node's URL is its data directory. */

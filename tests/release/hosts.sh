@@ -24,10 +24,12 @@ case $call in
     sed -i "s/^$3 draft/$3 public/" releases
     [ "$7" = --latest=false ] || echo "$3" >latest
     ;;
+  "npm config get registry") echo https://npm.invalid/path ;;
   "npm view"*) cat npm/integrity || fail "npm error code E404" ;;
   "npm publish"*)
     [ ! -f npm/integrity ] || fail "You cannot publish over the previously published versions"
     echo "sha512-$(openssl sha512 -binary <"$2" | base64 -w 0)" >npm/integrity
+    cat "${npm_config_userconfig:-/dev/null}" >../npmrc
     touch "npm/${6:-latest}"
     ;;
   "docker login"*) cat >/dev/null ;;

@@ -144,7 +144,7 @@ describe("publish.sh", () => {
       latest: "v1.2.3\n",
       "npm/latest": "",
       "notes.md": expect.stringMatching(
-        /npm install @ada\/bells@1\.2\.3`.*ghcr\.io\/ada\/bells:1\.2\.3`.*### Fixed/s,
+        /npm install @ada\/bells@1\.2\.3`.*images\.invalid\/ada\/bells:1\.2\.3`.*### Fixed/s,
       ),
     });
     expect(checkout.read("calls")).not.toContain("the-token");
@@ -223,6 +223,14 @@ describe("publish.sh", () => {
     ]);
   });
 
+  test("gives NPM_TOKEN to the registry that npm is configured with", async () => {
+    using checkout = tried();
+    expect(await publish(checkout, { NPM_TOKEN: "secret" })).toMatchObject(passed);
+    expect(checkout.read("npmrc")).toBe(
+      "registry=https://npm.invalid/path/\n//npm.invalid/path/:_authToken=${NPM_TOKEN}\n",
+    );
+  });
+
   test("with SKIP_NPM, names the package among the release's files", async () => {
     using checkout = tried();
     expect(await publish(checkout, { SKIP_NPM: "true", FAIL_BEFORE: "npm" })).toMatchObject(passed);
@@ -242,6 +250,7 @@ describe("publish.sh", () => {
   const refusals: readonly (readonly [reason: string, files: Variables, variables?: Variables])[] = [
     ["this run is for refs/heads/main", {}, { GITHUB_REF: "refs/heads/main" }],
     ["were not staged for", {}, { GITHUB_REPOSITORY: "Bob/Bells" }],
+    ["GH_CONTAINER_REGISTRY: set this variable", {}, { GH_CONTAINER_REGISTRY: "" }],
     ["the tag has moved", {}, { TAGGED: "decade" }],
     ["do not match SHA256SUMS", { "dist/staged/assets/install.ps1": "other" }],
     ["darwin-x64 has not passed with these files", { "dist/staged/tried/darwin-x64": "other" }],

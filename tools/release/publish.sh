@@ -4,6 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 : "${GITHUB_SERVER_URL:?}" "${GITHUB_REPOSITORY:?}" "${GITHUB_REF:?}" "${GITHUB_ACTOR:?}" "${GH_TOKEN:?}"
+: "${GH_CONTAINER_REGISTRY:?set this variable to the host of the container registry of GitHub}"
 export GH_REPO=$GITHUB_REPOSITORY
 
 field() { sed -n "s/^  \"$1\": \"\([^\"]*\)\".*/\1/p" package.json; }
@@ -11,7 +12,7 @@ version=$(field version)
 package=$(field name)@$version
 tag=v$version
 # The name of an image cannot have capitals.
-image=ghcr.io/${GITHUB_REPOSITORY,,}
+image=$GH_CONTAINER_REGISTRY/${GITHUB_REPOSITORY,,}
 address=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases/download/$tag
 staged=$PWD/dist/staged
 tarball=$(echo "$staged"/assets/*.tgz)
@@ -67,6 +68,7 @@ inspect_release() {
 inspect_npm() {
   needs_npm=false
   [ "${SKIP_NPM:-}" != true ] || return 0
+  [ -z "${NPM_TOKEN:-}" ] || use_npm_token
   published=$(npm view "$package" dist.integrity 2>"$work/error") || grep -q E404 "$work/error" ||
     refuse "npm does not tell whether it has $package: $(cat "$work/error")"
   if [ -z "$published" ]; then
@@ -76,10 +78,18 @@ inspect_npm() {
   fi
 }
 
+# npm takes a token only for a named registry. It expands the variable itself, so the token is in no file.
+use_npm_token() {
+  registry=$(npm config get registry)
+  registry=${registry%/}/
+  printf '%s\n' "registry=$registry" "${registry#*:}:_authToken=\${NPM_TOKEN}" >"$work/npmrc"
+  export npm_config_userconfig=$work/npmrc
+}
+
 # Sets $has_image. Two builds of an image differ, so it is final only once the release is public.
 inspect_image() {
   has_image=false
-  docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+  docker login "$GH_CONTAINER_REGISTRY" --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
   [ "$release" = public ] || return 0
   if docker buildx imagetools inspect "$image:$version" >/dev/null 2>"$work/error"; then
     has_image=true
