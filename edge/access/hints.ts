@@ -61,6 +61,7 @@ export class Hints {
   /** `log`: the log whose method is called, if any. */
   note(operation: Operation, args: readonly unknown[], log: string): void {
     if (this.#isFull) return;
+    if (operation.effect === "read") this.#loop = null;
     try {
       if (operation.scope === "key") return this.#noteKey(parseBound(args[0] as Key, Infinity));
       for (const need of needsOf(operation, args, log)) {

@@ -6,6 +6,11 @@ export class Closing {
   readonly #ends = new Set<() => void>();
   closed = false;
 
+  /** Whether the client has no call, stream or probe. */
+  get isIdle(): boolean {
+    return this.#ends.size === 0;
+  }
+
   /** Calls `end` when the client closes, or immediately if it is closed. */
   add(end: () => void): void {
     if (this.closed) end();

@@ -85,7 +85,7 @@ export class Routes {
         [this.#version, this.#versionUntil] = [hint.version, now + versionMs];
       }
       if (hint.coordinator === undefined) this.#add(hint);
-      else this.loop.follow(hint.coordinator, now);
+      else this.loop.onHint(hint.coordinator, now);
     }
   }
 

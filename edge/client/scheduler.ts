@@ -8,7 +8,6 @@ import { CarillonError } from "../../core/errors.ts";
 import { errorFrom } from "../../core/reasons.ts";
 import { effectsOf } from "../../services/call/effects.ts";
 import { cancelled, closed, errorOfProblem, NoResponse } from "../requests/failure.ts";
-import { inWorkerd } from "../requests/platform.ts";
 import type { Send } from "../requests/send.ts";
 import type { Timers } from "../util/timer.ts";
 import { Attempts, type Source } from "./attempts.ts";
@@ -93,8 +92,7 @@ export class Scheduler {
       if (signal?.aborted) return reject(cancelled("none", signal.reason));
       if (!mayShare && this.#gathering.hasWaiting) this.#flush(false);
       const now = this.#clock.mono();
-      // In workerd, a scheduler does not see the client's other calls.
-      routes?.loop.onCall(operation, this.#pending.size === 0 && !inWorkerd, now);
+      routes?.loop.onCall(operation, closing.isIdle, now);
       const shard = routes?.shardOf(operation);
       const name = routes !== null && operation.writes ? operation.key ?? operation.log : undefined;
       const pipeline = name === undefined ? null : this.#pipelines.enter(name, shard?.lane ?? operation.lane);

@@ -18,6 +18,8 @@ export class WriteLoop {
   #id = 0;
   #isDue = false;
   #askedAt = -Infinity;
+  /** From the last hint, until the client has followed it. */
+  #coordinator: string | null = null;
   #hintedAt = -Infinity;
   #writtenAt = 0;
   /** Its `local` reads show its own writes only while it stays at one node. */
@@ -27,7 +29,7 @@ export class WriteLoop {
     this.#nodes = nodes;
   }
 
-  /** Before the call is routed. `isAlone`: no other is pending. */
+  /** Before the call is routed. `isAlone`: the client has no other, and no stream, which would stay behind. */
   onCall({ writes, item }: Operation<unknown>, isAlone: boolean, now: number): void {
     this.#readsLocally ||= (item?.consistency ?? "linearizable") !== "linearizable";
     if (!isAlone || this.#readsLocally) this.#writes = 0;
@@ -38,8 +40,10 @@ export class WriteLoop {
       this.#askedAt = now;
       this.#isDue = now >= this.#hintedAt + pauseMs;
     }
+    const isHinted = now < this.#hintedAt + staysMs;
+    if (isHinted && writes && this.#writes > loopWrites && this.#coordinator !== null) this.#follow();
     const nodes = this.#nodes;
-    if (nodes.followed !== nodes.current || now < this.#hintedAt + staysMs) return;
+    if (nodes.followed !== nodes.current || isHinted) return;
     // A read without an item may be the first `local` one. For those, the other replicas need time to apply the last write.
     const mayBeLocal = this.#readsLocally || !writes && item === null;
     if (mayBeLocal && (!isAlone || now < this.#writtenAt + staysMs)) return;
@@ -67,12 +71,16 @@ export class WriteLoop {
   }
 
   /** A node has named the coordinator, in its response to a write. */
-  follow(name: string, now: number): void {
-    // A call that began after the write may be on its way.
-    if (this.#writes < loopWrites || this.#readsLocally) return;
-    const nodes = this.#nodes;
-    const node = nodes.neighbours().find((node) => node.name === name);
+  onHint(coordinator: string, now: number): void {
+    this.#coordinator = coordinator;
     this.#hintedAt = now;
+  }
+
+  /** Only with a write: a `local` read could reach the coordinator before it has applied the last one. */
+  #follow(): void {
+    const nodes = this.#nodes;
+    const node = nodes.neighbours().find(({ name }) => name === this.#coordinator);
+    this.#coordinator = null;
     if (node === undefined || node !== nodes.current && isFarther(node, nodes.current)) return;
     this.#use(node);
     nodes.followed = node;

@@ -52,11 +52,12 @@ test("the coordinator is named only after eight to twelve commands of one loop, 
   const client = await cluster.client("a2", root);
   await client.log("jobs").create({ group: "low" });
   const { token } = await client.admin.createToken("ada", {
-    grants: [{ kind: "keys", prefix: "ada/", rights: ["read"] }],
+    grants: [{ kind: "keys", prefix: "ada/", rights: ["read", "write"] }],
   });
-  const after = async (writes: number, loop: string, path: string = "kv/ada/1") => {
-    for (let at = 0; at < writes; at++) await client.kv.put("a", "1");
+  const after = async (writes: number, loop: string, path = "kv/ada/1", method = "PUT") => {
+    for (let at = 1; at < writes; at++) await client.kv.put("a", "1");
     const { headers } = await fetch(`${cluster.url("a2")}/v1/${path}`, {
+      method,
       headers: { authorization: `Bearer ${token}`, "carillon-hints": `loop=${loop}` },
     });
     return parseHints(headers.get("carillon-hints") ?? "")[0]?.coordinator ?? null;
@@ -68,7 +69,9 @@ test("the coordinator is named only after eight to twelve commands of one loop, 
   expect(named).toEqual([null, null, "a1", "a1", null]);
   expect(await after(8, "2")).toBeNull();
   expect(await after(8, "2", "kv/bob/1")).toBeNull();
-  expect(await after(0, "2", "logs/jobs")).toBeNull();
+  expect(await after(0, "2", "logs/jobs/records", "POST")).toBeNull();
+  expect(await after(0, "2", "kv/ada/1", "GET")).toBeNull();
+  expect(await after(0, "2")).toBe("a1");
 });
 
 test("the hints of a batch name each range once, and fit into a proxy's buffer", async () => {

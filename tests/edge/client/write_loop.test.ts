@@ -75,6 +75,20 @@ test("a client with local reads keeps its node while it writes", async () => {
   }
 });
 
+test("a client stays with its stream, and with a local read directly after the hint", async () => {
+  await using cluster = await start();
+  await using reader = await clientAt(cluster, "n2");
+  await reader.loop(16);
+  expect(await reader.loop(1, () => reader.kv.get("a", { consistency: "local" }))).toEqual(["n2"]);
+  expect(await reader.loop(20)).toEqual(["n2"]);
+  await using one = await clientAt(cluster, "n2");
+  const log = one.client.log("events");
+  await log.create();
+  const tail = log.tail({ from: 0 })[Symbol.asyncIterator]();
+  expect(await one.loop(30, () => log.append("1").then(() => tail.next()))).toEqual(["n2"]);
+  await tail.return?.(undefined);
+});
+
 test("no write is sent to a coordinator that the client can no longer reach", async () => {
   await using cluster = await start();
   let isCut = false;
