@@ -157,7 +157,7 @@ export class Log {
     if (entry.instance !== this.last + 1) {
       fail(`Cannot append ${entry.instance}: the log ends at ${this.last}`);
     }
-    if (entry.stamp <= this.topStamp) {
+    if (!(entry.stamp > this.topStamp)) {
       fail(`Cannot append ${entry.instance}: its stamp ${entry.stamp} is not above ${this.topStamp} (I3)`);
     }
     if (entry.slotBase !== this.slots) {
