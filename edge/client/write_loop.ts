@@ -10,10 +10,13 @@ import { isLocal, type Node, type Nodes, preferred } from "./nodes.ts";
 const staysMs = 2_000;
 /** A hint costs both sides more than the rest of the headers, so the client does not ask for this long after one. */
 const pauseMs = 250;
+/** The coordinator saves a fraction of a millisecond, which is nothing to a loop with longer gaps or slower writes. */
+const gapMsMax = 2;
+const writeMsMax = 10;
 
 export class WriteLoop {
   readonly #nodes: Nodes;
-  /** The writes since the client last had concurrent calls. */
+  /** The writes since the client last had concurrent calls, or a gap. */
   #writes = 0;
   #id = 0;
   #isDue = false;
@@ -32,11 +35,11 @@ export class WriteLoop {
   /** Before the call is routed. `isAlone`: the client has no other, and no stream, which would stay behind. */
   onCall({ writes, item }: Operation<unknown>, isAlone: boolean, now: number): void {
     this.#readsLocally ||= (item?.consistency ?? "linearizable") !== "linearizable";
-    if (!isAlone || this.#readsLocally) this.#writes = 0;
+    if (!isAlone || this.#readsLocally || now > this.#writtenAt + gapMsMax) this.#writes = 0;
     this.#isDue = writes && ++this.#writes % loopWrites === 0;
     if (this.#isDue) {
-      // A slow writer would move back and forth, so it begins a new loop each time.
-      if (now - this.#askedAt > staysMs / 2) this.#writes = loopWrites;
+      // A slow writer begins a new loop each time, which no node confirms.
+      if (now - this.#askedAt > loopWrites * writeMsMax) this.#writes = loopWrites;
       this.#askedAt = now;
       this.#isDue = now >= this.#hintedAt + pauseMs;
     }
@@ -53,8 +56,7 @@ export class WriteLoop {
 
   /** When a write has ended. */
   onWritten(): void {
-    const { followed, platform } = this.#nodes;
-    if (followed !== null) this.#writtenAt = platform.clock.mono();
+    this.#writtenAt = this.#nodes.platform.clock.mono();
   }
 
   onRequest(path: string): void {

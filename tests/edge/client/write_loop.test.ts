@@ -42,7 +42,8 @@ test("a loop of writes moves to the coordinator, stays across probes, and return
   await using one = await clientAt(cluster, "n2");
   await cluster.sleep(28_000);
   expect(await one.loop(16)).toEqual(["n2"]);
-  expect(await one.loop(40, one.slowly(100))).toEqual(["n1"]);
+  expect(await one.loop(1)).toEqual(["n1"]);
+  expect(await one.loop(4, one.slowly(1_000, () => one.loop(20)))).toEqual(["n1"]);
   expect(await one.loop(3, one.slowly(1_000, () => one.kv.get("a")))).toEqual(["n1", "n2"]);
   const log = one.client.log("events");
   await log.create();
@@ -51,12 +52,18 @@ test("a loop of writes moves to the coordinator, stays across probes, and return
   expect(await one.loop(25, one.slowly(100, burst))).toEqual(["n1", "n2"]);
 });
 
-test("readers, slow writers and several writers stay spread", async () => {
+test("readers, and paced, distant or several writers, stay spread", async () => {
   await using cluster = await start();
   await using one = await clientAt(cluster, "n2");
   await using other = await clientAt(cluster, "n3");
   expect(await one.loop(20, () => one.kv.get("a"))).toEqual(["n2"]);
-  expect(await one.loop(20, one.slowly(200))).toEqual(["n2"]);
+  expect(await one.loop(20, one.slowly(4))).toEqual(["n2"]);
+  await using distant = await clientAt(
+    cluster,
+    "n2",
+    (send) => (url, outgoing) => cluster.sleep(20).then(() => send(url, outgoing)),
+  );
+  expect(await distant.loop(30)).toEqual(["n2"]);
   await cluster.sleep(1_000);
   const both = () => Promise.all([one.kv.put("a", "1"), other.kv.put("b", "1")]);
   expect(await other.nodesOf(async () => expect(await one.loop(40, both)).toEqual(["n2"]))).toEqual(["n3"]);
