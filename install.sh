@@ -1,21 +1,26 @@
 #!/bin/sh
 # Installs carillon: picks the archive for this machine, verifies its checksum, and tries the program before it
 # takes the place of an older one. Changes nothing outside one folder, and needs no sudo.
-#
-#   sh install.sh [--to FOLDER] [--release ADDRESS]
-#
-#   --to       folder for the program (default: ~/.local/bin)
-#   --release  where the archives and SHA256SUMS are: an http(s):// or file:// address, or a folder (default: the
-#              address below, or else what `npm run build` or `npm run release` has made beside this script)
+
+usage() {
+  echo "Usage: sh install.sh [--to FOLDER] [--release ADDRESS]
+
+  --to       folder for the program (default: ~/.local/bin)
+  --release  where the archives and SHA256SUMS are: an http(s):// or file:// address, or a folder
+             (default: ${release:-the latest build or release in dist, beside this script})"
+}
 
 # The copy that is published with a release has its address here.
 release=
 
 # The last line calls this, so that a script of which only a part has arrived does nothing.
 main() {
+  # With it, cd prints its folder, and may choose another one.
+  unset CDPATH
   to=${HOME:+$HOME/.local/bin}
   while [ $# -gt 0 ]; do
     case $1 in
+      -h | --help) usage; return ;;
       --to) to=${2:-} ;;
       --release) release=${2:-} ;;
       *) fail "Cannot install carillon: \"$1\" is neither --to nor --release" "sh install.sh --to ~/.local/bin" ;;

@@ -13,7 +13,12 @@ test.skipIf(process.platform === "win32")(
     try {
       const [release, to] = [smallRelease(join(folder, "release")), join(folder, "bin")];
       const script = join(import.meta.dir, "../../install.sh");
-      expect(await run(["sh", script, "--release", release, "--to", to])).toContain("checksum verified");
+      // cd looks for a relative folder in CDPATH, and prints what it finds.
+      const options = { cwd: folder, environment: { ...process.env, HOME: folder, CDPATH: folder } };
+      expect(await run(["sh", script, "--help"], options)).toStartWith("Usage: sh install.sh");
+      expect(await run(["sh", script, "--release", release, "--to", "bin"], options)).toContain(
+        "checksum verified",
+      );
       expect(await run([join(to, "carillon")])).toStartWith(`1.2.3-${process.platform}-${process.arch}`);
     } finally {
       rmSync(folder, { recursive: true, force: true });

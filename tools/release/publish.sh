@@ -2,7 +2,7 @@
 # Publishes dist/staged: a release on GitHub, the image and the npm package. After a failure, run it again: it completes
 # what is missing, and replaces nothing of a public release. See docs/design/releases.md.
 set -euo pipefail
-cd "$(dirname "$0")/../.."
+CDPATH='' cd "$(dirname "$0")/../.."
 : "${GITHUB_SERVER_URL:?}" "${GITHUB_REPOSITORY:?}" "${GITHUB_REF:?}" "${GITHUB_ACTOR:?}" "${GH_TOKEN:?}"
 : "${GH_CONTAINER_REGISTRY:?set this variable to the host of the container registry of GitHub}"
 export GH_REPO=$GITHUB_REPOSITORY

@@ -4,7 +4,7 @@
 #
 #   sh tools/release/try.sh TARGET
 set -eu
-cd "$(dirname "$0")/../.."
+CDPATH='' cd "$(dirname "$0")/../.."
 target=${1:-}
 staged=$PWD/dist/staged
 smoke=tools/release/smoke.sh
