@@ -132,7 +132,6 @@ export function connectWith(
     platform: globalPlatform,
     isObserved,
     waitsForRate: false,
-    newController: undefined,
     ...path,
   });
 }
@@ -155,7 +154,7 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Extens
     bases: readonly string[],
     options: ClientOptions,
     pass: Pass,
-    path: Required<Path>,
+    path: Path & Required<Omit<Path, "newController">>,
   ) {
     const { token, send, quietMs, onClose, backOff = true } = options;
     // A program's own transport may expect exactly one request for each call.
