@@ -159,6 +159,15 @@ export class Contacts {
     if (this.#isFresh(contact)) contact.silentMs = 0;
   }
 
+  /**
+   * Drops a delegate that has been silent since a part was sent at `sentMs`, if another process reports its miss. It may
+   * have stopped, and would lose the next attempt too.
+   */
+  onMissReported(group: GroupId, from: Origin, sentMs: Millis): void {
+    const contact = this.of(group);
+    if (from !== contact.delegate && contact.sentMs < sentMs) contact.delegate = null;
+  }
+
   /** The margin grows in steps, so that a one-off pause does not delay later commands. `late`: Infinity if not known. */
   onMissed(group: GroupId, late: Micros): void {
     const contact = this.of(group);

@@ -203,6 +203,7 @@ export class Proposer {
     if (command === undefined || open === undefined) return;
     if (response.kind === "missed") {
       const { late, failure } = response;
+      this.#contacts.onMissReported(group, from, command.attempt!.batch.sentMs);
       return failure === undefined
         ? this.#retry(command, group, late)
         : this.#fail(command, errorOf(failure));
