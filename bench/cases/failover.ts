@@ -16,7 +16,7 @@ const options = parseFlags(
   },
   `Injects one fault at a time into three nodes on loopback. Eight writers with short timeouts try the next node when
 one does not respond. Reports the longest time without an acknowledged write, and exits with 1 if a bound is missed.
-After a restart of all nodes, the bounds apply from the moment when the last one listens.`,
+After a restart of all nodes, the bounds exclude a starting node's wait for a core, and up to 1 s of its CPU time.`,
 );
 const { trials, wan } = options;
 const distance = wan ? far : near;
@@ -68,5 +68,5 @@ for (const shape of ["star", "ring"] as const) {
 }
 const network = wan ? "40 ms one way between nodes" : "loopback";
 printLine(`${network}, ${writers} writers, ${distance.timeoutMs} ms timeouts; ${machine()}`);
-printTable(["fault", "trials", "median ms", "max ms", "after start-up", "bounds", "changes", ""], rows);
+printTable(["fault", "trials", "median ms", "max ms", "without start-up", "bounds", "changes", ""], rows);
 process.exit(missed === 0 ? 0 : 1);

@@ -1,12 +1,16 @@
 /** Faults of one of three nodes, and how long each pauses writes. */
+import { sampleOf } from "../../tests/harness/outage/scheduling.ts";
 import { type ClusterOptions, RealCluster, type RealNode } from "../../tests/harness/real_cluster.ts";
 import { tamper } from "../../tests/harness/tamper.ts";
 import { until } from "../../tests/harness/until.ts";
 import { Writers } from "../load/writers.ts";
+import { median } from "../report/statistics.ts";
 
 export const writers = 8;
 /** A coordinator that lasts less than this may not be counted. */
 const pollMs = 50;
+/** CPU time of a node's start-up beyond this counts against the bounds. */
+const startCpuMsMax = 1_000;
 
 export interface Distance {
   readonly oneWayMs: number;
@@ -127,8 +131,8 @@ function slowDisk(): Pick<Fault, "begin" | "end"> {
 export interface Trial {
   readonly gapMs: number;
   /**
-   * After a restart of all nodes, the part of the gap until the last one listens; else 0. It is CPU time for loading and
-   * for replaying the journal, on cores that the nodes share, so it measures the machine.
+   * After a restart of all nodes, how long the second fastest ran or waited for a core until it listened; else 0. The
+   * nodes load and replay their journals on shared cores, so this measures the machine.
    */
   readonly startMs: number;
   readonly changes: number;
@@ -225,8 +229,7 @@ async function attempt(
     await Promise.all(cluster.nodes.map((node) => node.exited()));
     const start = performance.now();
     await fault.end?.(cluster, victim);
-    await Promise.all(cluster.nodes.map(listening));
-    const startMs = performance.now() - start;
+    const startMs = median(await Promise.all(cluster.nodes.map(startMsOf)));
     await until("a write after the start", () => (load.acknowledgedAt.at(-1) ?? 0) > start);
     const gapMs = load.acknowledgedAt.find((time) => time > start)! - start;
     return { gapMs, startMs: Math.min(startMs, gapMs), changes: 0 };
@@ -239,10 +242,14 @@ async function attempt(
   return { gapMs, startMs: 0, changes };
 }
 
-/** `until` polls too rarely for a measurement. */
-async function listening(node: RealNode): Promise<void> {
+/** See `Trial.startMs`. Without the scheduler's counters, all of the time is taken for CPU time. */
+async function startMsOf(node: RealNode): Promise<number> {
+  const began = performance.now();
+  // `until` polls too rarely for a measurement.
   while (!await fetch(`${node.url}/livez`).then(({ ok }) => ok, () => false)) {
     if (!node.running) throw new Error(`Cannot restart ${node.name}: it exited. Its output:\n${node.output}`);
     await Bun.sleep(10);
   }
+  const { ranMs, queuedMs } = sampleOf(node.pid) ?? { ranMs: performance.now() - began, queuedMs: 0 };
+  return Math.min(ranMs, startCpuMsMax) + queuedMs;
 }

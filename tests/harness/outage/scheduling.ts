@@ -64,7 +64,7 @@ export class Scheduling implements Disposable {
 }
 
 /** Null if the process has ended, or the system has no such counters. */
-function sampleOf(pid: number): Sample | null {
+export function sampleOf(pid: number): Sample | null {
   try {
     const [ran, queued] = readFileSync(`/proc/${pid}/schedstat`, "utf8").split(" ").map(Number);
     return { atMs: performance.now(), pid, ranMs: ran! / 1e6, queuedMs: queued! / 1e6 };
