@@ -22,6 +22,7 @@ test.each(
     // A restart that takes no time delays expiry and commands for several groups by about a second: see core/ceiling.ts.
     restarted: [],
   });
-  const incidents = [served, refused].flatMap(({ failures, late }) => [...failures, ...late]);
-  expect(incidents.map(describeIncident)).toEqual([]);
+  expect([...served.failures, ...refused.failures].map(describeIncident)).toEqual([]);
+  expect(Math.max(...[...refused.durations.values()].flat())).toBeLessThan(2_050);
+  for (const [what, times] of served.durations) expect(Math.max(...times), what).toBeLessThan(500);
 }, 180_000);
