@@ -9,20 +9,28 @@ onVirtualTime();
 
 test.each(
   [
-    { mode: "frozen", replicas: "at home" },
-    { mode: "killed", replicas: "everywhere" },
+    { mode: "frozen", replicas: "at home", restarts: 0 },
+    { mode: "killed", replicas: "everywhere", restarts: 0 },
+    { mode: "killed", replicas: "at home", restarts: 6 },
   ] as const,
-)("a region that is $mode, with replicas $replicas, makes no request late", async ({ mode, replicas }) => {
-  await using regions = await Regions.start(["fra", "iad", "sin"], { isSparse: replicas === "at home" });
-  const { served, refused } = await rideOut(regions, await startPairs(regions), {
-    mode,
-    lost: "sin",
-    forMs: 4_000,
-    bytes: 5e5,
-    // A restart that takes no time delays expiry and commands for several groups by about a second: see core/ceiling.ts.
-    restarted: [],
-  });
-  expect([...served.failures, ...refused.failures].map(describeIncident)).toEqual([]);
-  expect(Math.max(...[...refused.durations.values()].flat())).toBeLessThan(2_050);
-  for (const [what, times] of served.durations) expect(Math.max(...times), what).toBeLessThan(500);
-}, 180_000);
+)(
+  "a region that is $mode, with replicas $replicas and $restarts restarts elsewhere, makes no request late",
+  async ({ mode, replicas, restarts }) => {
+    await using regions = await Regions.start(["fra", "iad", "sin"], { isSparse: replicas === "at home" });
+    const { served, refused } = await rideOut(regions, await startPairs(regions), {
+      mode,
+      lost: "sin",
+      forMs: 4_000 + 1_500 * restarts,
+      bytes: 5e5,
+      restarted: ["fra", "iad"].flatMap((name) => regions.nodesOf(name)).slice(0, restarts),
+    });
+    expect([...served.failures, ...refused.failures].map(describeIncident)).toEqual([]);
+    expect(Math.max(...[...refused.durations.values()].flat())).toBeLessThan(2_050);
+    for (const [what, times] of served.durations) {
+      // A quick restart leaves the clock up to a second ahead: see core/ceiling.ts.
+      const waitsForClock = restarts > 0 && /^expiry$|between healthy regions$/.test(what);
+      expect(Math.max(...times), what).toBeLessThan(waitsForClock ? 1_250 : 500);
+    }
+  },
+  300_000,
+);
