@@ -62,6 +62,7 @@ function report({ jobs, rounds, lineup, results }: Data): Report {
     comparisons: [
       { load: "rate of jobs, on three nodes against one Redis", peer, values: against(columns[0]) },
       { load: "time from adding a job to its handler", peer, values: against(columns[2]), isCost: true },
+      { load: "the same at an idle worker", peer, values: against(columns[3]), isCost: true },
     ],
     body: [
       table(

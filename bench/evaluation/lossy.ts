@@ -88,7 +88,6 @@ function report({ samples, lineup, losses, ...plan }: Data): Report {
     samples.filter(({ system, lossPercent }) => system === name && lossPercent === loss)
       .map((one) => field === "operationsPerSecond" || one.operations > 0 ? one[field] : NaN);
   const rates = (name: string, loss: number): number[] => of(name, loss, "operationsPerSecond");
-  const worst = losses.at(-1)!;
   const failed = sum(samples.flatMap(({ failures }) => Object.values(failures)));
   return {
     run: `${rounds(plan.rounds, plan.measureMs)}, each after ${duration(plan.warmUpMs)} of warm-up. ${
@@ -96,11 +95,11 @@ function report({ samples, lineup, losses, ...plan }: Data): Report {
     } requests failed.`,
     // Its two kinds of etcd promise what any etcd does.
     lineup: { ...lineup, systems: [] },
-    comparisons: [{
-      load: `rate of puts at ${worst} % packet loss, with BBR for etcd`,
+    comparisons: losses.map((loss) => ({
+      load: `rate of puts ${roundTripMs} ms apart at ${loss} % packet loss, with BBR for etcd`,
       peer: etcd.name,
-      values: ratios(rates(ours, worst), rates(bbr, worst)),
-    }],
+      values: ratios(rates(ours, loss), rates(bbr, loss)),
+    })),
     body: [
       {
         name: "throughput",

@@ -219,6 +219,10 @@ function findings(verdicts: readonly Verdict[]): string[] {
       ? "**no**"
       : `**in ${held} of ${tested} rounds**`;
   const missed = Map.groupBy(verdicts.filter(({ held, tested }) => held < tested), ({ cause }) => cause);
+  // The table already marks which variants of a finding were missed.
+  const titles = (some: readonly Verdict[]): string[] =>
+    [...Map.groupBy(some, ({ claim }) => claim.replace(/ \(.*\)$/, ""))]
+      .map(([title, variants]) => variants.length > 1 ? title : variants[0]!.claim);
   return [
     table(
       ["the paper's finding", "figure", "taken as", "found", "holds"],
@@ -228,9 +232,6 @@ function findings(verdicts: readonly Verdict[]): string[] {
       ]),
       2,
     ),
-    [...missed].map(([cause, some]) => `- *${some.map(({ claim }) => claim).join("* and *")}.* ${cause}`)
-      .join(
-        "\n",
-      ),
+    [...missed].map(([cause, some]) => `- *${titles(some).join("* and *")}.* ${cause}`).join("\n"),
   ];
 }

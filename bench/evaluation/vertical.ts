@@ -97,7 +97,7 @@ function linear(growth: Growth, row: Row, operation: Operation): Verdict {
     bound: "≥",
     threshold: linearGains[row.nodes]!,
     cause:
-      "The busiest node limits all clients. The table shows the share of the keys that the largest shard has.",
+      "A share of a core does less work while the machine is slow, and the regions take turns, so the rounds vary.",
   });
 }
 
