@@ -5,7 +5,6 @@
 import type { Millis } from "../../../core/ids.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Client, Times } from "../client.ts";
-import type { Incarnation } from "../machine.ts";
 import { groupOfKey, type Kit, type Users } from "./kit.ts";
 
 interface Write {
@@ -27,7 +26,7 @@ export class Sequences implements Users {
   readonly #writes: Write[] = [];
   readonly #scans: (Times & { readonly shown: Shown; readonly hasReadLocks: boolean })[] = [];
   /** The latest position that each process has acknowledged. */
-  readonly #latest = new Map<Incarnation | null, string>();
+  readonly #latest = new Map<object, string>();
 
   constructor(kit: Kit) {
     this.#kit = kit;
@@ -79,7 +78,8 @@ export class Sequences implements Users {
       const value = String(this.#writes.push(write) - 1);
       const isMultiGroup = index === 0 && client.prng.chance(0.2);
       const reply = await client.askEmbedded(async (services) => {
-        const process = world.machines.get(client.node)!.incarnation;
+        // Not `client.node`: a paused node runs this after the client has moved on.
+        const process = services.components.services;
         const before = this.#latest.get(process) ?? "";
         const result = isMultiGroup
           ? await services.txn().put(key!, value).delete(`${other}-absent`).commit(options)
