@@ -382,6 +382,11 @@ export const excuses = {
     page: "operating/cluster-changes.md",
     sentence: "a new group whose name is taken, or whose acceptors are not all reachable",
   },
+  "fill-awaits-replica": {
+    covers: "A new shard stays empty while the region has a dead replica that no other host can replace.",
+    page: "operating/sizing.md",
+    sentence: "It moves nothing while a replica in the region is silent and has not been replaced.",
+  },
   "catalog-in-lost-region": {
     covers:
       "If the catalog has no quorum without the first region, the others need only use an existing log.",

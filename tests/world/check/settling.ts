@@ -5,6 +5,7 @@
 import type { Millis, NodeId } from "../../../core/ids.ts";
 import type { ClusterDocument } from "../../../edge/cluster/document/document.ts";
 import { setRegion } from "../../../edge/cluster/changes/regions/changes.ts";
+import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Prng } from "../../sim/prng.ts";
 import { Client } from "../client.ts";
@@ -107,7 +108,12 @@ function flawOf(world: World): string | null {
   // What an operator has moved stays where it is.
   const canFill = balance !== false && home.length > 0 && pinned === undefined &&
     !has(world.plan, "key-moves");
-  if (canFill && groups.some(({ keys }) => keys.length === 0)) return flaw("a shard has no keys");
+  if (canFill && groups.some(({ keys }) => keys.length === 0)) {
+    const hasSilentReplica = groups.some((group) =>
+      members.some(({ id }) => group.learners.includes(id) && mustStay(group, id))
+    );
+    if (!(hasSilentReplica && excused("fill-awaits-replica"))) return flaw("a shard has no keys");
+  }
   // Only a spare takes the copy of a voter that stays.
   const isSpareLeft = home.some(({ id }) => !replicas.flat().includes(id));
   const mayLack = (group: GroupSpec): boolean =>
