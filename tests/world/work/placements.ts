@@ -6,6 +6,7 @@ import type { NodeId } from "../../../core/ids.ts";
 import { allGroups } from "../../../core/topology.ts";
 import type { ClusterDocument } from "../../../edge/cluster/document/document.ts";
 import { isGlobal } from "../../../edge/cluster/document/policy.ts";
+import { defaultCheckpointLimits } from "../../../edge/storage/checkpoints/limits.ts";
 import { holdMs } from "../../../edge/storage/checkpoints/provider.ts";
 import { prefixEnd } from "../../../services/machines/keys.ts";
 import { excused } from "../../search/excusing.ts";
@@ -178,7 +179,10 @@ export class Placements implements Users {
     const hasServed = [...world.machines.values()].some(({ incarnation }) =>
       incarnation?.checkpoints?.stats().served
     );
-    const deadline = world.loop.queue.now + erasedWithinMs + (hasServed ? holdMs : 0);
+    // So does a start that counts as large.
+    const mayHaveHeld = world.plan.checkpoints.largeItems < defaultCheckpointLimits.largeItems &&
+      [...world.machines.values()].some(({ incarnations }) => incarnations > 1);
+    const deadline = world.loop.queue.now + erasedWithinMs + (hasServed || mayHaveHeld ? holdMs : 0);
     const find = async () => await this.#erasures.incomplete() ?? this.#left();
     for (let left = await find(); left !== null; left = await find()) {
       demand(world.loop.queue.now < deadline, "erasure", () => left!);
