@@ -138,7 +138,8 @@ export class Erasures {
     const name = `the ${claim.ending} of ${claim.prefix}`;
     const isWhole = world.topology.nodes.every(({ id }) => world.reachable().includes(id));
     if (!reply.ok) return isWhole ? `no node tells about ${name}` : null;
-    if (this.#mayMoveAgain(claim) && reply.value.remaining[0]?.kind === "move") return null;
+    const obstacle = reply.value.remaining[0]?.kind;
+    if (this.#mayMoveAgain(claim) && (obstacle === "move" || obstacle === "superseded")) return null;
     const hasCopies = [...world.machines.values()].some(({ disk }) =>
       disk.names.some((name) => /^(aside|damaged)-/.test(name))
     );
