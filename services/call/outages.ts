@@ -120,7 +120,8 @@ export class Outages {
   }
 
   #failureOf(read: Read): CarillonError | null {
-    const { groups, applied } = read.replica!;
+    const { home, groups, applied } = read.replica!;
+    if (!hasGroup(this.#orderer.topology, home)) return replicaGone(read.what());
     for (const group of groups) {
       const outage = this.#prolonged(group);
       if (outage === null) continue;
@@ -151,6 +152,13 @@ function groupGone(): CarillonError {
     text: why,
     remark: "; nothing was written, so try again",
   }, { retryable: true });
+}
+
+/** The replica will never advance. Another attempt goes to the group that has the data now. */
+function replicaGone(action: string): CarillonError {
+  MARK: mark?.("give-up: a waiting read has lost its group");
+  const text = "its group was given up or removed while it waited";
+  return errorFrom("joining", { action, text, remark: "; try again" }, { retryable: true });
 }
 
 /** The error of a request that needs the group; null unless it is known to have had no quorum for a while. */

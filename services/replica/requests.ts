@@ -17,7 +17,11 @@ export interface Call {
   /** How many partial responses to wait for; default one. */
   readonly parts?: number;
   /** The replica that a read waits for, and whether it asks a quorum of its groups; see outages.ts. */
-  readonly replica?: { readonly groups: readonly GroupId[]; readonly applied: Position };
+  readonly replica?: {
+    readonly home: GroupId;
+    readonly groups: readonly GroupId[];
+    readonly applied: Position;
+  };
   readonly asksQuorum?: boolean;
   /** What the wait counts as. Default: `consensus` for a write or a wait for a replica, otherwise nothing. */
   readonly phase?: Phase;

@@ -15,6 +15,7 @@ import type { Platform, Timers } from "../../../edge/util/timer.ts";
 import { open as connect } from "../../../mod.ts";
 import type { Kv } from "../../../services/api.ts";
 import { order } from "../../../services/call/order.ts";
+import { passed } from "../../../services/call/ready.ts";
 import { Upgraded } from "../../../services/call/upgraded.ts";
 import { positionAt } from "../../../services/kv/as_of.ts";
 import { orderInCatalog } from "../../../services/log/catalog_calls.ts";
@@ -358,6 +359,28 @@ test(
     ) => error);
     await recover(cluster, "give-up");
     expect(await held).toMatchObject({ code: "no-quorum", outcome: "none", retryable: true });
+  }),
+);
+
+test(
+  "a waiting read ends when its group is given up",
+  reaching(["give-up: a waiting read has lost its group"], async () => {
+    await using cluster = await start();
+    const { context } = cluster.at("n2");
+    // Like a node that has just restarted empty, it has a replica and knows of no outage.
+    spyOn(context.orderer, "outage").mockReturnValue(null);
+    const applied = { major: 0, group: 1, minor: 0 };
+    const replica = { home: 1, groups: [1], applied, confirm: () => () => {} };
+    const read = passed(
+      context,
+      replica as never,
+      { ...applied, major: 1 },
+      { timeoutMs: 60_000 },
+      () => "read",
+    )
+      .catch((error) => error);
+    await recover(cluster, "give-up");
+    expect(await read).toMatchObject({ code: "joining", outcome: "none", retryable: true });
   }),
 );
 
