@@ -152,7 +152,7 @@ export const erasureOutlooks: Readonly<Record<ErasureHealth["waitsFor"], string>
   "watches": "interrupted watches have had five minutes to resume, and earlier erasures have ended",
   "history": "no revert holds the history any more",
   "retention": "the changes are older than store.history",
-  "data files": "the data files are rewritten, which needs free disk space",
+  "data files": "the data files are rewritten, which needs free disk space, and the old files are removed",
   "checkpoints": "the node has written new checkpoints, which needs free disk space",
   "moves": "the moves of these keys have ended",
   "backups or transfers": "no backup or state transfer reads the old files",

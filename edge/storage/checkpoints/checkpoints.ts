@@ -21,6 +21,7 @@ import { isDue, isDueAgain } from "./due.ts";
 import { Erasure } from "./erasure.ts";
 import type { LedgerOptions } from "./erasure_ledger.ts";
 import { Exchange } from "./exchange.ts";
+import { FailedRemovals } from "./failed_removals.ts";
 import { type CheckpointLimits, defaultCheckpointLimits } from "./limits.ts";
 import { JournalWatch } from "./journal_watch.ts";
 import {
@@ -108,7 +109,8 @@ export class Checkpoints {
     this.#options = options;
     this.#limits = { ...defaultCheckpointLimits, ...options.limits };
     this.#scrubAt = clock.now().mono + this.#limits.scrubEveryMs;
-    const files = node.disk === null ? memoryFiles() : reservedFiles(node.disk, {
+    const removals = new FailedRemovals(node.disk ?? memoryFiles(), options.log);
+    const files = node.disk === null ? removals.files : reservedFiles(removals.files, {
       isDiskFull: () => node.isDiskFull(),
       makeRoom: async () => {
         if (await node.makeRoom()) return true;
@@ -156,6 +158,7 @@ export class Checkpoints {
       tell: options.tell ?? (() => {}),
       limits: this.#limits,
       data: this.#data,
+      removals,
       tracked: this.#tracked,
     });
     this.#journal = new JournalWatch({
@@ -293,6 +296,11 @@ export class Checkpoints {
 
   onAdvisory(...args: Parameters<Erasure["onAdvisory"]>): void {
     this.#erasure.onAdvisory(...args);
+  }
+
+  /** Whether a state transfer or a large start may have pinned the log in this process. */
+  get mayHaveHeld(): boolean {
+    return this.#exchange.served > 0 || this.#restorer.largeStart.hasHeld;
   }
 
   /** Starts checkpointing the replica. */

@@ -15,9 +15,11 @@ import type { Happening } from "../../health/event.ts";
 import type { ErasureHealth } from "../../health/health.ts";
 import type { Clock } from "../../runtime.ts";
 import type { DataStore } from "../data/store.ts";
+import { segmentNumbers } from "../journal/segments.ts";
 import type { Backlog, Pending, Taken } from "./backlog.ts";
 import { ErasureLedger, type LedgerOptions, type Reason } from "./erasure_ledger.ts";
 import { type ErasureQuery, type ErasureReport, reportOn } from "./erasure_report.ts";
+import type { FailedRemovals } from "./failed_removals.ts";
 import { Leftovers } from "./leftovers.ts";
 import type { CheckpointLimits } from "./limits.ts";
 import type { TrackedReplica } from "./tracked.ts";
@@ -26,6 +28,7 @@ const pollsPerPurge = 16;
 
 export interface ErasureOptions extends LedgerOptions {
   readonly data: DataStore;
+  readonly removals: FailedRemovals;
   readonly clock: Clock;
   readonly limits: CheckpointLimits;
   readonly tell: (event: Happening) => void;
@@ -250,7 +253,7 @@ export class Erasure {
   }
 
   async #remove(round: Round, parts: readonly Part[]): Promise<void> {
-    const { tracked, data } = this.#options;
+    const { tracked, data, removals, limits } = this.#options;
     round.waitsFor = "history";
     for (const part of parts) await this.#eraseHistory(part);
     const journal = this.#renewJournal();
@@ -264,6 +267,8 @@ export class Erasure {
     await this.#until(() => (unused = this.#unused(unused)).length === 0);
     round.waitsFor = "checkpoints of other nodes";
     await journal;
+    round.waitsFor = "data files";
+    while (!await removals.retry()) await this.#sleep(limits.wantedMs);
   }
 
   /** Searches the histories and the data files again. */
@@ -353,7 +358,7 @@ export class Erasure {
 
   /** Replaces every segment. They are shared, so all groups must be trimmed to their present end. */
   async #renewJournal(): Promise<void> {
-    const { node } = this.#options;
+    const { node, limits } = this.#options;
     const last = node.retireSegments();
     await this.#until(() => {
       if (node.journalStats().baseSegment > last) return true;
@@ -366,6 +371,9 @@ export class Erasure {
       if (polls++ % pollsPerPurge === 0) node.submit({ kind: "purge" });
       return node.journalStats().oldestSegment > last;
     });
+    // The journal forgets a segment before it removes the file.
+    const hasOld = (names: string[]): boolean => segmentNumbers(names).some((number) => number <= last);
+    while (await node.disk!.list().then(hasOld, () => true)) await this.#sleep(limits.wantedMs);
   }
 
   #sleep(ms: Millis): Promise<void> {

@@ -129,11 +129,13 @@ export class Exchange {
    */
   async download(replica: string, found: Found): Promise<PartialFile | null> {
     const part = await this.#options.store.receive(replica, found.position, found.bytes);
-    const whole = this.#puller.fill(part, found).catch(async (error) => {
+    try {
+      return await this.#puller.fill(part, found) ? await part.finish() : null;
+    } catch (error) {
+      // After a failed sync, its bytes may be readable without being durable.
       await this.#options.store.discard(part);
       throw error;
-    });
-    return await whole ? await part.finish() : null;
+    }
   }
 
   /**

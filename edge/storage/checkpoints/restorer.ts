@@ -55,13 +55,13 @@ export class Restorer {
   /** The invalidation for which each replica was last set aside, so that retries make no further copies. */
   readonly #setAsideAt = new WeakMap<TrackedReplica, number>();
   readonly #unwritable = new WeakSet<ReplicaRestore>();
-  readonly #largeStart: LargeStart;
+  readonly largeStart: LargeStart;
   #started = false;
   #closed = false;
 
   constructor(options: RestorerOptions) {
     this.#options = options;
-    this.#largeStart = new LargeStart(options);
+    this.largeStart = new LargeStart(options);
   }
 
   /** Restores every replica from its newest readable checkpoint, before the replicas are started. */
@@ -93,14 +93,14 @@ export class Restorer {
     this.#resume();
     node.submit({ kind: "checkpointed", groups: safeEnds(all) });
     this.#started = true;
-    this.#largeStart.end();
+    this.largeStart.end();
   }
 
   /** Restores the replica from its own checkpoint, unless it turns out meanwhile that it needs a peer's anyway. */
   async #startFrom(tracked: TrackedReplica, stored: Stored): Promise<void> {
     const own = { head: null as Head | null, isOvertaken: false };
     await this.#restore(tracked, stored, true, (head, restore) => {
-      const isOvertaken = this.#largeStart.watch(tracked, own.head = head, restore);
+      const isOvertaken = this.largeStart.watch(tracked, own.head = head, restore);
       return () => own.isOvertaken = isOvertaken();
     });
     if (!own.isOvertaken) return;
@@ -116,7 +116,7 @@ export class Restorer {
   /** Resolves when no installation is in progress. */
   async close(): Promise<void> {
     this.#closed = true;
-    this.#largeStart.close();
+    this.largeStart.close();
     for (const end of this.#waits) end();
     await Promise.allSettled(this.#taking);
   }
@@ -127,7 +127,7 @@ export class Restorer {
     // Invalidate only once, because a peer's checkpoint may already be in transit and must not be deleted.
     if (isInvalid) { for (const tracked of affected) if (!tracked.isInvalid) this.#invalidate(tracked); }
     // The checkpoints are unknown before startup completes. The core repeats this event.
-    if (!this.#started) return void this.#largeStart.behind.add(group);
+    if (!this.#started) return void this.largeStart.behind.add(group);
     for (const tracked of affected) this.take(tracked);
     if (affected.length === 0) this.#takeSnapshotMetadata(group);
   }

@@ -160,11 +160,11 @@ export class CheckpointStore {
       await part.append(chain.seal("head", writer.view()));
       await writeBody(part, chain, contents);
       await part.append(chain.seal("end", new Uint8Array(0)));
+      return await this.adopt(await part.finish(), { ...head, isOld: false });
     } catch (error) {
       await part.discard();
       throw error;
     }
-    return await this.adopt(await part.finish(), { ...head, isOld: false });
   }
 
   /**
@@ -193,18 +193,31 @@ export class CheckpointStore {
     const file = fileName(replica, position);
     // Never overwrite the newest file: two are kept so that damage to one loses nothing.
     const existing = this.#all.find((one) => one.file === file);
-    if (existing !== undefined) {
-      await this.#files.rename(file, file + copySuffix);
-      this.#all = this.#all.filter((one) => one.file !== file + copySuffix);
-      existing.file = file + copySuffix;
-    }
-    await this.#files.rename(part.name, file);
+    if (existing !== undefined) await this.#renameToCopy(existing);
+    await this.#files.rename(part.name, file).catch(async (error) => {
+      // Perhaps only the sync of the directory has failed.
+      if (!this.#withdrawn.some((one) => one.file === file)) await this.#files.remove(file).catch(() => {});
+      throw error;
+    });
     this.#fetched = this.#fetched.filter(({ name }) => name !== part.name);
     const stored = { replica, position, file, bytes: part.bytes, files, groups: idsOf(groups), isOld };
     this.#all = [...this.#all, stored];
     for (const old of this.of(replica).slice(keptMax)) await this.forget(old);
     await this.#dropFetched(replica);
     return stored;
+  }
+
+  async #renameToCopy(stored: Stored): Promise<void> {
+    const copy = stored.file + copySuffix;
+    const onRenamed = (): void => {
+      this.#all = this.#all.filter(({ file }) => file !== copy);
+      stored.file = copy;
+    };
+    await this.#files.rename(stored.file, copy).then(onRenamed, async (error) => {
+      // As in `adopt`, it may have taken effect.
+      if (error.code !== "ENOENT" && !(await this.#files.list()).includes(stored.file)) onRenamed();
+      throw error;
+    });
   }
 
   /** Deletes a partial file that is useless or does not fit on the disk. */
@@ -238,6 +251,12 @@ export class CheckpointStore {
   async keepOnly(replicas: readonly string[]): Promise<void> {
     for (const one of this.#all) {
       if (!replicas.includes(one.replica) || this.#isForeign(one)) await this.tryToForget(one);
+    }
+    for (const { replica, name } of this.#fetched) {
+      if (replicas.includes(replica)) continue;
+      await this.#dropFetched(replica).catch((error) =>
+        this.#log(`Cannot remove checkpoint "${name}": ${describeSystemError(error)}`)
+      );
     }
   }
 

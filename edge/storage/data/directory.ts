@@ -259,7 +259,7 @@ export class DataDirectory {
     await this.#name(async () => {
       const before = this.#entries.get(id);
       if (before !== undefined) await this.#closeFile(before);
-      await this.#options.files.rename(name, fileOf(id));
+      await this.#rename(name, id);
       this.#register(id, bytes);
     });
   }
@@ -272,12 +272,22 @@ export class DataDirectory {
   /** Makes the file durable, registers it, and pins it until the returned function is called. */
   async finish(writer: DataWriter): Promise<{ readonly table: Table; readonly release: () => void }> {
     return await this.#name(async () => {
-      const { table, bytes } = await writer.finish();
+      const { name, table, bytes } = await writer.finish();
+      await this.#rename(name, table.id);
       const before = this.#entries.get(table.id);
       if (before !== undefined) await this.#closeFile(before);
       this.#register(table.id, bytes);
       this.#repaired(table.id);
       return { table, release: this.hold([table.id]) };
+    });
+  }
+
+  async #rename(name: string, id: string): Promise<void> {
+    const { files } = this.#options;
+    await files.rename(name, fileOf(id)).catch(async (error) => {
+      // Perhaps only the sync of the directory has failed. No sweep would find an unregistered file.
+      if (!this.#entries.has(id)) await files.remove(fileOf(id)).catch(() => {});
+      throw error;
     });
   }
 

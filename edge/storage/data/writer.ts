@@ -75,9 +75,9 @@ export class DataWriter {
     this.#used -= end;
   }
 
-  /** Makes the file durable under its content-addressed name. */
-  async finish(): Promise<{ readonly table: Table; readonly bytes: number }> {
-    const { crc32, files } = this.#tools;
+  /** Makes the file durable under its temporary name. */
+  async finish(): Promise<{ readonly name: string; readonly table: Table; readonly bytes: number }> {
+    const { crc32 } = this.#tools;
     await this.flush();
     if (this.#used > 0) await this.#part.append(this.#buffer.subarray(0, this.#used));
     this.#releaseBuffer();
@@ -85,8 +85,7 @@ export class DataWriter {
     await this.#part.append(end);
     await this.#part.finish();
     const table = await readTableAsync(end, this.#tools);
-    await files.rename(this.#part.name, fileOf(table.id));
-    return { table, bytes: this.#part.bytes };
+    return { name: this.#part.name, table, bytes: this.#part.bytes };
   }
 
   async discard(): Promise<void> {
