@@ -4,6 +4,7 @@
  */
 import type { Ballot, GroupId, Instance, Millis, NodeId } from "../../core/ids.ts";
 import type { GroupView } from "../../core/view.ts";
+import { hasLeft } from "../../edge/cluster/document/document.ts";
 import { excused } from "../search/excusing.ts";
 import { Violation } from "../sim/oracle/violation.ts";
 import type { Prng } from "../sim/prng.ts";
@@ -59,6 +60,12 @@ export class DataLoss {
   /** Whether every node may vote, and still may after a restart. */
   get allRecovered(): boolean {
     return this.#othersHaveRecovered(null);
+  }
+
+  /** Like `allRecovered`, without the nodes that have been removed. One of them may never have voted. */
+  get membersRecovered(): boolean {
+    const { topology, machines } = this.#world;
+    return [...machines.values()].every((one) => hasLeft(topology, one.id) || this.#hasRecovered(one));
   }
 
   /** Whether the other nodes can replace what this fault destroys, or the plan accepts its loss. A diskless node loses everything. */

@@ -11,7 +11,6 @@ import { Client } from "../client.ts";
 import { pathsOf } from "../fault.ts";
 import type { Api } from "../fronts.ts";
 import type { World } from "../world.ts";
-import { allMembersVote } from "./votes.ts";
 
 const outageMs: Millis = 6_000;
 const timeoutMs: Millis = 500;
@@ -46,7 +45,10 @@ export async function checkIndependence(world: World, prng: Prng): Promise<void>
     });
   }
   // A recovery has waited for this, and may have destroyed machines.
-  await operator.until("all nodes to vote", () => world.wipes !== null || allMembersVote(world));
+  await operator.until(
+    "all nodes to vote",
+    () => world.wipes !== null || world.faults.dataLoss.membersRecovered,
+  );
   const deadline = loop.queue.now + outageMs;
   const bringBack = takeAway(world, away, prng.pick(["power", "pause", "cut"]));
   await loop.sleep(200);

@@ -11,7 +11,6 @@ import { tenants } from "../work/routed.ts";
 import type { World } from "../world.ts";
 import { ownerOf } from "./residency.ts";
 import { shardsIn } from "./shards.ts";
-import { allMembersVote } from "./votes.ts";
 
 /** From the return of the last host. */
 const yesWithinMs: Millis = 15_000;
@@ -83,9 +82,9 @@ export async function checkMaintenance(world: World, prng: Prng): Promise<void> 
 }
 
 export async function checkHostLoss(world: World, prng: Prng): Promise<void> {
-  const { loop, coverage, operator } = world;
+  const { loop, coverage, operator, faults } = world;
   const [absent, ...others] = prng.shuffle(await hostsOf(world)) as [Host, ...Host[]];
-  await operator.until("all nodes to vote", () => allMembersVote(world));
+  await operator.until("all nodes to vote", () => faults.dataLoss.membersRecovered);
   const writer = new Writer(world, "host-loss");
   writer.owedFrom = Infinity;
   await loop.sleep(prng.range(300, 3_000));

@@ -139,7 +139,8 @@ export class Erasures {
     const isWhole = world.topology.nodes.every(({ id }) => world.reachable().includes(id));
     if (!reply.ok) return isWhole ? `no node tells about ${name}` : null;
     const obstacle = reply.value.remaining[0]?.kind;
-    if (this.#mayMoveAgain(claim) && (obstacle === "move" || obstacle === "superseded")) return null;
+    if (this.#mayMoveAgain(claim) && obstacle === "move") return null;
+    if (obstacle === "superseded" && this.#mayBeSuperseded(claim)) return null;
     const hasCopies = [...world.machines.values()].some(({ disk }) =>
       disk.names.some((name) => /^(aside|damaged)-/.test(name))
     );
@@ -153,6 +154,17 @@ export class Erasures {
   #mayMoveAgain({ ending, prefix }: Claim): boolean {
     return ending === "move" &&
       this.#kit.world.plan.orders.some((order) => order.kind !== "move-keys" || contains(order, prefix));
+  }
+
+  #mayBeSuperseded({ ending, prefix }: Claim): boolean {
+    return ending === "move" &&
+      this.#kit.world.plan.orders.some((order) =>
+        order.kind === "move-logs"
+          ? "prefix" in order.selection && prefix.startsWith(order.selection.prefix)
+          : order.kind === "move-keys" || order.kind === "shuttle"
+          ? contains(order, prefix)
+          : order.kind === "retire"
+      );
   }
 
   #search(claim: Claim): void {

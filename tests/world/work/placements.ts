@@ -6,7 +6,6 @@ import type { NodeId } from "../../../core/ids.ts";
 import { allGroups } from "../../../core/topology.ts";
 import type { ClusterDocument } from "../../../edge/cluster/document/document.ts";
 import { isGlobal } from "../../../edge/cluster/document/policy.ts";
-import { defaultCheckpointLimits } from "../../../edge/storage/checkpoints/limits.ts";
 import { holdMs } from "../../../edge/storage/checkpoints/provider.ts";
 import { prefixEnd } from "../../../services/machines/keys.ts";
 import { excused } from "../../search/excusing.ts";
@@ -175,14 +174,11 @@ export class Placements implements Users {
       excused("erasure-without-majority")
     ) return;
     this.counts.valuesLookedFor += this.#sent.size;
-    // A state transfer pins data files and the log, for a time that does not shrink with that of an erasure.
-    const hasServed = [...world.machines.values()].some(({ incarnation }) =>
-      incarnation?.checkpoints?.stats().served
+    // A hold lasts for a time that does not shrink with that of an erasure.
+    const isHeld = [...world.machines.values()].some(({ incarnation }) =>
+      incarnation?.checkpoints?.mayHaveHeld
     );
-    // So does a start that counts as large.
-    const mayHaveHeld = world.plan.checkpoints.largeItems < defaultCheckpointLimits.largeItems &&
-      [...world.machines.values()].some(({ incarnations }) => incarnations > 1);
-    const deadline = world.loop.queue.now + erasedWithinMs + (hasServed || mayHaveHeld ? holdMs : 0);
+    const deadline = world.loop.queue.now + erasedWithinMs + (isHeld ? holdMs : 0);
     const find = async () => await this.#erasures.incomplete() ?? this.#left();
     for (let left = await find(); left !== null; left = await find()) {
       demand(world.loop.queue.now < deadline, "erasure", () => left!);
