@@ -303,7 +303,7 @@ export class Group {
     this.history.onBeat(from, beat);
     if (this.history.isForeign(from)) return;
     if (this.forced.excludes(beat)) return this.discardStateOf(from);
-    this.replay.onBeat(from, beat.decided);
+    this.replay.onBeat(from, beat);
     const isFirst = !this.#beats.has(from);
     this.#beats.set(from, beat);
     if (isFirst && this.id !== metaId && !this.shape.others.includes(from)) this.#adoptMembers();

@@ -4,6 +4,7 @@
  * stale state.
  */
 import type { Instance, NodeId } from "../ids.ts";
+import type { Beat } from "../message.ts";
 import type { Group } from "./group.ts";
 
 export class Replay {
@@ -12,6 +13,8 @@ export class Replay {
   #held: Instance = 0;
   /** Each member's decided prefix at first contact. */
   readonly #decided = new Map<NodeId, Instance>();
+  /** The other members may have lost their disks too, and have fetched only the start of the log. */
+  #hasHeardVoter = false;
   #hasCaughtUp = false;
 
   constructor(group: Group) {
@@ -22,15 +25,17 @@ export class Replay {
     this.#held = this.#group.log.last;
   }
 
-  onBeat(from: NodeId, decided: Instance): void {
-    if (!this.#decided.has(from)) this.#decided.set(from, decided);
+  onBeat(from: NodeId, { decided, voting }: Beat): void {
+    const isFirstVoter = voting && !this.#hasHeardVoter && this.#group.context.standing !== "trusted";
+    if (isFirstVoter || !this.#decided.has(from)) this.#decided.set(from, decided);
+    this.#hasHeardVoter ||= voting;
   }
 
   /** Whether the node may have lost its replicas with its disk, and has yet to catch up. */
   get isBlank(): boolean {
     const { context, log, voting, isAcceptor } = this.#group;
     if (context.standing === "trusted") return false;
-    this.#hasCaughtUp ||= log.decided > 0 && this.left === 0 && (voting || !isAcceptor);
+    this.#hasCaughtUp ||= log.decided > 0 && this.left === 0 && (isAcceptor ? voting : this.#hasHeardVoter);
     return !this.#hasCaughtUp;
   }
 

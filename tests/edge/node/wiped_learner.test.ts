@@ -1,0 +1,37 @@
+/** A replica that has lost its disk serves no weak read until it has caught up with a node that votes. */
+import { expect, test } from "bun:test";
+import { parseTopology } from "../../../core/topology.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
+import { Cluster, wipe } from "../../harness/cluster.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
+
+test("a wiped learner does not take another learner's prefix for the group's state", async () => {
+  const names = ["n1", "n2", "n3"];
+  const topology = parseTopology({
+    nodes: names.map((name) => ({ name })),
+    groups: [{ name: "main", acceptors: ["n1"], learners: names, keys: [{}] }],
+  });
+  await using cluster = await Cluster.start(withMeta(topology), { durability: "sync" });
+  await cluster.node("n1").kv.put("early", "1");
+  await cluster.sleep(3_000);
+  await cluster.stop("n2");
+  await cluster.node("n3").kv.put("kept", "1");
+  for (const name of ["n1", "n3"]) await cluster.stop(name);
+  wipe(cluster.directory("n3"));
+  for (const name of ["n2", "n3"]) await cluster.open(name);
+  await cluster.sleep(5_000);
+  const read = () =>
+    cluster.node("n3").kv.get("kept", { consistency: "local" }).then(
+      (entry) => entry?.text(),
+      ({ code }) => code,
+    );
+  expect(await read()).toBe("no-quorum");
+
+  await cluster.open("n1");
+  await cluster.sleep(5_000);
+  await cluster.stop("n1");
+  await cluster.sleep(5_000);
+  expect(await read()).toBe("1");
+});
