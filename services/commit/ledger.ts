@@ -20,6 +20,8 @@ export interface Report {
   readonly group: GroupId;
   readonly status: VoteStatus;
   readonly atMs: Millis;
+  /** When the status arrived, by the monotonic clock. The ledger's time omits cancelled and late ticks, so it understates ages. */
+  readonly mono: Millis;
 }
 
 export interface Entry extends MultiGroupId {
@@ -42,12 +44,14 @@ export class Ledger {
   /** The sum of the resolver's ticks. */
   nowMs: Millis = 0;
   readonly #local: LocalVotes;
+  readonly #mono: () => Millis;
   #current = new Map<string, Entry>();
   #previous = new Map<string, Entry>();
   #rotatedMs: Millis = 0;
 
-  constructor(local: LocalVotes) {
+  constructor(local: LocalVotes, mono: () => Millis) {
     this.#local = local;
+    this.#mono = mono;
   }
 
   /** Creates the entry if there is none. */
@@ -63,10 +67,15 @@ export class Ledger {
     const at = entry.reports.findIndex((report) => report.group === group);
     // A lagging node must not override what another has reported.
     if (at < 0 || rankOf(status) >= rankOf(entry.reports[at]!.status)) {
-      entry.reports[at < 0 ? entry.reports.length : at] = { group, status, atMs: this.nowMs };
+      entry.reports[at < 0 ? entry.reports.length : at] = {
+        group,
+        status,
+        atMs: this.nowMs,
+        mono: this.#mono(),
+      };
     } else if (status.blockedBy !== undefined) {
       const known = { ...entry.reports[at]!.status, blockedBy: status.blockedBy };
-      entry.reports[at] = { group, status: known, atMs: this.nowMs };
+      entry.reports[at] = { ...entry.reports[at]!, status: known, atMs: this.nowMs };
     }
     return entry;
   }
@@ -95,10 +104,12 @@ export class Ledger {
     if (entry.isRefreshed || entry.participants.length <= 2) return false;
     entry.isRefreshed = true;
     const { reports } = entry;
-    const old = reports.filter(({ status, atMs }) => status.kind === "yes" && this.nowMs - atMs >= oldVoteMs);
+    const old = reports.filter(({ status, mono }) =>
+      status.kind === "yes" && this.#mono() - mono >= oldVoteMs
+    );
     for (const report of old) {
       // Without a recent report, the group would count as silent before it has been asked again.
-      reports[reports.indexOf(report)] = { group: report.group, status: unknown, atMs: this.nowMs };
+      reports[reports.indexOf(report)] = { ...report, status: unknown, atMs: this.nowMs };
     }
     return old.length > 0;
   }

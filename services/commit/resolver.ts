@@ -70,7 +70,7 @@ export class Resolver {
   constructor(options: ResolverOptions) {
     this.#options = options;
     const local = this.#local = new LocalVotes(options.orderer, options.replicas);
-    this.#ledger = new Ledger(local);
+    this.#ledger = new Ledger(local, () => options.orderer.multiGroup.clock().mono);
     const stalls = this.#stalls = new Stalls(local, this.#ledger);
     this.#exchange = new Exchange({
       ...options,

@@ -11,7 +11,7 @@ test("a survivor's yes no longer counts once a participant is given up, because 
     isRemoved: () => false,
     statusOf: () => unknown,
     lost: { includesAny: (groups: readonly number[]) => groups.some((group) => lost.has(group)) },
-  } as never);
+  } as never, () => 0);
   const id = { position: { major: 5, group: 1, minor: 0 }, origin: 1 };
   const entry = ledger.of({ ...id, name: nameOf(id), service: txnService, participants: [1, 2, 3] });
   ledger.record(1, id, { kind: "yes" });

@@ -7,7 +7,7 @@ import type { LocalVotes } from "../../../services/commit/local_votes.ts";
 import { blockedMs, Stalls } from "../../../services/commit/stalls.ts";
 import { absent, unknown, type VoteStatus } from "../../../services/commit/votes.ts";
 import { stamp, txnService } from "../../../services/machines/command.ts";
-import { readParked } from "../../../services/machines/parking/parked.ts";
+import { nameOf, readParked } from "../../../services/machines/parking/parked.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
 import type { Replica } from "../../../services/replica/replica.ts";
 
@@ -74,7 +74,7 @@ test("a group whose old vote is dropped gets time to respond again", () => {
     statusOf: () => unknown,
     lost: { includesAny: () => false },
   } as unknown as LocalVotes;
-  const ledger = new Ledger(local);
+  const ledger: Ledger = new Ledger(local, () => ledger.nowMs);
   const blamedAfter = (ms: number) => {
     ledger.tick(ms);
     const replica = { home: 1, parking } as unknown as Replica;
@@ -85,4 +85,23 @@ test("a group whose old vote is dropped gets time to respond again", () => {
   expect(blamedAfter(blockedMs)).toEqual([3]);
   expect(ledger.dropOldVotes(ledger.record(3, parked, absent))).toBe(true);
   expect([blamedAfter(50), blamedAfter(blockedMs)]).toEqual([null, [2]]);
+});
+
+test("a vote grows old without ticks, and although a lagging replica responds", () => {
+  const command = {
+    position: start,
+    origin: 7,
+    name: nameOf({ position: start, origin: 7 }),
+    service: txnService,
+    participants: [1, 2, 3],
+  };
+  const isDroppedAfter = (ms: number) => {
+    let mono = 0;
+    const ledger = new Ledger({} as LocalVotes, () => mono);
+    ledger.record(2, command, { kind: "yes" });
+    mono = ms;
+    ledger.record(2, command, { kind: "waiting", blockedBy: [3] });
+    return ledger.dropOldVotes(ledger.of(command));
+  };
+  expect([999, 1_000].map(isDroppedAfter)).toEqual([false, true]);
 });
