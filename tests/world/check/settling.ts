@@ -84,10 +84,10 @@ function flawOf(world: World): string | null {
   const fitting = Math.max(1, Math.floor(members.length / 3));
   if (groups.length > (shards === "auto" ? fitting : shards)) return flaw("it has too many shards");
   const { domains } = world.plan.sharding!;
-  // A vote stays if every successor would newly let a host stop the group.
+  // A vote stays if every successor would newly let a host stop the group. A drained node is no successor.
   const mustStay = (group: GroupSpec, node: NodeId): boolean =>
     broken.has(node) && group.acceptors.includes(node) &&
-    home.filter(({ id }) => !group.acceptors.includes(id)).every(({ id }) =>
+    home.filter(({ id, isDrained }) => !isDrained && !group.acceptors.includes(id)).every(({ id }) =>
       ![undefined, decisiveHost(domains, group)].includes(decisiveHost(domains, {
         ...group,
         acceptors: group.acceptors.map((one) => one === node ? id : one),
