@@ -43,6 +43,7 @@ export class Disturbances {
   readonly #world: World;
   readonly #all = new Map<number, Disturbance>();
   readonly #incarnations = new Map<NodeId, number>();
+  #hasFormed = false;
 
   constructor(world: World) {
     this.#world = world;
@@ -80,6 +81,7 @@ export class Disturbances {
 
   /** Forgets the cluster's start. A path that is still bad keeps its age, since its link may have been silent all along. */
   clear(): void {
+    this.#hasFormed = true;
     const { machines } = this.#world;
     for (const a of machines.keys()) {
       for (const b of machines.keys()) {
@@ -107,8 +109,11 @@ export class Disturbances {
     const { faults, members, plan, loop } = this.#world;
     // A removed node runs until it learns of that.
     if (members.departs(id) && this.#world.topology.nodes.every((node) => node.id !== id)) return "impaired";
+    // On a bad network, the faults can begin before the founders have met.
+    const isForming = !this.#hasFormed && has(plan, "bad-network") &&
+      incarnation.node!.standing === "unconfirmed";
     // Only a node that is new or has lost data may withhold its vote. The check of liveness bounds for how long.
-    const mayBeNew = loop.queue.now <= this.of(id).until && has(plan, "diskless", "bootstrap");
+    const mayBeNew = loop.queue.now <= this.of(id).until && (isForming || has(plan, "diskless", "bootstrap"));
     const isRejoining = (mayBeNew || incarnations > 1) &&
       incarnation.node!.wholeView().groups.some(({ group, acceptors, voting, isDiverged }) =>
         (isDiverged || !voting && acceptors.includes(id)) &&
