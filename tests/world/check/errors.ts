@@ -3,7 +3,8 @@
  * nodes or groups, during the call or shortly before. All failed calls and ended streams of clients, adapters and operators come here.
  */
 import { CarillonError, type ErrorCode } from "../../../core/errors.ts";
-import type { Millis, NodeId } from "../../../core/ids.ts";
+import type { GroupId, Millis, NodeId } from "../../../core/ids.ts";
+import { groupName } from "../../../core/topology.ts";
 import type { ExcuseName } from "../../search/excuses.ts";
 import { excused } from "../../search/excusing.ts";
 import { Violation } from "../../sim/oracle/violation.ts";
@@ -239,7 +240,7 @@ export class Errors {
     const { kind = "call" } = attempt;
     const table: Table = explanations[kind];
     if (!kind.endsWith("call")) return table[code] ?? [];
-    const isBlocked = message.includes(blocked) && this.#mayBeBlocked(attempt);
+    const isBlocked = message.includes(blocked) && this.#mayBeBlocked(attempt, message);
     const special = isBlocked ? slowness : byMessage.find(([pattern]) => pattern.test(message))?.[1];
     return [...table[code] ?? [], ...special ?? []];
   }
@@ -250,12 +251,16 @@ export class Errors {
     return loop.queue.now - Math.min(...coverage.firstMultiGroupAt.values());
   }
 
-  #mayBeBlocked(attempt: Attempt): boolean {
+  #mayBeBlocked(attempt: Attempt, message: string): boolean {
     // Without a coordinator, a replica also takes a command's age from timestamps, which jump with the clocks.
     const ageMs = this.#applies("a wrong clock", attempt) && pause.some((one) => this.#applies(one, attempt))
       ? 0
       : outageMsMin;
-    return !this.causes.availability.isLocal(attempt) &&
+    const { availability } = this.causes;
+    // A scan's read lock can cover any key. Only the key's own group is needed to release it.
+    const isNamed = (id: GroupId): boolean =>
+      message.includes(`${blocked} group ${groupName(this.#world.topology, id)},`);
+    return (!availability.isLocal(attempt) || availability.groupsOf(attempt).some(isNamed)) &&
       this.#multiGroupMs >= ageMs;
   }
 
