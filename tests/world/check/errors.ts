@@ -146,6 +146,8 @@ const byMessage: readonly (readonly [RegExp, readonly Explanation[]])[] = [
   [/yet: the upgrade is held at command level|need all nodes to run 0\.3\.0/, ["an upgrade"]],
   [/yet: this node is still catching up with the cluster's configuration/, ["a restart"]],
   [/^Cannot repair a damaged data file yet/, ["a damaged file"]],
+  // A replica that a full disk has left behind refuses the read immediately.
+  [/cannot ask the configuration group whether it is new/, ["a full disk"]],
   [/a checkpoint has to be written first/, ["frequent checkpoints"]],
   // A backup names a missing quorum as soon as its own timeout ends, or no replica accepts its call.
   [/^Cannot make a (whole )?backup: groups? .* no quorum/, ["no quorum"]],
