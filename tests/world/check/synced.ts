@@ -22,13 +22,20 @@ export interface Write {
   syncedAt(node: NodeId): Millis;
 }
 
-/** All that some running node takes for the key's quorum. They differ while the key or the votes move. */
-export function quorumsOf({ machines, topology: newest }: World, key: string): Quorum[] {
-  const running = [...machines.values()].flatMap(({ incarnation }) => incarnation?.up ? [incarnation] : []);
-  const owners = [newest, ...running.map(({ local }) => local!.components.topology)].map((topology) =>
-    groupById(topology, ownerOf(topology, key))
+/** All that some running node takes for the key's group. */
+export function ownersOf({ machines, topology: newest }: World, key: string): GroupSpec[] {
+  const known = [...machines.values()].flatMap(({ incarnation }) =>
+    incarnation?.up ? [incarnation.local!.components.topology] : []
   );
-  const voting = running.flatMap(({ node }) => node!.wholeView().groups)
+  return [newest, ...known].map((topology) => groupById(topology, ownerOf(topology, key)));
+}
+
+/** All that some running node takes for the key's quorum. They differ while the key or the votes move. */
+export function quorumsOf(world: World, key: string): Quorum[] {
+  const owners = ownersOf(world, key);
+  const voting = [...world.machines.values()].flatMap(({ incarnation }) =>
+    incarnation?.up ? incarnation.node!.wholeView().groups : []
+  )
     .filter(({ group }) => owners.some(({ id }) => id === group))
     .map(({ acceptors }) => ({ acceptors, q2: (acceptors.length >> 1) + 1 }));
   return [...owners, ...voting];

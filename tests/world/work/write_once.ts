@@ -1,9 +1,10 @@
 /** Keys that are written once and read in the end. Where clients overwrite their keys, the next write hides a lost one. */
 import type { Millis } from "../../../core/ids.ts";
+import { parsePosition } from "../../../core/position.ts";
 import type { Entry } from "../../../services/api.ts";
 import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
-import { judgeMissing, mustSurvive, quorumsOf, type Write } from "../check/synced.ts";
+import { judgeMissing, mustSurvive, ownersOf, quorumsOf, type Write } from "../check/synced.ts";
 import type { Client } from "../client.ts";
 import type { Kit, Users } from "./kit.ts";
 
@@ -40,19 +41,24 @@ export class WriteOnce implements Users {
     if (world.plan.loss?.returns && excused("lost-nodes-acknowledge")) client.embeddings++;
     for (let number = 1; !client.closing; number++) {
       const [key, value] = [prefix + number, world.acknowledged.newMark()];
-      const before = quorumsOf(world, key);
+      const [before, owners] = [quorumsOf(world, key), ownersOf(world, key)];
       // With the condition, a late duplicate cannot change the version.
       const reply = await client.ask(({ kv }) =>
         kv.put(key, value, { ifVersion: null, timeoutMs: client.timeoutMs })
       );
       if (reply.ok && reply.value.ok) {
+        // A group that has refused an attempt, because the key had moved, has the value in its journals too.
+        const { group } = parsePosition(reply.value.version)!;
+        const doubtful = owners.flatMap(({ id, acceptors, learners }) =>
+          id === group ? [] : [...acceptors, ...learners]
+        );
         this.#puts.push({
           key,
           value,
           version: reply.value.version,
           calledAt: reply.calledAt,
           quorums: [...before, ...quorumsOf(world, key)],
-          syncedAt: (node) => world.acknowledged.syncedAt(node, value),
+          syncedAt: (node) => doubtful.includes(node) ? Infinity : world.acknowledged.syncedAt(node, value),
         });
       }
       // No operator is told of a power failure, so the keys must be there without a repair.
