@@ -282,10 +282,16 @@ export class DataStore extends DataDirectory implements Storage {
 
 /** Not `disk-full`, after which a forwarded write tries the next replica: the read may be for the result of an applied one. */
 function failRepair(cause: unknown): never {
-  if (!isDiskFull(cause)) throw cause;
+  // A raw EIO would count as damage that no peer can repair.
+  const isOfSystem = /^E[A-Z]+$/.test((cause as { readonly code?: string } | null)?.code ?? "");
+  if (!isDiskFull(cause) && !isOfSystem) throw cause;
   throw new CarillonError(
     "behind",
-    "Cannot repair a damaged data file: the disk is full; free some space, or ask another node",
+    isDiskFull(cause)
+      ? "Cannot repair a damaged data file: the disk is full; free some space, or ask another node"
+      : `Cannot repair a damaged data file yet: ${
+        describeSystemError(cause)
+      }; try again, or ask another node`,
     { retryable: true, cause },
   );
 }

@@ -106,14 +106,17 @@ test("a damaged value is read from the copy of another node, which is fetched on
   expect([fetched, await codeOf(one.store.check(one.id))]).toEqual([1, "none"]);
 });
 
-test("a read may be retried if the disk has no room for the repair of its file", async () => {
+test.each([["the disk is full", fullDisk("no space")], [
+  "file yet",
+  Object.assign(new Error("EIO: i/o error, fdatasync"), { code: "EIO" }),
+]])("a read may be retried if the disk fails the repair of its file (%#)", async (text, error) => {
   const files = memoryFiles();
-  const { written, name } = await oneFile(files, () => Promise.reject(fullDisk("no space")));
+  const { written, name } = await oneFile(files, () => Promise.reject(error));
   await turn(files, name, 150);
   await expect(written.kv.read("1")).rejects.toMatchObject({
     code: "behind",
     retryable: true,
-    message: expect.stringContaining("the disk is full"),
+    message: expect.stringContaining(text),
   });
 });
 
