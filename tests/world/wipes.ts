@@ -455,7 +455,9 @@ export class Wipes {
           // An earlier attempt has been applied. If another shard's loss was reported later, the next advice names it.
           else if (
             isRepeat &&
-            /nothing (is lost|to force)|so it is not lost.*try: carillon recover$/.test(error.message)
+            /nothing (is lost|to force)|so it is not lost.*(try: carillon recover$|An earlier request)/.test(
+              error.message,
+            )
           ) return;
           // Right after the restart of its nodes, the loss of a group may not have been reported yet.
           else if (
