@@ -9,12 +9,16 @@ import type { Snapshot } from "./shards.ts";
 
 type Domains = Sharding["domains"];
 
-/** `failed`: the nodes that had been silent or full by then. They excuse nothing, but tell one defect from another. */
+/**
+ * `failed`: the nodes that had been silent or full by then. They excuse nothing, but tell one defect from another.
+ * `undrained`: those whose drain the operator undoes. One version can have both orders, and then shows neither.
+ */
 export function checkHosts(
   domains: Domains,
   before: Snapshot,
   after: Snapshot,
   failed: ReadonlySet<NodeId>,
+  undrained: readonly NodeId[] = [],
 ): void {
   const placed = after.regions!.flatMap(({ group, moreGroups = [] }) => [group, ...moreGroups]);
   const shards = after.regions!.flatMap(({ moreGroups = [] }) => moreGroups);
@@ -24,6 +28,10 @@ export function checkHosts(
     const wasSafe = old === undefined ? shards.includes(group.id) : decisiveHost(domains, old) === undefined;
     if (host === undefined || !wasSafe) continue;
     if (orderedPartOf(before) !== orderedPartOf(after) && excused("ordered-placement")) continue;
+    // A drain does not wait until the hosts are known.
+    const mayBeDrain = after.nodes.every(({ host }) => host === undefined) &&
+      old?.acceptors.every((node) => group.acceptors.includes(node) || undrained.includes(node));
+    if (undrained.length > 0 && mayBeDrain && excused("ordered-placement")) continue;
     const text = circumstances(domains, after, group, old, failed);
     throw new Violation(
       "hosts",
