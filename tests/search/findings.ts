@@ -9,8 +9,8 @@ export const findings: readonly Finding[] = [{
   summary:
     "Without any fault, a linearizable scan of two groups waits more than a second for its read lock, and times out. Many clients run conflicting transactions on its range, and the lock probably queues behind them. The rest of the run passes.",
   harm: "transient",
-  message: /disturbed: nothing.*Cannot scan: the keys are being written/,
-  counted: ["features: crowd", "features: ranges"],
+  message: /timeout for the abandoned call.*disturbed: nothing.*Cannot scan: the keys are being written/,
+  counted: ["features: crowd", "features: ranges", "features: spanning"],
   oracle: "errors",
   seen: {
     commit: "8b85ed8d",

@@ -49,8 +49,9 @@ export class WriteOnce implements Users {
       if (reply.ok && reply.value.ok) {
         // A group that has refused an attempt, because the key had moved, has the value in its journals too.
         const { group } = parsePosition(reply.value.version)!;
+        const hasMetMove = world.losses.movesOf(key).some(({ endedAt }) => endedAt >= reply.calledAt);
         const doubtful = owners.flatMap(({ id, acceptors, learners }) =>
-          id === group ? [] : [...acceptors, ...learners]
+          id === group || !hasMetMove ? [] : [...acceptors, ...learners]
         );
         this.#puts.push({
           key,
