@@ -4,7 +4,7 @@ import { cp, mkdtemp, readFile, rename, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { runtime } from "#runtime";
-import { adoptDirectory, openSuperblock, read } from "../../../../edge/storage/journal/superblock.ts";
+import { adoptDirectory, find, openSuperblock, read } from "../../../../edge/storage/journal/superblock.ts";
 import { decodeCopy, encodeCopy } from "../../../../edge/storage/journal/superblock_codec.ts";
 import type { Disk, DiskFile } from "../../../../edge/runtime.ts";
 import { FaultyDisk } from "../../../harness/faulty_disk.ts";
@@ -107,6 +107,18 @@ test("a superblock left in the page cache by a killed process is synced before i
     const { state } = await openSuperblock(tools(lost), wanted, await lost.list());
     expect([incarnation, incarnation + 1]).toContain(state.incarnation);
   }
+});
+
+test("a state that was left in the page cache is durable once it is found, before any repair", async () => {
+  const disk = await made();
+  const first = await openSuperblock(tools(disk), wanted, await disk.list());
+  disk.hold = true;
+  void first.update(() => ({ incarnation: 9 }));
+  await turns(9);
+  const killed = disk.kill();
+  expect((await read(tools(killed.clone().losePower(() => 0)))).state.incarnation).not.toBe(9);
+  expect((await find(tools(killed), await killed.list()))!.state.incarnation).toBe(9);
+  expect((await read(tools(killed.losePower(() => 0)))).state.incarnation).toBe(9);
 });
 
 test("copies that a failed sync has not stored are rewritten before the superblock is used", async () => {
