@@ -9,7 +9,11 @@ import { packed } from "../edge/protocols/facades/deno/kit.ts";
 import type { Cluster } from "../harness/cluster.ts";
 import { startRegional } from "../harness/regional_cluster.ts";
 import { until } from "../harness/until.ts";
+import { onVirtualTime } from "../harness/virtual_time.ts";
 import { state } from "../services/revert/kit.ts";
+
+// A test with two clusters needs one clock for both.
+onVirtualTime();
 
 const started = (): Promise<Cluster> => startRegional({ regions: { eu: 1, us: 1 } });
 
