@@ -154,7 +154,9 @@ test("an election does not fail a backup that waits for its time", async () => {
   const coordinator = (await cluster.node("eu1").status()).groups[0]!.coordinator!;
   const at = Math.round(Date.now()) + 6_000;
   const taking = Promise.all(
-    cluster.names.filter((name) => name !== coordinator).map((name) => cluster.at(name).backup({ at })),
+    cluster.names.filter((name) => name !== coordinator).flatMap((name) =>
+      [undefined, { graceMs: 1_500 }].map((scheduled) => cluster.at(name).backup({ at, scheduled }))
+    ),
   );
   await cluster.sleep(2_000);
   cluster.kill(coordinator);
