@@ -70,6 +70,10 @@ export function updateTree(bugs: readonly Bug[], checkout: string = root): Tree 
   if (!existsSync(join(folder, "node_modules"))) {
     symlinkSync("../../node_modules", join(folder, "node_modules"));
   }
+  // Some tests read the manual. A search's copy of the checkout has none.
+  if (existsSync(join(checkout, "docs")) && !existsSync(join(folder, "docs"))) {
+    symlinkSync("../../docs", join(folder, "docs"));
+  }
   write(stampsFile, JSON.stringify(stamps));
   const errors = new Map(Object.values(stamps).flatMap(({ errors }) => errors));
   for (const { rule, path } of allChanges) {
