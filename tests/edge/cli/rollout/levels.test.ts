@@ -136,6 +136,8 @@ test("if all nodes are down, their data shows the level", async () => {
   const fleet = await Levelled.running();
   await (await open({ data: join(fleet.data, "fra-2"), http: false })).close();
   for (const box of fleet.boxes.values()) box.state = "stopped";
+  // The latest release that is too old.
+  fleet.release = currentLevel - 3;
   expect(await failureOf(fleet.run(up))).toContain(`the cluster's data has level ${currentLevel}`);
 });
 
