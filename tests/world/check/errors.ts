@@ -140,11 +140,14 @@ const explanations = {
   },
 } as const satisfies Record<string, Table>;
 
+/** A node that has just started may not know a group that was added later. It cannot open a stream of that group either. */
+const unknownYet = /yet: this node is still catching up with the cluster's configuration/;
+
 /** Further explanations for errors that say more than their code, also through an adapter. */
 const byMessage: readonly (readonly [RegExp, readonly Explanation[]])[] = [
   [/others are waiting for the votes of other groups/, ["few parked commands"]],
   [/yet: the upgrade is held at command level|need all nodes to run 0\.3\.0/, ["an upgrade"]],
-  [/yet: this node is still catching up with the cluster's configuration/, ["a restart"]],
+  [unknownYet, ["a restart"]],
   [/^Cannot repair a damaged data file yet/, ["a damaged file"]],
   // A replica that a full disk has left behind refuses the read immediately.
   [/cannot ask the configuration group whether it is new/, ["a full disk"]],
@@ -241,6 +244,7 @@ export class Errors {
   #fitting(attempt: Attempt, { code, message }: Failure): readonly Explanation[] {
     const { kind = "call" } = attempt;
     const table: Table = explanations[kind];
+    if (kind === "established stream" && unknownYet.test(message)) return [...table[code] ?? [], "a restart"];
     if (!kind.endsWith("call")) return table[code] ?? [];
     const isBlocked = message.includes(blocked) && this.#mayBeBlocked(attempt, message);
     const special = isBlocked ? slowness : byMessage.find(([pattern]) => pattern.test(message))?.[1];
