@@ -37,6 +37,8 @@ export class Retention {
   readonly #world: World;
   /** The ranges that have moved, by the position of their arrival. */
   readonly #arrivals = new Map<string, KeyRange>();
+  /** A replica no longer knows its first write once that is evicted. */
+  readonly #firstWrites = new Set<string>();
   /** The purges that clients have sent. One without a position has not succeeded, and may be applied at any time. */
   readonly #purges: { readonly range: KeyRange; position?: string }[] = [];
   /** By node: when its disk was last found full, and a position from which it has had space again. */
@@ -53,6 +55,7 @@ export class Retention {
     const { plan } = this.#world;
     if (plan.work.clients.history !== undefined) {
       this.#count();
+      this.noteFirstWrites();
     }
     this.#noteArrivals();
     this.#noteFullDisks();
@@ -146,9 +149,14 @@ export class Retention {
   }
 
   isFirstWrite(position: unknown): boolean {
-    return this.#kvs().some(({ history: { firstWrite } }) =>
-      firstWrite && formatPosition(firstWrite) === position
-    );
+    this.noteFirstWrites();
+    return this.#firstWrites.has(position as string);
+  }
+
+  noteFirstWrites(): void {
+    for (const { history: { firstWrite } } of this.#kvs()) {
+      if (firstWrite) this.#firstWrites.add(formatPosition(firstWrite));
+    }
   }
 
   /** What a node has been through since the position, by which it was answered at `answeredAt`. */

@@ -248,6 +248,7 @@ export class History implements Users {
       const { retention } = this.#kit.world;
       const lookback = this.#lookback(`${client.name} at n${reply.node}`, at, range);
       // A revert to a time before a group's first write is refused, since it would delete everything.
+      retention.noteFirstWrites();
       return void this.#checks.push(() => {
         if (!(retention.isFirstWrite(reply.error!.facts["oldest"]) && excused("before-first-write"))) {
           retention.compacted(lookback, reply.error!);
