@@ -387,6 +387,12 @@ export const excuses = {
     page: "operating/sizing.md",
     sentence: "It moves nothing while a replica in the region is silent and has not been replaced.",
   },
+  "unannounced-zone": {
+    covers:
+      "A region of two zones keeps its shape if a voter has died before it announced its zone, and the other two voters are in one zone each.",
+    page: "design/placement.md",
+    sentence: "Its votes stay, and so do those of one of three zones.",
+  },
   "catalog-in-lost-region": {
     covers:
       "If the catalog has no quorum without the first region, the others need only use an existing log.",

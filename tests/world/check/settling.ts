@@ -93,11 +93,21 @@ function flawOf(world: World): string | null {
         acceptors: group.acceptors.map((one) => one === node ? id : one),
       }))
     );
+  const zoneOf = (node: NodeId): string | undefined => members.find(({ id }) => id === node)?.zone;
+  // For the cluster, a voter that died before it announced its zone may be all of the third zone.
+  const mayBeThirdZone = ({ acceptors }: GroupSpec, node: NodeId): boolean =>
+    acceptors.includes(node) && zoneOf(node) === undefined && new Set(acceptors.map(zoneOf)).size === 3 &&
+    home.every(({ zone }) => zone !== undefined && acceptors.map(zoneOf).includes(zone));
   const unrepaired = groups.flatMap((group) =>
-    [...group.acceptors, ...group.learners].filter((node) => !mustStay(group, node))
-  )
-    .find((node) => broken.has(node) && members.some(({ id }) => id === node));
-  if (unrepaired !== undefined) return flaw(`n${unrepaired} is not replaced`);
+    [...group.acceptors, ...group.learners]
+      .filter((node) => broken.has(node) && members.some(({ id }) => id === node) && !mustStay(group, node))
+      .map((node) => ({ group, node }))
+  );
+  if (unrepaired.length > 0) {
+    return unrepaired.every(({ group, node }) => mayBeThirdZone(group, node)) && excused("unannounced-zone")
+      ? null
+      : flaw(`n${unrepaired[0]!.node} is not replaced`);
+  }
   if (home.some(({ isDrained }) => isDrained)) return null;
   const hosts = [...Map.groupBy(home, ({ host, name }) => host ?? name).values()];
   // A shard takes one node of a host.
