@@ -25,4 +25,29 @@ export const findings: readonly Finding[] = [{
       'fails: nothing explains timeout for the abandoned call of ranger 7 at n2 from 269 to 1525 ms (disturbed: nothing): Cannot scan: the keys are being written, and the call ended before all groups involved had responded; try again, or read a snapshot with consistency "session"',
     ],
   },
+}, {
+  name: "check-awaits-former-replica",
+  summary:
+    "After an `async` loss, a node that has rolled back withholds its other replicas until a state check ends. With an old configuration, it asks a node that has dropped its replica. That one never responds, and the round is not judged again when the members change. The replica is withheld for the full 10 s, and then served before the check has ended. The rest of the run passes.",
+  harm: "transient",
+  message:
+    /joining for the call.*disturbed: nothing.*is being compared with the others, because this node rolled back/,
+  counted: ["features: async", "features: write-loss", "features: replicas"],
+  oracle: "errors",
+  seen: {
+    commit: "173e1be0",
+    target: { simulator: "world" },
+    seed: 653223208,
+    message:
+      "nothing explains joining for the call of last visitor of n1 at n1 from 11595 to 11596 ms (disturbed: nothing): Cannot serve this here: replica g2 is being compared with the others, because this node rolled back decisions of another group. Use another node",
+    plan: [
+      "features: groups,registers,pipelines,watches,transfers,counts,tokens,crowd,large-values,async,small-files,scrubs,few-idempotency-keys,key-moves,cancels,group-removal,replicas,bootstrap,stream-resets,at-mark,slow-path,lost-replies,lagging-node,write-loss",
+      "525.0 slow-disk target=2 byMs=2100 lastsMs=1575",
+      "525.0 slow-disk target=3 byMs=2100 lastsMs=1575",
+      "525.0 slow-disk target=4 byMs=2100 lastsMs=1575",
+      '525.0 order {"kind":"move-keys","from":"a-once-","to":"a-once.","group":"spare"}',
+      "2275.8 outage target=1 downMs=5 lastsMs=1834.1",
+      "fails: nothing explains joining for the call of last visitor of n1 at n1 from 8532 to 8533 ms (disturbed: nothing): Cannot serve this here: replica g2 is being compared with the others, because this node rolled back decisions of another group. Use another node",
+    ],
+  },
 }];
