@@ -391,7 +391,7 @@ export const excuses = {
     covers:
       "A region of two zones keeps its shape if a voter has died before it announced its zone, and the other two voters are in one zone each.",
     page: "design/placement.md",
-    sentence: "Its votes stay, and so do those of one of three zones.",
+    sentence: "It counts as a zone of its own, so beside two other zones its votes stay.",
   },
   "catalog-in-lost-region": {
     covers:

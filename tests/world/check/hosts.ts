@@ -30,8 +30,9 @@ export function checkHosts(
     if (orderedPartOf(before) !== orderedPartOf(after) && excused("ordered-placement")) continue;
     // A drain does not wait until the hosts are known.
     const mayBeDrain = after.nodes.every(({ host }) => host === undefined) &&
-      old?.acceptors.every((node) => group.acceptors.includes(node) || undrained.includes(node));
-    if (undrained.length > 0 && mayBeDrain && excused("ordered-placement")) continue;
+      old?.acceptors.some((node) => !group.acceptors.includes(node)) &&
+      old.acceptors.every((node) => group.acceptors.includes(node) || undrained.includes(node));
+    if (mayBeDrain && excused("ordered-placement")) continue;
     const text = circumstances(domains, after, group, old, failed);
     throw new Violation(
       "hosts",

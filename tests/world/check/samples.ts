@@ -60,13 +60,15 @@ export class Samples {
    * whose incarnation was unknown when the group was added.
    */
   get founded(): boolean {
-    const { plan, topology } = this.#world;
-    return plan.topology.groups.every(({ id }) => this.#begun.has(id)) &&
-      !topology.groups.some(({ id, acceptors, founders }) =>
-        founders?.acceptors.some((node, index) =>
-          founders.lives?.[index] === 0 && acceptors.includes(node) && this.#awaitsFirstVote(node, id)
-        )
-      );
+    const { plan, topology, disaster } = this.#world;
+    if (!plan.topology.groups.every(({ id }) => this.#begun.has(id))) return false;
+    // A recovery must cope with such a founder.
+    if (disaster) return true;
+    return !topology.groups.some(({ id, acceptors, founders }) =>
+      founders?.acceptors.some((node, index) =>
+        founders.lives?.[index] === 0 && acceptors.includes(node) && this.#awaitsFirstVote(node, id)
+      )
+    );
   }
 
   #awaitsFirstVote(node: NodeId, group: GroupId): boolean {

@@ -84,30 +84,27 @@ function flawOf(world: World): string | null {
   const fitting = Math.max(1, Math.floor(members.length / 3));
   if (groups.length > (shards === "auto" ? fitting : shards)) return flaw("it has too many shards");
   const { domains } = world.plan.sharding!;
-  // A vote stays if every successor would newly let a host stop the group. A drained node is no successor.
-  const mustStay = (group: GroupSpec, node: NodeId): boolean =>
-    broken.has(node) && group.acceptors.includes(node) &&
-    home.filter(({ id, isDrained }) => !isDrained && !group.acceptors.includes(id)).every(({ id }) =>
-      ![undefined, decisiveHost(domains, group)].includes(decisiveHost(domains, {
-        ...group,
-        acceptors: group.acceptors.map((one) => one === node ? id : one),
-      }))
-    );
   const zoneOf = (node: NodeId): string | undefined => members.find(({ id }) => id === node)?.zone;
   // For the cluster, a voter that died before it announced its zone may be all of the third zone.
   const mayBeThirdZone = ({ acceptors }: GroupSpec, node: NodeId): boolean =>
-    acceptors.includes(node) && zoneOf(node) === undefined && new Set(acceptors.map(zoneOf)).size === 3 &&
-    home.every(({ zone }) => zone !== undefined && acceptors.map(zoneOf).includes(zone));
+    broken.has(node) && acceptors.includes(node) && zoneOf(node) === undefined &&
+    new Set(acceptors.map(zoneOf)).size === 3 &&
+    home.every(({ zone }) => zone !== undefined && acceptors.map(zoneOf).includes(zone)) &&
+    excused("unannounced-zone");
+  // A vote stays if every successor would newly let a host stop the group. A drained node is no successor.
+  const mustStay = (group: GroupSpec, node: NodeId): boolean =>
+    mayBeThirdZone(group, node) || broken.has(node) && group.acceptors.includes(node) &&
+      home.filter(({ id, isDrained }) => !isDrained && !group.acceptors.includes(id)).every(({ id }) =>
+        ![undefined, decisiveHost(domains, group)].includes(decisiveHost(domains, {
+          ...group,
+          acceptors: group.acceptors.map((one) => one === node ? id : one),
+        }))
+      );
   const unrepaired = groups.flatMap((group) =>
-    [...group.acceptors, ...group.learners]
-      .filter((node) => broken.has(node) && members.some(({ id }) => id === node) && !mustStay(group, node))
-      .map((node) => ({ group, node }))
-  );
-  if (unrepaired.length > 0) {
-    return unrepaired.every(({ group, node }) => mayBeThirdZone(group, node)) && excused("unannounced-zone")
-      ? null
-      : flaw(`n${unrepaired[0]!.node} is not replaced`);
-  }
+    [...group.acceptors, ...group.learners].filter((node) => !mustStay(group, node))
+  )
+    .find((node) => broken.has(node) && members.some(({ id }) => id === node));
+  if (unrepaired !== undefined) return flaw(`n${unrepaired} is not replaced`);
   if (home.some(({ isDrained }) => isDrained)) return null;
   const hosts = [...Map.groupBy(home, ({ host, name }) => host ?? name).values()];
   // A shard takes one node of a host.
@@ -124,6 +121,10 @@ function flawOf(world: World): string | null {
     );
     if (!(hasSilentReplica && excused("fill-awaits-replica"))) return flaw("a shard has no keys");
   }
+  // Such a voter also keeps its shard from dropping the replicas that it began with.
+  const keepsAll = (group: GroupSpec, at: number): boolean =>
+    replicas[at]!.length === home.length && group.acceptors.some((node) => mayBeThirdZone(group, node));
+  if (groups.some(keepsAll)) return null;
   // Only a spare takes the copy of a voter that stays.
   const isSpareLeft = home.some(({ id }) => !replicas.flat().includes(id));
   const mayLack = (group: GroupSpec): boolean =>

@@ -83,7 +83,7 @@ export function follow<T>(
   take: (item: T) => Promise<boolean> | boolean,
 ): Promise<CarillonError | null> {
   let calledAt = loop.queue.now;
-  // Opening waits for nothing, so no outage explains an error of `open` either.
+  // Opening waits for nothing, so no outage explains an error of `open` either. Only a restart can.
   let isEstablished = true;
   const attempt = (): Attempt => ({
     who,
