@@ -133,26 +133,29 @@ test("the survivor takes no entries of a lost acceptor that returns, even before
   expect(env.take()).toContain("n2 must stop: n1 contests its recovery of g1");
 });
 
-test("commands after an election contest a recovery, although the survivor's clock is ahead", () => {
-  const env = started();
-  env.crash(1);
-  isolate(env, 2);
-  const { stamp } = GroupClock.prototype;
-  using ahead = spyOn(GroupClock.prototype, "stamp").mockImplementation(function (this: GroupClock, count) {
-    this.see(stamp.call(this, count) + 60e6);
-    return stamp.call(this, count);
-  });
-  env.input(2, { kind: "force", group: 1 });
-  ahead.mockRestore();
-  env.start(1);
-  order(env, 1, 1, ["since"]);
-  expect(env.view(1, 1)!.suffix.at(-1)!.stamp).toBeLessThan(
-    env.view(2, 1)!.suffix.find(({ kind }) => kind === "epoch")!.stamp,
-  );
-  env.mend();
-  env.tick(3_000);
-  expect(env.view(1, 1)).toMatchObject({ isDiverged: false, contested: [{ node: 2, epoch: 1 }] });
-});
+test(
+  "commands after an election contest a recovery, although the survivor's clock is ahead",
+  reaching(["recovery: the old quorum contests a forced epoch"], () => {
+    const env = started();
+    env.crash(1);
+    isolate(env, 2);
+    const { stamp } = GroupClock.prototype;
+    using ahead = spyOn(GroupClock.prototype, "stamp").mockImplementation(function (this: GroupClock, count) {
+      this.see(stamp.call(this, count) + 60e6);
+      return stamp.call(this, count);
+    });
+    env.input(2, { kind: "force", group: 1 });
+    ahead.mockRestore();
+    env.start(1);
+    order(env, 1, 1, ["since"]);
+    expect(env.view(1, 1)!.suffix.at(-1)!.stamp).toBeLessThan(
+      env.view(2, 1)!.suffix.find(({ kind }) => kind === "epoch")!.stamp,
+    );
+    env.mend();
+    env.tick(3_000);
+    expect(env.view(1, 1)).toMatchObject({ isDiverged: false, contested: [{ node: 2, epoch: 1 }] });
+  }),
+);
 
 test("a node with later commands gives way once the recovery has removed an acceptor", () => {
   const env = started();

@@ -8,6 +8,7 @@ import { RowCopy } from "../../../services/machines/queue/row_copy.ts";
 import { fra, iad, twoSites } from "../../edge/cluster/two_sites.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { heldAtLevel } from "../../harness/held.ts";
+import { reaching } from "../../harness/marks.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 
@@ -176,7 +177,8 @@ test.each([false, true])(
         yield* all;
       },
     );
-    await run(cluster, "log", "move", "iad", "jobs");
+    const move = () => run(cluster, "log", "move", "iad", "jobs");
+    await (isStale ? reaching(["log move: the rows are copied again"], move) : move)();
     expect(finalBytes > 1_000).toBe(isStale);
     expect(await drain(log.consumer("w"))).toEqual(["replacement"]);
     expect(await log.consumer("w").info()).toMatchObject({ waiting: 1_000, delayed: 1_000 });

@@ -58,20 +58,23 @@ test("a tenant exceeds each limit through every node, and its neighbour is serve
   });
 });
 
-test("each replica admits no more of a burst than there is room for", async () => {
-  await using cluster = await start();
-  await limit(cluster, { keys: 10, logs: 3 });
-  const [a, b, far] = [cluster.node("a"), cluster.node("b"), cluster.node("far")];
-  expect(await burst(50, (n) => b.kv.put(`t/1/${n}`, ""))).toEqual({ ok: 10, keys: 40 });
-  expect(await burst(9, (n) => b.log(`t/1/${n}`).create())).toEqual({ ok: 3, logs: 6 });
-  for (const [id, node] of [a, far].entries()) {
-    const both = (n: number) => node.txn().put(`t/txn${id}/${n}`, "").put(`x/${n}`, "").commit();
-    expect(await burst(30, both)).toEqual({ ok: 10, keys: 20 });
-  }
-  expect((await burst(100, (n) => (n % 2 ? a : b).kv.put(`t/2/${n}`, "")))["ok"]).toBeWithin(10, 21);
-  // These are one key, however many are in flight.
-  expect(await burst(50, () => b.kv.put("t/3/same", ""))).toEqual({ ok: 50 });
-});
+test(
+  "each replica admits no more of a burst than there is room for",
+  reaching(["quota: a write waits for those in flight"], async () => {
+    await using cluster = await start();
+    await limit(cluster, { keys: 10, logs: 3 });
+    const [a, b, far] = [cluster.node("a"), cluster.node("b"), cluster.node("far")];
+    expect(await burst(50, (n) => b.kv.put(`t/1/${n}`, ""))).toEqual({ ok: 10, keys: 40 });
+    expect(await burst(9, (n) => b.log(`t/1/${n}`).create())).toEqual({ ok: 3, logs: 6 });
+    for (const [id, node] of [a, far].entries()) {
+      const both = (n: number) => node.txn().put(`t/txn${id}/${n}`, "").put(`x/${n}`, "").commit();
+      expect(await burst(30, both)).toEqual({ ok: 10, keys: 20 });
+    }
+    expect((await burst(100, (n) => (n % 2 ? a : b).kv.put(`t/2/${n}`, "")))["ok"]).toBeWithin(10, 21);
+    // These are one key, however many are in flight.
+    expect(await burst(50, () => b.kv.put("t/3/same", ""))).toEqual({ ok: 50 });
+  }),
+);
 
 test("a write that its caller has abandoned keeps its room", async () => {
   await using cluster = await start();
