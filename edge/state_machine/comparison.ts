@@ -30,20 +30,26 @@ export class Comparison {
   /** The offset at which the state is being compared. */
   at: number = Infinity;
   hasDiffered = false;
+  /** Before this offset, the state comes from a replay, and its comparison has not begun. */
+  uncheckedUntil: number;
   /** The state comes from a replay, perhaps by changed code, and has not been compared since. */
   #isUnconfirmed = false;
+  #running: Promise<void> | null = null;
   readonly #context: Context;
   readonly #replica: Compared;
 
   constructor(context: Context, replica: Compared) {
     this.#context = context;
     this.#replica = replica;
+    this.uncheckedUntil = context.version > 0 ? replica.start.results.next : 0;
   }
 
   async afterReplay(): Promise<void> {
+    // The comparison of an earlier state would take the place of this one.
+    await this.#running;
     this.#isUnconfirmed = true;
     await this.#replica.results.settle();
-    await appendNote(this.#context, { note: "compare" });
+    this.uncheckedUntil = await appendNote(this.#context, { note: "compare" }) + 1;
   }
 
   /** `bytes`: the size of the records before `at`, since a rollback reuses offsets. */
@@ -92,7 +98,7 @@ export class Comparison {
     const { machine, start, results, snapshotter } = this.#replica;
     if (version === 0 || at < (start.accepted?.until ?? 0)) return;
     await results.settle();
-    await snapshotter.share(async (resume) => {
+    const compare = async (resume: () => void): Promise<void> => {
       this.at = at;
       const beganAtMs = clock.mono();
       // The next snapshot reports such a failure.
@@ -100,7 +106,8 @@ export class Comparison {
         .catch(() => null);
       if (digest !== null) await judge(digest, clock.mono() - beganAtMs, resume).catch(this.#replica.end);
       this.at = Infinity;
-    });
+    };
+    await snapshotter.share((resume) => this.#running = compare(resume));
     signal.throwIfAborted();
   }
 

@@ -15,6 +15,8 @@ export interface Snapshotted {
   readonly snapshotEvery: number | undefined;
   /** While this is true, snapshots are taken only on request. */
   isTentative?(): boolean;
+  /** While this is true, requests wait too. */
+  isUnchecked?(): boolean;
   /** Overrides how long another writer may be silent. */
   readonly abandonedMs?: number;
   /** Called when a snapshot is complete, before the logs are trimmed. */
@@ -72,7 +74,7 @@ export class Snapshotter {
   }
 
   isDue(now: Extent, isStandby: boolean): boolean {
-    if (this.#busy !== null || this.#listing !== null) return false;
+    if (this.#busy !== null || this.#listing !== null || this.#replica.isUnchecked?.()) return false;
     if (this.#isWanted && this.#wanted <= now.next) return true;
     if (this.#requests.length > 0 && this.#requests.some(({ next }) => next <= now.next)) return true;
     const { snapshotEvery } = this.#replica;

@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { storeFailure } from "../../../edge/state_machine/acquire.ts";
 import { acceptReplay, skipCommand } from "../../../edge/state_machine/decisions.ts";
 import { digestOfItems } from "../../../edge/state_machine/items.ts";
+import { findLatest } from "../../../edge/state_machine/snapshots.ts";
 import { failure } from "../../harness/failure.ts";
 import { reaching } from "../../harness/marks.ts";
 import { until } from "../../harness/until.ts";
@@ -258,6 +259,40 @@ test("a replay by changed code without a new version is corrected by the running
   await scene.sleep(1_000);
   expect([changed.balance, reported.length]).toEqual([100, 1]);
 });
+
+test.each(["due", "due at its end", "requested", "due after a slow comparison"])(
+  "a wrong replay becomes no snapshot that is %s",
+  async (when) => {
+    await using scene = await startLedgers();
+    const old = await scene.serve(ledger(1));
+    if (when.endsWith("comparison")) await scene.call("balance").then(() => old.replica.snapshot());
+    await scene.sleep(200);
+    for (let calls = 0; calls < 4; calls++) await scene.call("deposit");
+    const changed = ledger(1, {
+      fee: 1,
+      async apply(command, context) {
+        await scene.sleep(10);
+        return ledger(1).apply.call(this, command, context);
+      },
+      async snapshot({ resume }) {
+        const items = [this.balance];
+        resume();
+        await scene.sleep(100);
+        return items;
+      },
+    });
+    const snapshots = scene.node.log("a/m/snapshots");
+    const { replica } = await scene.serve(changed, "a/m", { requested: 100, "due at its end": 4 }[when] ?? 2);
+    if (when === "requested") replica.snapshot().catch(() => {});
+    const digests = new Set<unknown>();
+    for (let polls = 0; polls < 1_000; polls++) {
+      digests.add((await findLatest("a/m", (terms) => snapshots.read(terms))).complete!.digest);
+      await scene.sleep(2);
+    }
+    expect([...digests]).toEqual([await digestOfItems([0]), await digestOfItems([400])]);
+    expect(changed.balance).toBe(400);
+  },
+);
 
 test("a forced skip frees a replica that waits for an exchange", async () => {
   await using scene = await startLedgers();

@@ -49,10 +49,12 @@ export async function startLedgers() {
     machine: caller.machine,
     sleep: (ms: number) => cluster.sleep(ms),
     call: (command: string) => caller.machine.call("a/m", command, { timeoutMs: 30_000 }),
-    async serve(machine: Machine<Command>, partition = "a/m") {
+    async serve(machine: Machine<Command>, partition = "a/m", snapshotEvery?: number) {
       const process = new Process(node);
       processes.push(process);
-      return Object.assign(await process.serve(partition, machine), { kill: process.kill });
+      return Object.assign(await process.serve(partition, machine, { snapshotEvery }), {
+        kill: process.kill,
+      });
     },
     async [Symbol.asyncDispose]() {
       for (const process of processes) process.kill();
