@@ -30,8 +30,8 @@ export class Comparison {
   /** The offset at which the state is being compared. */
   at: number = Infinity;
   hasDiffered = false;
-  /** Before this offset, the state comes from a replay, and its comparison has not begun. */
-  uncheckedUntil: number;
+  /** The offset of the note that asks to compare the outcome of the replay. */
+  #askedAt = -1;
   /** The state comes from a replay, perhaps by changed code, and has not been compared since. */
   #isUnconfirmed = false;
   #running: Promise<void> | null = null;
@@ -41,7 +41,14 @@ export class Comparison {
   constructor(context: Context, replica: Compared) {
     this.#context = context;
     this.#replica = replica;
-    this.uncheckedUntil = context.version > 0 ? replica.start.results.next : 0;
+  }
+
+  /** Whether the state before `next` comes from a replay that a running replica may yet contradict. */
+  isUnchecked(next: number): boolean {
+    const { start, results } = this.#replica;
+    if (this.#context.version === 0 || start.accepted !== undefined) return false;
+    // The note may follow a long backlog, and the replica that completes it must be able to save its progress.
+    return next < start.results.next || next <= this.#askedAt && results.isStandby;
   }
 
   async afterReplay(): Promise<void> {
@@ -49,7 +56,7 @@ export class Comparison {
     await this.#running;
     this.#isUnconfirmed = true;
     await this.#replica.results.settle();
-    this.uncheckedUntil = await appendNote(this.#context, { note: "compare" }) + 1;
+    this.#askedAt = await appendNote(this.#context, { note: "compare" });
   }
 
   /** `bytes`: the size of the records before `at`, since a rollback reuses offsets. */

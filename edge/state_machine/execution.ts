@@ -103,7 +103,7 @@ export class Execution {
       // Until then, a rollback must find a snapshot of the old version.
       isTentative: () => !this.hasOwnCommand && (start.snapshot?.version ?? 0) < context.version,
       // Changed code can replay to the same results and another state, which must not replace the snapshot.
-      isUnchecked: () => this.offset < this.#comparison.uncheckedUntil,
+      isUnchecked: () => this.#comparison.isUnchecked(this.offset),
       settle: () => this.#settle(),
       verify: async (progress) => void await verify(applying, progress, generation),
       onComplete: async (_manifest, previous) => {

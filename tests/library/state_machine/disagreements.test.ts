@@ -282,7 +282,8 @@ test.each(["due", "due at its end", "requested", "due after a slow comparison"])
       },
     });
     const snapshots = scene.node.log("a/m/snapshots");
-    const { replica } = await scene.serve(changed, "a/m", { requested: 100, "due at its end": 4 }[when] ?? 2);
+    const snapshotEvery = when === "requested" ? 100 : when === "due at its end" ? 4 : 2;
+    const { replica } = await scene.serve(changed, "a/m", { snapshotEvery });
     if (when === "requested") replica.snapshot().catch(() => {});
     const digests = new Set<unknown>();
     for (let polls = 0; polls < 1_000; polls++) {
@@ -291,6 +292,29 @@ test.each(["due", "due at its end", "requested", "due after a slow comparison"])
     }
     expect([...digests]).toEqual([await digestOfItems([0]), await digestOfItems([400])]);
     expect(changed.balance).toBe(400);
+  },
+);
+
+test.each(["has completed a command", "has an accepted replay"])(
+  "a replica that %s takes snapshots before the end of its backlog",
+  async (how) => {
+    await using scene = await startLedgers();
+    await (await scene.serve(ledger(1), "b/m")).replica.stop();
+    const { kill } = await scene.serve(ledger(1));
+    await scene.call("deposit");
+    kill();
+    if (how.endsWith("replay")) await acceptReplay(scene.node, "a/m", { version: 1 });
+    else for (let calls = 0; calls < 10; calls++) scene.call("balance").catch(() => {});
+    await scene.sleep(100);
+    scene.machine.call(both, { say: "waits for ever" }).catch(() => {});
+    await scene.sleep(100);
+    const apply: Ledger["apply"] = (command, context) =>
+      scene.sleep(200).then(() => ledger(1).apply.call(slow, command, context));
+    const slow = ledger(1, { apply });
+    await scene.serve(slow, "a/m", { snapshotEvery: 2 });
+    await scene.sleep(5_000);
+    const { complete } = await findLatest("a/m", (terms) => scene.node.log("a/m/snapshots").read(terms));
+    expect(complete!.digest).toBe(await digestOfItems([100]));
   },
 );
 

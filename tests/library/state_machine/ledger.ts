@@ -1,6 +1,6 @@
 /** A balance whose rules differ by version, while its results do not: version N charges a fee of N - 1 for each deposit. */
 import type { CarillonError } from "../../../core/errors.ts";
-import type { Machine } from "../../../state-machine.ts";
+import type { Machine, ServeOptions } from "../../../state-machine.ts";
 import { until } from "../../harness/until.ts";
 import { type Command, Process, type Served, startNode } from "./kit.ts";
 
@@ -49,10 +49,10 @@ export async function startLedgers() {
     machine: caller.machine,
     sleep: (ms: number) => cluster.sleep(ms),
     call: (command: string) => caller.machine.call("a/m", command, { timeoutMs: 30_000 }),
-    async serve(machine: Machine<Command>, partition = "a/m", snapshotEvery?: number) {
+    async serve(machine: Machine<Command>, partition = "a/m", options: ServeOptions = {}) {
       const process = new Process(node);
       processes.push(process);
-      return Object.assign(await process.serve(partition, machine, { snapshotEvery }), {
+      return Object.assign(await process.serve(partition, machine, options), {
         kill: process.kill,
       });
     },
