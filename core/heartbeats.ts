@@ -302,7 +302,9 @@ export class Heartbeats {
     const probes: ConsistencyProbe[] = [];
     const rejoins: RejoinCount[] = [];
     for (const group of this.#groups.values()) {
-      if (!(group.id === metaId ? group.spec.members : group.shape.others).includes(to)) continue;
+      // A leaving member with another history gets no log. Without beats, it could never show that it has rolled back.
+      const isHosting = group.id === metaId || group.history.hears(to);
+      if (!(isHosting ? group.spec.members : group.shape.others).includes(to)) continue;
       if (group.rejoining.refusesToBegin) continue;
       beats.push(group.beat());
       const probe = group.history.probeFor(to);

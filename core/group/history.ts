@@ -74,6 +74,11 @@ export class History {
       peers.isDuplicate(node, now);
   }
 
+  /** Whether the member sends beats of this group, whatever its history. */
+  hears(node: NodeId): boolean {
+    return this.#decided.has(node);
+  }
+
   onBeat(
     from: NodeId,
     { decided, voting, coordinates }: Pick<Beat, "decided" | "voting" | "coordinates">,

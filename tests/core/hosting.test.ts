@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import type { NodeId } from "../../core/ids.ts";
 import { type GroupSpec, parseTopology, type Topology } from "../../core/topology.ts";
 import { CoreEnv } from "../harness/core_env.ts";
+import { isolate, order, tickUntil } from "./kit.ts";
 
 const names = ["n1", "n2", "n3", "n4"];
 const first: Topology = {
@@ -144,4 +145,43 @@ test("an acceptor that was replaced while it was away keeps its votes until it h
   env.mend();
   env.tick(3_000);
   expect([env.view(1, 1), keptEntries(env, 1)]).toEqual([null, 0]);
+});
+
+test("a leaving member whose log has diverged can show that it has rolled back", () => {
+  const topology: Topology = {
+    ...parseTopology({
+      nodes: names.map((name) => ({ name })),
+      groups: [{ name: "g1", acceptors: ["n1"], learners: ["n1", "n2", "n3"] }],
+    }),
+    changes: true,
+  };
+  const env = new CoreEnv(topology, "sync");
+  for (const id of env.nodes.keys()) env.start(id);
+  env.tick(1_000);
+  isolate(env, 2);
+  order(env, 1, 1, ["only at n3"]);
+  env.crash(1);
+  env.tick(3_000);
+  env.input(2, { kind: "force", group: 1 });
+  env.tick(1_000);
+  env.mend();
+  tickUntil(env, () => env.view(2, 1)!.divergent.includes(3));
+
+  // n3 stays, since it has yet to learn that it has lost its role.
+  const quorums = { acceptors: [2], q1: 1, q2: 1 };
+  const epochs = {
+    founders: { ...quorums, acceptors: [1] },
+    epoch: { number: 2, ...quorums },
+    forcedEpoch: 1,
+  };
+  const groups = [{ ...topology.groups[0]!, ...quorums, ...epochs, learners: [2] }];
+  for (const id of [2, 4]) env.input(id, { kind: "configure", topology: { ...topology, groups } });
+  env.tick(100);
+  env.checkpoint(2);
+  env.takeOver(3, 2);
+  env.tick(3_000);
+  env.propose(3, 1, "through n3");
+  env.tick(1_000);
+  expect(env.view(2, 1)!.divergent).toEqual([]);
+  expect(env.take()).toContain('n2 delivers g1 "through n3"');
 });
