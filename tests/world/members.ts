@@ -166,12 +166,17 @@ export class Members {
       while (!faults.dataLoss.allRecovered && excused("not-voting-yet")) await loop.sleep(lookMs);
       this.switchOff(peer);
     }
-    await this.#retry(
-      `n${peer} is ${how}`,
-      how === "removed"
-        ? removeOrReplace(this.#world, `n${peer}`, newcomer.name)
-        : replaceNode(`n${peer}`, newcomer.name),
-    );
+    const [name, successor] = [`n${peer}`, newcomer.name];
+    await this.#retry(`${name} is ${how}`, (document, down) => {
+      // A shrinking region may have removed either node meanwhile.
+      const isRemoved = document.departures?.some((one) =>
+        one.successor === null && [name, successor].includes(one.name)
+      );
+      const change = how === "removed" || isRemoved
+        ? removeOrReplace(this.#world, name, successor)
+        : replaceNode(name, successor);
+      return change(document, down);
+    });
     coverage.add(`members: ${how}`);
   }
 
