@@ -29,6 +29,8 @@ const overdueMs = 250;
 const stepInMs = 500;
 /** After this time a group gives up an undecided read lock, and executes the writes behind it. */
 const readLockMs = 2 * stepInMs;
+/** The core resends a proposal by itself. In a congested group, further copies from every replica would sustain the queue. */
+const repeatMs = 8 * stepInMs;
 
 export interface ResolverOptions extends Pick<ExchangeOptions, "readSynced"> {
   readonly orderer: Orderer;
@@ -55,6 +57,8 @@ export class Resolver {
   readonly #stalls: Stalls;
   readonly #exchange: Exchange;
   readonly #watches = new WeakMap<Parked, Watch>();
+  /** When this node has proposed each decision, unless that was refused. */
+  readonly #proposedMs = new WeakMap<Parked, Millis>();
   /** The commands to examine in the next flush. */
   readonly #queue: Entry[] = [];
   /** Decisions that are to be proposed at the end of this flush. */
@@ -235,6 +239,11 @@ export class Resolver {
       const all = planned.map(({ position, origin, decision, isVoid }) => (
         { position, origin, commits: decision ?? false, isVoid: isVoid || decision === null }
       ));
+      // Most decisions are logged before the first tick, and need no record.
+      for (const parked of planned) {
+        if (this.#watches.has(parked)) this.#proposedMs.set(parked, this.#ledger.nowMs);
+      }
+      const refused = (): void => planned.forEach((parked) => this.#proposedMs.delete(parked));
       for (let from = 0; from < all.length; from += itemsMax) {
         const bytes = encodeResolve({
           decisions: all.slice(from, from + itemsMax),
@@ -242,7 +251,7 @@ export class Resolver {
         });
         MARK: mark?.("commit: a decision is proposed");
         // A decision that is refused is proposed again when it is due.
-        orderer.propose(home, stamp(bytes, parkingService, 0), () => {}, blockedMs, true);
+        orderer.propose(home, stamp(bytes, parkingService, 0), refused, blockedMs, true);
       }
     }
     this.#proposals.clear();
@@ -311,6 +320,7 @@ export class Resolver {
   #pursue(replica: Replica, parked: Parked, { ageMs, isDue, lagging, queries }: Pursuit): void {
     const local = this.#local;
     if (parked.decision !== null || isReadLock(parked) && ageMs >= readLockMs) {
+      if (this.#ledger.nowMs - (this.#proposedMs.get(parked) ?? -Infinity) < repeatMs) return;
       MARK: mark?.("commit: an overdue decision is proposed again", isDue && parked.decision !== null);
       MARK: mark?.("commit: a read lock is given up", isDue && parked.decision === null);
       if (isDue && !local.isLeaderless(replica.home)) this.#plan(replica, parked);

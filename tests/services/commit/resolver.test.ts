@@ -1,5 +1,6 @@
 /** When a replica may decide a command whose vote in another group names a predecessor. */
 import { expect, test } from "bun:test";
+import { CarillonError } from "../../../core/errors.ts";
 import type { NodeId } from "../../../core/ids.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { Resolver, type ResolverOptions } from "../../../services/commit/resolver.ts";
@@ -9,6 +10,7 @@ import { txnService } from "../../../services/machines/command.ts";
 import { nameOf, type Parked, readParked } from "../../../services/machines/parking/parked.ts";
 import type { MultiGroupId } from "../../../services/machines/parking/parking.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
+import type { Orderer } from "../../../services/replica/orderer.ts";
 import { IdleOrderer } from "../../harness/idle_orderer.ts";
 
 const topology = parseTopology({
@@ -24,7 +26,11 @@ function commandAt(major: number, participants: readonly number[]): MultiGroupId
 const [earlier, later] = [commandAt(10, [2, 3]), commandAt(20, [1, 2])];
 
 /** A node with a replica of group 1, which has voted yes on `later`. Group 2 has voted yes after `earlier`. */
-async function setUp(hasLevel3: boolean) {
+async function setUp(
+  hasLevel3: boolean,
+  orderer: Partial<Orderer> = {},
+  after: ResolverOptions["after"] = () => () => {},
+) {
   const taken = {
     ...later,
     bytes: new Uint8Array(32).fill(txnService, 0, 1),
@@ -37,6 +43,7 @@ async function setUp(hasLevel3: boolean) {
     find: (name: string) => name === later.name ? parked : undefined,
     certainVotes: { of: ({ vote }: Parked) => vote },
     commits: { size: 0 },
+    block() {},
     decide: (_: Parked, commits: boolean) => parked.decision = commits,
   };
   const replica = { home: 1, withheld: null, applied: later.position, parking };
@@ -44,8 +51,8 @@ async function setUp(hasLevel3: boolean) {
   const resolver = new Resolver({
     orderer: Object.assign(new IdleOrderer(1, topology, 1), {
       listen: (listener: typeof onNote) => onNote = listener,
-    }),
-    after: () => () => {},
+    }, orderer),
+    after,
     replicas: { ofUsers: [replica], replicaOf: (group: number) => group === 1 ? replica : undefined },
     commitsKept: 1,
     hasLevel3: () => hasLevel3,
@@ -84,3 +91,26 @@ test("that a node of 0.1.2 calls a predecessor absent says nothing about the com
   expect(await hear(2, earlier, { kind: "absent" })).toBeNull();
   expect(await hear(2, later, { kind: "yes" })).toBe(true);
 });
+
+test.each([["pending", 3], ["refused", 20]])(
+  "in ten seconds, a %s decision is proposed %d times",
+  async (fate, times) => {
+    let [proposals, nowMs, next] = [0, 0, (): void => {}];
+    const hear = await setUp(true, {
+      coordinatorOf: () => 1,
+      propose(_group, _payload, refused) {
+        proposals++;
+        if (fate === "refused") refused(new CarillonError("overloaded", "Cannot propose"));
+      },
+    }, (ms, tick) => {
+      next = () => {
+        nowMs += ms;
+        tick();
+      };
+      return () => {};
+    });
+    await hear(2, later, { kind: "yes" });
+    while (nowMs < 10_000) next();
+    expect(proposals).toBe(times);
+  },
+);
