@@ -80,13 +80,14 @@ export class Shape {
     else if (lease.holder !== 0) out.send([lease.holder], { kind: "propose", group: id, batches: [batch] });
   }
 
-  /** The next member in ring order that is connected in both directions: one node, or none. */
+  /** The next member in ring order that is connected in both directions, and shares this history: one node, or none. */
   successors(): NodeId[] {
-    const { context } = this.#group;
+    const { context, history } = this.#group;
     const members = this.#ring;
     const here = members.indexOf(context.self);
     for (let step = 1; step < members.length; step++) {
       const node = members[(here + step) % members.length]!;
+      if (history.isForeign(node)) continue;
       if (!context.peers.suspected(node, context.now) && !context.peers.deaf(node, context.now)) {
         return [node];
       }

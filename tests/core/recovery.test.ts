@@ -381,3 +381,28 @@ test("a survivor without a replica is chosen only while a replica can follow its
     expect([3, 4].map((id) => env.view(id, 1)!.fullest)).toEqual(isTrimmed ? [4, 4] : [3, 3]);
   }
 });
+
+test("a ring passes over a member that has yet to roll back", () => {
+  const nodes = everybody.map((id) => ({ name: `n${id}` }));
+  const topology = parseTopology({ nodes, groups: [{ name: "g", shape: "ring", acceptors: ["n1"] }] });
+  const env = new CoreEnv({ ...topology, changes: true }, "sync");
+  for (const id of everybody) env.start(id);
+  env.tick(1_000);
+  isolate(env, 4);
+  env.tick(3_000);
+  order(env, 1, 1, ["not at n4"]);
+  env.crash(1);
+  env.tick(3_000);
+  env.input(4, { kind: "force", group: 1 });
+  env.tick(1_000);
+  env.mend();
+  tickUntil(env, () => env.view(4, 1)!.divergent.includes(3));
+  for (const id of [2, 4]) env.input(id, { kind: "configure", topology: without1(env.topology, 4) });
+  env.tick(100);
+  env.checkpoint(4);
+  env.takeOver(2, 4);
+  env.tick(3_000);
+  env.propose(2, 1, "past n3");
+  env.tick(100);
+  expect(env.take()).toContain('n2 delivers g1 "past n3"');
+});
