@@ -1,5 +1,6 @@
 /** Commands for groups of which a node has no replica: whole nodes in virtual time, each with its own region's group. */
 import { expect, spyOn, test } from "bun:test";
+import { CarillonError } from "../../../core/errors.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Host } from "../../../edge/node/host.ts";
@@ -160,8 +161,9 @@ test("a retry waits for its parked part, although the result of the other part h
     });
   const { orderer } = cluster.running(us);
   const propose = orderer.propose.bind(orderer);
-  using undecided = spyOn(orderer, "propose").mockImplementation((group, bytes, ...rest) => {
-    if (bytes[0] !== parkingService) propose(group, bytes, ...rest);
+  using undecided = spyOn(orderer, "propose").mockImplementation((group, bytes, refused, ...rest) => {
+    if (bytes[0] !== parkingService) propose(group, bytes, refused, ...rest);
+    else refused(new CarillonError("overloaded", "Cannot propose the decision"));
   });
   await write();
   await cluster.node(ap).admin.moveKeys("us", { prefix: "sa/count" });
