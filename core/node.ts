@@ -230,8 +230,11 @@ export class CoreNode {
 
   /** Whether the local replicas of the group may be empty after a loss, or have diverged. */
   isUnreliable(id: GroupId): boolean {
+    if (id === metaId) return false;
     const group = this.#groups.get(id);
-    return group !== undefined && id !== metaId && (group.history.isDiverged || group.replay.isBlank);
+    // After a change of configuration, a replica exists just before its group is hosted here.
+    if (group === undefined) return this.#context.standing !== "trusted";
+    return group.history.isDiverged || group.replay.isBlank;
   }
 
   /** Whether this node has rejoined every group, so that the journal may record that. */

@@ -63,3 +63,19 @@ test("entries of the journal are left to replay until the replica has had them",
   turn(1_011);
   expect(left()).toBe(0);
 });
+
+test("a replica whose group is not hosted yet is unreliable, unless the journal is trusted", () => {
+  const core = new CoreNode({
+    id: 1,
+    topology: parseTopology({ nodes: [{ name: "alone" }] }),
+    limits: defaultLimits,
+    durability: "sync",
+    seed: 1,
+    incarnation: 2,
+  });
+  const added = 2;
+  expect(core.view().groups.map(({ group }) => group)).not.toContain(added);
+  expect(core.isUnreliable(added)).toBe(false);
+  core.distrust();
+  expect(core.isUnreliable(added)).toBe(true);
+});

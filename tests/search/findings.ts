@@ -50,21 +50,4 @@ export const findings: readonly Finding[] = [{
       "fails: nothing explains joining for the call of last visitor of n1 at n1 from 8532 to 8533 ms (disturbed: nothing): Cannot serve this here: replica g2 is being compared with the others, because this node rolled back decisions of another group. Use another node",
     ],
   },
-}, {
-  name: "replica-before-its-group",
-  summary:
-    "A node that joined later and has lost its disk creates its replicas when it learns the configuration, just before the core hosts their groups. `isUnreliable` is false for a group that is not hosted, so a `local` read in between is served from the empty replica. It should be true unless the node's standing is `trusted`.",
-  harm: "wrong answer",
-  message: /a local read at n\d+ denies the acknowledged key/,
-  counted: ["features: join", "features: region-loss"],
-  oracle: "recovery",
-  seen: {
-    commit: "a1d1ef7c",
-    target: { simulator: "world" },
-    seed: 27409270,
-    message: 'a local read at n4 denies the acknowledged key "z+kept"',
-    plan: [
-      "features: regions,registers,pipelines,lists,messages,eager-reads,backups,expiry,deno-kv,remote,batching,tokens,large-values,state-checks,small-files,join,drains,region-loss,closed-restore,skew,bootstrap,slow-path,black-out,region-outage",
-    ],
-  },
 }];
