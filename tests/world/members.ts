@@ -170,7 +170,8 @@ export class Members {
     await this.#retry(`${name} is ${how}`, (document, down) => {
       // A shrinking region may have removed either node meanwhile.
       const isRemoved = document.departures?.some((one) =>
-        one.successor === null && [name, successor].includes(one.name)
+        one.successor === null && [name, successor].includes(one.name) &&
+        plan.sharding?.removals?.some(({ node }) => `n${node}` === one.name)
       );
       const change = how === "removed" || isRemoved
         ? removeOrReplace(this.#world, name, successor)
