@@ -230,7 +230,6 @@ export class CoreNode {
 
   /** Whether the local replicas of the group may be empty after a loss, or have diverged. */
   isUnreliable(id: GroupId): boolean {
-    if (id === metaId) return false;
     const group = this.#groups.get(id);
     // After a change of configuration, a replica exists just before its group is hosted here.
     if (group === undefined) return this.#context.standing !== "trusted";

@@ -2,6 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
 import { comparePositions, formatPosition, type Position } from "../../core/position.ts";
+import { metaId } from "../../core/topology.ts";
 import type { CallOptions, ReadOptions } from "../api.ts";
 import type { Context } from "./context.ts";
 import { isRelaxed, parseWanted } from "./freshness.ts";
@@ -82,6 +83,11 @@ function underLease(
   return marked;
 }
 
+/** The configuration group is exempt, because a node reads it without a quorum to learn of its own loss. */
+function isUnreliable({ orderer }: Context, { home }: Replica): boolean {
+  return home !== metaId && orderer.isUnreliable(home);
+}
+
 /** A weak read may be stale, but must not come from a replica that has lost the group's history, or has another. */
 function reliable(
   context: Context,
@@ -89,7 +95,7 @@ function reliable(
   options: CallOptions | undefined,
   what: () => string,
 ): Promise<void> {
-  return context.orderer.isUnreliable(replica.home) ? confirmed(context, replica, options, what) : done;
+  return isUnreliable(context, replica) ? confirmed(context, replica, options, what) : done;
 }
 
 /**
@@ -133,9 +139,9 @@ async function recent(
   what: () => string,
   reads: Reads | undefined,
 ): Promise<void> {
-  const { freshness, requests, orderer, outages } = context;
+  const { freshness, requests, outages } = context;
   const { boundMs, after } = parseWanted(options);
-  const isRecent = freshness.isRecent(replica, boundMs) && !orderer.isUnreliable(replica.home);
+  const isRecent = freshness.isRecent(replica, boundMs) && !isUnreliable(context, replica);
   if (isRecent && freshness.hasPassed(replica, after)) return;
   if (underLease(context, replica, options, reads) === null) return;
   checkFollows(context, replica, what);
@@ -177,7 +183,7 @@ async function reached(
   what: () => string,
 ): Promise<void> {
   const after = parseAfter(text);
-  if (context.orderer.isUnreliable(replica.home)) await confirmed(context, replica, options, what);
+  if (isUnreliable(context, replica)) await confirmed(context, replica, options, what);
   await checkHistory(context, after, options);
   if (comparePositions(replica.applied, after) >= 0) return;
   await passed(context, replica, after, options, what);

@@ -43,7 +43,9 @@ export async function readCatalog(
     // A caller's position refers to the user groups, and implies nothing about the configuration group.
     const hasPosition = options?.consistency === "session" && options.after !== undefined ||
       options?.session !== undefined;
-    const own = hasPosition ? { ...options, consistency: "linearizable" as const } : options;
+    // `ready` exempts that group after the loss of a disk, but the catalog is users' data.
+    const needsQuorum = hasPosition || context.orderer.isUnreliable(metaId);
+    const own = needsQuorum ? { ...options, consistency: "linearizable" as const } : options;
     await ready(context, replicas.ownCatalog().replica, own, what);
   }
   return replicas.catalog().machine;
