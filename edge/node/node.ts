@@ -224,6 +224,7 @@ export class LocalNode implements LocalCarillon, Extensions {
       onRemoved: (reason) => this.crash(reason),
     });
     node.orderer.mayLackGroups = () => this.#agent.mayLackGroups(this.#wasReady || !this.#notReady().length);
+    node.orderer.isMetaFilled = () => this.#agent.isFilled;
     this.#events = new Events(runtime.clock, this.#names.node(resolved.self));
     if (options.onEvent !== undefined) this.#events.listen(options.onEvent);
     const observer = new Observer({

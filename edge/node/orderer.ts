@@ -84,6 +84,8 @@ export class HostOrderer implements Orderer {
   readonly view: () => NodeView;
   startedEmpty = false;
   mayLackGroups = (): boolean => false;
+  /** See `DiskRegistry.isFilled`. After a restart, the core would have to hear from a voter again. */
+  isMetaFilled = (): boolean => false;
   /** The disk has space only for commands that are already in flight. */
   full = false;
   /** Decides which commands are ordered while a disk is full. Without it, none are. */
@@ -349,6 +351,7 @@ export class HostOrderer implements Orderer {
   }
 
   isUnreliable(group: GroupId): boolean {
+    if (group === metaId && this.isMetaFilled()) return false;
     return this.#host?.isUnreliable(group) ?? false;
   }
 

@@ -70,4 +70,11 @@ test("a wiped node does not deny a log that its catalog has yet to regain", asyn
   for (const name of ["n1", "n2"]) await cluster.stop(name);
   await cluster.sleep(5_000);
   expect(await read()).toEqual(["kept", "early,kept"]);
+
+  // Once refilled, the catalog needs no quorum after a restart either.
+  await cluster.stop("n3");
+  await cluster.open("n3");
+  await cluster.sleep(5_000);
+  const unknown = cluster.node("n3").log("unknown").info({ consistency: "local" });
+  expect(await unknown.catch(({ code }) => code)).toBe("not-found");
 });
