@@ -204,16 +204,17 @@ export class Wipes {
 
   async #play({ delayMs, etcdIn, exportsFile, takesBackup, lag, move }: Prelude): Promise<void> {
     const { loop, operator, network, coverage, plan: { topology: { nodes } } } = this.#world;
-    const node = operator.at(this.#survivor);
+    // A restart closes the node, so every attempt looks it up again.
+    const node = () => operator.at(this.#survivor);
     // The balancer may have begun to move the same keys.
     const busy = has(this.#world.plan, "shards") ? [/are still moving to group/] : [];
-    await operator.until("the logs", () => Survivals.createLogs(node, this.#world.topology));
+    await operator.until("the logs", () => Survivals.createLogs(node(), this.#world.topology));
     if (this.#closes) {
-      await operator.until("the kept log", () => writeKeptLog(node.components.services, this.#plan.region));
+      await operator.until("the kept log", () => writeKeptLog(node().components.services, this.#plan.region));
     }
     await operator.until(
       "the move of etcd's keys",
-      () => node.admin.moveKeys(etcdIn, { prefix: "etcd/" }),
+      () => node().admin.moveKeys(etcdIn, { prefix: "etcd/" }),
       busy,
     );
     await operator.until("etcd's keys", () => this.#areSettled);
@@ -226,10 +227,14 @@ export class Wipes {
     this.pausesUnvoted = this.#world.plan.unvoted > 0 && excused("unvoted-command-in-loss");
     if (this.pausesUnvoted) await loop.sleep(unvotedMs);
     if (takesBackup) {
-      this.#backup = await operator.until("a backup", () => save(node.components.services, {}));
+      this.#backup = await operator.until("a backup", () => save(node().components.services, {}));
     }
     if (move !== null) {
-      await operator.until("the move", () => node.admin.moveKeys(move.group, { prefix: move.prefix }), busy);
+      await operator.until(
+        "the move",
+        () => node().admin.moveKeys(move.group, { prefix: move.prefix }),
+        busy,
+      );
       await loop.sleep(move.leadMs);
     }
     if (lag === null) return;
