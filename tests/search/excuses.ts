@@ -64,7 +64,8 @@ export const excuses = {
     sentence: "A group whose preferred acceptor returns pauses once",
   },
   "full-disk": {
-    covers: "`disk-full` and `compacted`, for 4 s after a disk was full at the call's node or in its groups.",
+    covers:
+      "`disk-full` and `compacted`, for 4 s after a disk was full at the call's node or in its groups, or after a pause that kept that node from noticing the space.",
     page: "reference/guarantees.md",
     sentence: "A full disk stops no node. Writes are rejected, and resume within 5 s once there is space",
   },

@@ -7,6 +7,7 @@ import { defaultLimits } from "../../../core/limits.ts";
 import { defaultCheckpointLimits } from "../../../edge/storage/checkpoints/limits.ts";
 import { defaultServiceLimits } from "../../../services/limits.ts";
 import { outside } from "../network.ts";
+import { settleMs } from "./disturbances.ts";
 import type { World } from "../world.ts";
 import { Availability } from "./availability.ts";
 
@@ -130,10 +131,13 @@ export class Causes {
     const { machines, plan, loop: { queue: { now } } } = this.#world;
     const walls: number[] = [];
     if (readsConfigs) this.#isChanging = false;
-    for (const { id, incarnation, incarnations, disk, clock } of machines.values()) {
+    for (const { id, incarnation, incarnations, disk, clock, paused } of machines.values()) {
       const isDown = this.#hasGrown(`starts ${id}`, incarnations) || !incarnation?.up || incarnation.leaving;
       this.#note("a restart", isDown, id);
-      this.#note("a full disk", disk.full, id);
+      // A paused process cannot notice that there is space again.
+      const wasPausedFull = paused && this.lastAt("a full disk", [id]) + settleMs >= now &&
+        incarnation?.node?.orderer.full === true;
+      this.#note("a full disk", disk.full || wasPausedFull, id);
       walls.push(clock.now(now).wall);
       if (isDown || !readsConfigs) continue;
       const { version, pending } = incarnation.local!.components.agent.control.config();
