@@ -388,6 +388,11 @@ export const excuses = {
     page: "operating/sizing.md",
     sentence: "It moves nothing while a replica in the region is silent and has not been replaced.",
   },
+  "shard-awaits-region": {
+    covers: "No shard is added while another region has fewer live nodes than votes in the first shard.",
+    page: "design/placement.md",
+    sentence: "A shard is not created while another region has too few nodes up for its votes",
+  },
   "unannounced-zone": {
     covers:
       "A region of two zones keeps its shape if a voter has died before it announced its zone, and the other two voters are in one zone each.",

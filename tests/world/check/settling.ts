@@ -111,7 +111,14 @@ function flawOf(world: World): string | null {
   const fit = (count: number): boolean =>
     hosts.reduce((sum, { length }) => sum + Math.min(length, count), 0) >= 3 * count;
   const wanted = shards === "auto" ? Math.floor((home.length - spares) / 3) : shards;
-  if (groups.length < wanted && fit(groups.length + 1)) return flaw("it lacks a shard");
+  if (groups.length < wanted && fit(groups.length + 1)) {
+    const voters = document.nodes.filter(({ id }) => groups[0]!.acceptors.includes(id));
+    const lacksRemoteVoter = [...Map.groupBy(voters, ({ region }) => region)].some(([name, { length }]) =>
+      name !== shardedRegion &&
+      document.nodes.filter(({ id, region }) => region === name && !broken.has(id)).length < length
+    );
+    if (!(lacksRemoteVoter && excused("shard-awaits-region"))) return flaw("it lacks a shard");
+  }
   // What an operator has moved stays where it is.
   const canFill = balance !== false && home.length > 0 && pinned === undefined &&
     !has(world.plan, "key-moves");
