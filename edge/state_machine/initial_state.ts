@@ -32,6 +32,7 @@ export async function saveInitialState(
       if (hasCode(error, "unexpected-offset")) continue;
       await writer.abandon();
       context.signal.throwIfAborted();
+      if (hasCode(error, "closed")) throw error;
       // Programs without a version have always started without a working `snapshot`. Their next one reports the failure.
       if (context.version === 0) return null;
       throw machineFailed(context.partition, "`snapshot` of the initial state", error);

@@ -31,6 +31,15 @@ test("replicas that start together get one initial state", async () => {
   expect(new Set(machines.map(({ balance }) => balance)).size).toBe(1);
 });
 
+test("a node that closes while the initial state is saved is not a failure of the machine", async () => {
+  await using scene = await startLedgers();
+  async function* snapshot() {
+    await scene.node.close();
+    yield ["balance", 0] as const;
+  }
+  expect((await failure(scene.serve(ledger(1, { snapshot })))).code).toBe("closed");
+});
+
 test("a program without a version still needs no working snapshot to restart", async () => {
   await using scene = await startLedgers();
   const unused = { snapshot: () => [], restore: () => Promise.reject(new Error("never needed")) };
