@@ -80,7 +80,7 @@ function circumstances(
 function orderedPartOf({ nodes, regions = [], lostGroups }: Snapshot): string {
   return JSON.stringify([
     nodes.filter(({ isLeaving }) => !isLeaving).map(({ id, isDrained }) => [id, isDrained]),
-    regions.map(({ name, survive, replicas, shards }) => [name, survive, replicas, shards]),
+    regions.map((one) => [one.name, one.survive, one.replicas, one.localReads, one.shards]),
     lostGroups?.length,
   ]);
 }
