@@ -142,10 +142,10 @@ export type Input =
   | { readonly kind: "configure"; readonly topology: Topology }
   /**
    * Most acceptors of the group are permanently lost, with their disks. This node continues alone
-   * with what it has; an operator has accepted the loss of everything else. `command` is ordered before
+   * with what it has; an operator has accepted the loss of everything else. `commands` are ordered before
    * anything that the new epoch serves.
    */
-  | { readonly kind: "force"; readonly group: GroupId; readonly command?: Uint8Array | undefined }
+  | { readonly kind: "force"; readonly group: GroupId; readonly commands?: readonly Uint8Array[] }
   /** The node is about to stop. It gives up its read leases, so that no write has to wait for them to expire. */
   | { readonly kind: "stopping" }
   /** Transfers leadership to `to` (0: the best candidate). Without a candidate, one of `fallbacks` may end its cooldown. */

@@ -311,7 +311,7 @@ export class CoreNode {
       case "watch":
         return this.#contacts.watch(input.nodes);
       case "force":
-        return this.#groups.get(input.group)?.epochs.requestForce(input.command);
+        return this.#groups.get(input.group)?.epochs.requestForce(input.commands ?? []);
       case "stopping":
         return void (this.#context.isStopping = true);
       case "handover":

@@ -18,7 +18,7 @@ const founding: EpochStart = { instance: 0, ballot: 0 };
 export class Epochs {
   readonly #group: Group;
   /** Logged in one record with the next forced epoch, so that no crash can separate them. */
-  #forcedCommand: Uint8Array | undefined;
+  #forcedCommands: readonly Uint8Array[] = [];
   /** The group as the topology specifies it. */
   #given: GroupSpec;
   /** The most recent epochs, ascending. Empty during the first epoch. */
@@ -153,8 +153,8 @@ export class Epochs {
   }
 
   /** Forces an epoch once the read leases have run out. */
-  requestForce(command: Uint8Array | undefined): void {
-    this.#forcedCommand = command;
+  requestForce(commands: readonly Uint8Array[]): void {
+    this.#forcedCommands = commands;
     this.#group.readLeases.force();
   }
 
@@ -194,8 +194,8 @@ export class Epochs {
         kind,
         batches: [{ ...batch, count: 1 }],
       });
-    if (this.#forcedCommand !== undefined) {
-      const bytes = packCommands([this.#forcedCommand]);
+    for (const command of this.#forcedCommands) {
+      const bytes = packCommands([command]);
       add("batch", { origin: origin(self, incarnation), sequence: proposer.reserve(), bytes });
     }
     add("epoch", { origin: 0, sequence: number, bytes });

@@ -19,6 +19,7 @@ import { ConfigStore } from "../cluster/store/config_store.ts";
 import { ClusterControl } from "../cluster/control.ts";
 import { type ClusterDocument, initialDocument, publicKeysOf } from "../cluster/document/document.ts";
 import { withFormerRoles } from "../cluster/document/former_roles.ts";
+import { handOversOf } from "../cluster/recovery/hand_overs.ts";
 import { announcementOf } from "../cluster/recovery/losses.ts";
 import { advanceJobs } from "../cluster/changes/move_jobs.ts";
 import { withNewGroups } from "../cluster/changes/new_groups.ts";
@@ -248,7 +249,12 @@ export class ClusterAgent {
         return level;
       },
       announceRestore: (options, replaces) => announceRestore(services.context, options, replaces),
-      force: async (group) => node.force(group, await announcementOf(services.context, group, view)),
+      force: async (group) => {
+        const document = this.#configStore?.newest;
+        const handOvers = document ? await handOversOf(services.context, group, document) : [];
+        const announcement = await announcementOf(services.context, group, view);
+        node.force(group, announcement ? [...handOvers, announcement] : handOvers);
+      },
       survey: (nodes) => node.survey(nodes),
       after,
       // The node that finally removes the group checks again.

@@ -235,8 +235,8 @@ export class RunningNode {
   }
 
   /** Forces the group to continue with this node alone, without a quorum. See the core's input of the same name. */
-  force(group: GroupId, command?: Uint8Array): void {
-    this.#host.submit({ kind: "force", group, command });
+  force(group: GroupId, commands: readonly Uint8Array[] = []): void {
+    this.#host.submit({ kind: "force", group, commands });
   }
 
   get standing(): Standing {

@@ -354,7 +354,7 @@ test.each([1, 2, 3])(
     order(env, 1, 1, Array(count).fill("lost"));
     env.crash(1);
     env.tick(100);
-    env.input(2, { kind: "force", group: 1, command: Uint8Array.of(0) });
+    env.input(2, { kind: "force", group: 1, commands: [Uint8Array.of(0)] });
     order(env, 2, 1, ["kept"]);
     using probes = spyOn(History.prototype, "onProbe").mockImplementation(() => {});
     env.mend();

@@ -151,9 +151,9 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
   // Earlier releases cannot hash a range.
   const verifier = hasLevel4 ? new KeyVerifier(context, move, signal) : null;
   try {
-    // A recovery has undone the hand-over, so the target may have entries that the source's watches have never seen.
-    // They cannot follow a move that names no source.
-    if (concurrent?.isCommitted && !context.replicas.kv(source).machine.moves.hasHandedOver(move)) {
+    // A recovery has undone the hand-over, or repeated it without a source. So the target may have entries that the source's
+    // watches have never seen. They cannot follow a move that names no source.
+    if (concurrent?.isCommitted && context.replicas.kv(source).machine.moves.sourceOf(move) === null) {
       MARK: mark?.("move: a recovery has undone the hand-over");
       lastCopyAt =
         (await step(context, target, encodeConcurrentStep(opOpen, move, concurrent.settled))).position;

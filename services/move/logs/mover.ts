@@ -8,10 +8,11 @@ import type { GroupId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import { comparePositions, type Position, start } from "../../../core/position.ts";
 import { metaId } from "../../../core/topology.ts";
+import type { ReadOptions } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
 import { IdempotencyCopier } from "../../call/idempotency_copier.ts";
 import { checkNotCancelled, executedHere, orderStep, overtaken } from "../../call/move_steps.ts";
-import { passed } from "../../call/ready.ts";
+import { passed, ready } from "../../call/ready.ts";
 import type { Need } from "../../call/room.ts";
 import { RoomCheck } from "../../call/room_check.ts";
 import { StepPipeline } from "../../call/step_pipeline.ts";
@@ -56,6 +57,16 @@ export interface LogMoveTask extends Pick<command.Step, "number" | "settled" | "
   readonly commit: () => Promise<boolean>;
 }
 
+/** The logs that a move selects, according to the catalog. */
+export async function nextBatch(
+  context: Context,
+  { selection, source }: Pick<LogMoveTask, "selection" | "source">,
+  options?: ReadOptions,
+): Promise<readonly command.MovingLog[]> {
+  const listed = await selectedLogs(context, selection, { group: source, limit: logsPerBatch }, options);
+  return listed.map(({ name, moved }) => ({ name, moves: moved?.count ?? 0 }));
+}
+
 /** What the reconciler calls. Every method may fail or race with other nodes, and can be repeated. */
 export class LogMover {
   readonly #context: Context;
@@ -91,9 +102,8 @@ export class LogMover {
       begin(catalogGroup(context) ?? metaId),
     ]);
     const sync: Syncs = { source, target, catalog };
-    const listed = await selectedLogs(context, task.selection, { group: task.source, limit: logsPerBatch });
+    const wanted = await nextBatch(context, task);
     await sync.catalog();
-    const wanted = listed.map(({ name, moved }) => ({ name, moves: moved?.count ?? 0 }));
     const { result } = await step(context, task, "source", command.opSelect, { logs: wanted });
     await sync.source();
     if (result.kind !== "batch") return "over";
@@ -139,14 +149,27 @@ export class LogMover {
     });
     MARK: mark?.("log move: the catalog names the new owner");
     await sync.catalog();
-    if (missing.length > 0) {
-      MARK: mark?.("log move: a recovered source has selected other logs");
+    // Without the hand-over, the source may have records that the target lacks. It keeps them for the repair.
+    if (missing.length > 0 || owned.kind === "over" && await this.#lacksHandOver(task, logs)) {
+      MARK: mark?.("log move: a recovered source has selected other logs", missing.length > 0);
       await this.reclaim(task);
       return "over";
     }
     // A backup at a position before `own` takes the logs from the source, so `clear` must get a later one.
     await passed(context, context.replicas.kv(task.source).replica, position, undefined, () => what);
     return "moved";
+  }
+
+  /** After the commit, that is possible only if the source has been recovered from a lagging copy. */
+  async #lacksHandOver(
+    { source, number }: LogMoveTask,
+    logs: readonly command.MovingLog[],
+  ): Promise<boolean> {
+    const context = this.#context;
+    const { replica } = context.replicas.kv(source);
+    await ready(context, replica, undefined, () => what);
+    await executedHere(context, source, replica.applied, logs.map(({ name }) => logClaim(name)), what);
+    return context.replicas.logMoves.get(source)?.machine.state.batches.get(number)?.stage === "selected";
   }
 
   /** Deletes the source's copies of logs that have moved. */

@@ -22,7 +22,7 @@ interface Filter {
 const what = (): string => "list logs";
 
 /**
- * Reads the catalog linearizably, at another node if this one lacks it. Returns about `limit` logs: a queue is not
+ * Reads the catalog, at another node if this one lacks it. Returns about `limit` logs: a queue is not
  * separated from its dead-letter log.
  */
 export function selectedLogs(
@@ -33,7 +33,7 @@ export function selectedLogs(
 ): Promise<readonly Homed[]> {
   const args = { ...filter, selection };
   if (hasCatalog(context)) return select(context, args, options);
-  return context.peers.call(selectCall, [catalogGroup(context)!], args, { what });
+  return context.peers.call(selectCall, [catalogGroup(context)!], args, { what, options });
 }
 
 /** The groups that have some of these logs. */

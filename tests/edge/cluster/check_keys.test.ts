@@ -171,14 +171,15 @@ test.each(["source", "target"])("a committed move ends after the recovery of its
   expect(await values(cluster, prefix)).toEqual(["new", "old"]);
 });
 
-test("a source that missed a move which its target has just completed is repaired when the move resumes", async () => {
+test("a source that missed a move which its target has just completed needs no repair", async () => {
   await using cluster = await startLagging();
   await fill(cluster, "sin/t/");
   const own = before(cluster, kvService, opOwn);
   await stopCopies(cluster);
   await cluster.node("fra").admin.moveKeys("fra", { prefix: "sin/t/" });
   (await own)();
-  expect(await recover(cluster)).toEqual([deleted("sin", "sin/t/", "fra")]);
+  expect(await recover(cluster)).toEqual([]);
+  expect(stored(cluster, sin)).toEqual([]);
 });
 
 test("a target that is lost before the source's clean-up gets the keys again", async () => {
@@ -356,6 +357,7 @@ test.each([undefined, "lost"] as const)(
     await using cluster = await startLagging();
     const { kv, admin } = cluster.node("fra");
     await fill(cluster, "sin/t/");
+    const { position: after } = await kv.read("sin/t/a");
     const own = before(cluster, kvService, opOwn);
     await stopCopies(cluster);
     await kv.put("sin/t/a", "new");
@@ -365,17 +367,16 @@ test.each([undefined, "lost"] as const)(
     const resumed = before(cluster, kvService, opOpen);
     await cluster.node("iad").admin.forceRecovery(["sin"]);
     // The move waits while the recovery could still be abandoned.
-    await until("the old entry is served", () => kv.get("sin/t/a").catch(() => null));
+    await until("the group serves", () => kv.read("sin/stays").catch(() => null));
     const finished = admin.finishRecovery(["sin"]);
     const proceed = await resumed;
-    const { entry, position: after } = await kv.read("sin/t/a");
     const finish = async (): Promise<void> => {
       proceed();
       await finished;
       await movesEnded(cluster);
     };
     await (fate === "lost" ? reaching(["move: a recovery has undone the hand-over"], finish) : finish)();
-    expect([entry?.text(), (await kv.get("sin/t/a"))?.text()]).toEqual(["old", "new"]);
+    expect((await kv.get("sin/t/a"))?.text()).toBe("new");
     const watch = kv.watch({ prefix: "sin/t/" }, { after })[Symbol.asyncIterator]();
     expect((await failure(watch.next())).code).toBe("compacted");
   },

@@ -1,0 +1,93 @@
+/** The source of a committed move is recovered from a copy that lacks the hand-over. It must lose no later write. */
+import { expect, test } from "bun:test";
+import { kvService, logMoveService } from "../../../services/machines/command.ts";
+import * as keys from "../../../services/machines/kv/moves.ts";
+import * as logs from "../../../services/machines/log/move_command.ts";
+import type { Cluster } from "../../harness/cluster.ts";
+import { until } from "../../harness/until.ts";
+import { before, expectFine, loseSin, movesEnded, sin, startLagging, stopCopies, syd } from "./lagging.ts";
+
+/** Begins the write between the two steps of the recovery. */
+async function recoverAround(cluster: Cluster, write: () => Promise<unknown>): Promise<void> {
+  const { kv, admin } = cluster.node("fra");
+  await loseSin(cluster);
+  await cluster.node("iad").admin.forceRecovery(["sin"]);
+  await until("the group serves", () => kv.put("sin/stays", "").catch(() => null));
+  await Promise.all([write(), cluster.sleep(500).then(() => admin.finishRecovery(["sin"]))]);
+  await movesEnded(cluster);
+  await expectFine(cluster);
+}
+
+test.each([undefined, "lost"] as const)("keys keep their later writes (last step: %s)", async (fate) => {
+  await using cluster = await startLagging();
+  const { kv, admin } = cluster.node("fra");
+  await kv.put("sin/é/deleted", "");
+  const own = before(cluster, kvService, keys.opOwn);
+  await stopCopies(cluster);
+  await admin.moveKeys("fra", { prefix: "sin/é/" });
+  (await own)(fate);
+  await recoverAround(cluster, () => Promise.all([kv.put("sin/é/put", ""), kv.delete("sin/é/deleted")]));
+  expect((await kv.scan({ prefix: "sin/é/" })).entries.map(({ key }) => key)).toEqual(["sin/é/put"]);
+});
+
+for (const missed of ["opSelect", "opHandOver"] as const) {
+  test.each([undefined, "lost"] as const)(
+    `a log keeps its later records (first missed step: ${missed}, last step: %s)`,
+    async (fate) => {
+      await using cluster = await startLagging();
+      const log = cluster.node("fra").log("a");
+      await log.create({ group: "sin" });
+      await log.append("old");
+      const first = before(cluster, logMoveService, logs[missed]);
+      const own = before(cluster, logMoveService, logs.opOwn);
+      await cluster.node("fra").admin.moveLogs("fra", { name: "a" });
+      const proceed = await first;
+      await stopCopies(cluster);
+      proceed();
+      (await own)(fate);
+      await recoverAround(cluster, () => log.append("new"));
+      expect((await log.read()).records.map((record) => record.text())).toEqual(["old", "new"]);
+    },
+  );
+}
+
+test("if the survivor has not repeated the hand-over, the repair keeps the later records", async () => {
+  await using cluster = await startLagging();
+  const node = cluster.node("fra");
+  await node.log("a").create({ group: "sin" });
+  await node.log("a").append("old");
+  const own = before(cluster, logMoveService, logs.opOwn);
+  await stopCopies(cluster);
+  await node.admin.moveLogs("fra", { name: "a" });
+  (await own)();
+  await loseSin(cluster);
+  for (const group of [sin, syd]) cluster.running(2).force(group);
+  await until("the group serves", () => node.kv.put("sin/stays", "").catch(() => null));
+  await node.log("a").append("new");
+  await node.admin.finishRecovery(["sin"]);
+  await movesEnded(cluster);
+  await expectFine(cluster);
+  const pages = await Promise.all((await node.logs()).map(({ name }) => node.log(name).read()));
+  expect(pages.flatMap(({ records }) => records.map((record) => record.text()))).toContain("new");
+});
+
+test("no read sees the entries that the source has handed over again", async () => {
+  await using cluster = await startLagging();
+  await cluster.node("fra").kv.put("sin/t/a", "old");
+  const own = before(cluster, kvService, keys.opOwn);
+  await stopCopies(cluster);
+  await cluster.node("fra").kv.put("sin/t/a", "new", { ttlMs: 600_000 });
+  await cluster.node("fra").admin.moveKeys("fra", { prefix: "sin/t/" });
+  (await own)();
+  await recoverAround(cluster, async () => {
+    const { kv } = cluster.node("iad");
+    const { position: at } = await kv.read("sin/stays");
+    const reads = [{}, { consistency: "local" } as const, { at }].flatMap((options) => [
+      kv.get("sin/t/a", options),
+      kv.scan({ prefix: "sin/t/", ...options }).then(({ entries }) => entries[0]),
+    ]);
+    const watch = kv.watch({ prefix: "sin/t/" })[Symbol.asyncIterator]();
+    reads.push(watch.next().then(({ value }) => value.entry).finally(() => watch.return!()));
+    expect((await Promise.all(reads)).map((entry) => entry?.text())).toEqual(reads.map(() => "new"));
+  });
+});
