@@ -253,7 +253,8 @@ export class ClusterAgent {
         const document = this.#configStore?.newest;
         const handOvers = document ? await handOversOf(services.context, group, document) : [];
         const announcement = await announcementOf(services.context, group, view);
-        node.force(group, announcement ? [...handOvers, announcement] : handOvers);
+        // The announcement advances etcd's counter only while the group owns it.
+        node.force(group, announcement ? [announcement, ...handOvers] : handOvers);
       },
       survey: (nodes) => node.survey(nodes),
       after,
