@@ -79,11 +79,12 @@ export class OutcomeQueries {
   }
 
   /**
-   * The nodes that decide such transactions themselves; failing that, all other replicas, which may have queried too.
+   * The nodes that decide such transactions themselves; failing that, all other members. They may have queried too, or
+   * still have a replica that the configuration has removed.
    */
   #ableTo(group: GroupId, groups: readonly GroupId[]): readonly NodeId[] {
     const { topology, self } = this.#orderer;
-    const others = groupById(topology, group).learners.filter((node) => node !== self);
+    const others = groupById(topology, group).members.filter((node) => node !== self);
     const known = groups.flatMap((id) => topology.groups.find((one) => one.id === id) ?? []);
     const able = others.filter((node) => known.every(({ learners }) => learners.includes(node)));
     return able.length > 0 ? able : others;
