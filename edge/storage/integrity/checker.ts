@@ -129,11 +129,11 @@ export class Checker {
     if (!this.#checked.members.includes(from)) return;
     const { replica, home, position, by, number } = message;
     // The hash of a fast node may overtake the request.
-    if (by !== self && !this.#seen.has(`${by} ${number}`)) {
+    if (by !== self && !this.#seen.has(keyOf(message))) {
       this.#join({ replica, home, position, by, number });
     }
     const round = this.#rounds.get(by);
-    if (round?.id.number !== number || message.kind === "ask") return;
+    if (round === undefined || keyOf(round.id) !== keyOf(message) || message.kind === "ask") return;
     if (message.kind === "skip" && message.applied !== null && by === self && this.#attempt < attemptsMax) {
       return this.#ask(this.#nextPosition(position, message.applied));
     }
@@ -187,7 +187,7 @@ export class Checker {
   #ask(position: Position): void {
     const { self, clock } = this.#options;
     this.#attempt++;
-    // The wall clock keeps round numbers unique across restarts.
+    // The wall clock usually keeps round numbers unique across restarts.
     this.#lastNumber = Math.max(this.#lastNumber + 1, Math.floor(clock.now().wall));
     const { name, home } = this.#checked.replica;
     const id = { replica: name, home, position, by: self, number: this.#lastNumber };
@@ -198,7 +198,7 @@ export class Checker {
   #join(id: RoundId): void {
     const { self, clock, crc32, everyMs, log } = this.#options;
     const { replica } = this.#checked;
-    this.#seen.add(`${id.by} ${id.number}`);
+    this.#seen.add(keyOf(id));
     if (this.#seen.size > rememberedRounds) this.#seen.delete(this.#seen.values().next().value!);
     const before = this.#rounds.get(id.by);
     if (before !== undefined) this.#drop(before);
@@ -331,4 +331,9 @@ export class Checker {
     const bytes = encodeCheck(message);
     for (const peer of this.#peers()) this.#options.node.send(peer, { kind: "note", bytes });
   }
+}
+
+/** A node whose clock is wrong can reuse a number after a restart, and hashes at different positions must never be compared. */
+function keyOf({ by, number, position }: RoundId): string {
+  return `${by} ${number} ${formatPosition(position)}`;
 }
