@@ -7,8 +7,9 @@ import type { NodeId } from "../../../../core/ids.ts";
 import type { TopologyInput } from "../../../../core/topology.ts";
 import type { CheckpointLimits } from "../../../../edge/storage/checkpoints/limits.ts";
 import type { StateHealth } from "../../../../edge/health/health.ts";
-import { decodeCheck } from "../../../../edge/storage/integrity/messages.ts";
+import { decodeCheck, encodeCheck } from "../../../../edge/storage/integrity/messages.ts";
 import { compareHashes } from "../../../../edge/storage/integrity/comparison.ts";
+import { stateHashVersion } from "../../../../services/integrity/state_hash.ts";
 import { KvMachine } from "../../../../services/machines/kv/machine.ts";
 import { reaching } from "../../../harness/marks.ts";
 import { until } from "../../../harness/until.ts";
@@ -227,3 +228,18 @@ test("notes that cannot be read are ignored", () => {
     expect(decode(text)).toBeNull();
   }
 });
+
+test("a round whose number is reused at another position is another round", () =>
+  withCluster(3, often, async ({ nodes }) => {
+    await whenIdle(nodes);
+    const [n1, , n3] = nodes as [Node, Node, Node];
+    const { name: replica, home, applied: position } = n3.services.replicas[0]!;
+    const id = { replica, home, by: 1, number: 1, position };
+    const hash = { kind: "hash", basis: `${stateHashVersion} 0`, hash: { keys: "other" } } as const;
+    const elsewhere = { ...position, major: position.major - 1 };
+    for (const message of [{ ...id, kind: "ask" } as const, { ...id, ...hash, position: elsewhere }]) {
+      n1.running.checkpointing.send(3, { kind: "note", bytes: encodeCheck(message) });
+    }
+    await whenIdle(nodes);
+    expect(state(n3).mismatches).toBe(0);
+  }));
