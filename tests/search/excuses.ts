@@ -388,6 +388,12 @@ export const excuses = {
     page: "operating/sizing.md",
     sentence: "It moves nothing while a replica in the region is silent and has not been replaced.",
   },
+  "opt-in-awaits-voter": {
+    covers:
+      "A shard that has a replica on every node keeps them, dead ones too, while no other host can replace a dead voter.",
+    page: "design/placement.md",
+    sentence: "While a voter is down, it drops none.",
+  },
   "shard-awaits-region": {
     covers: "No shard is added while another region has fewer live nodes than votes in the first shard.",
     page: "design/placement.md",

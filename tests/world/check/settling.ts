@@ -100,8 +100,18 @@ function flawOf(world: World): string | null {
           acceptors: group.acceptors.map((one) => one === node ? id : one),
         }))
       );
-  const unrepaired = groups.flatMap((group) =>
-    [...group.acceptors, ...group.learners].filter((node) => !mustStay(group, node))
+  // Such a voter also keeps its shard from dropping the replicas that it began with.
+  const keepsAll = (group: GroupSpec, at: number): boolean =>
+    replicas[at]!.length === home.length &&
+    group.acceptors.some((node) =>
+      mayBeThirdZone(group, node) ||
+      mustStay(group, node) && members.length > 3 && members.every(({ id }) => group.learners.includes(id)) &&
+        excused("opt-in-awaits-voter")
+    );
+  const unrepaired = groups.flatMap((group, at) =>
+    [...group.acceptors, ...keepsAll(group, at) ? [] : group.learners].filter((node) =>
+      !mustStay(group, node)
+    )
   )
     .find((node) => broken.has(node) && members.some(({ id }) => id === node));
   if (unrepaired !== undefined) return flaw(`n${unrepaired} is not replaced`);
@@ -128,9 +138,6 @@ function flawOf(world: World): string | null {
     );
     if (!(hasSilentReplica && excused("fill-awaits-replica"))) return flaw("a shard has no keys");
   }
-  // Such a voter also keeps its shard from dropping the replicas that it began with.
-  const keepsAll = (group: GroupSpec, at: number): boolean =>
-    replicas[at]!.length === home.length && group.acceptors.some((node) => mayBeThirdZone(group, node));
   if (groups.some(keepsAll)) return null;
   // Only a spare takes the copy of a voter that stays.
   const isSpareLeft = home.some(({ id }) => !replicas.flat().includes(id));
