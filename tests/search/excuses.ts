@@ -390,7 +390,7 @@ export const excuses = {
   },
   "opt-in-awaits-voter": {
     covers:
-      "A shard that has a replica on every node keeps them, dead ones too, while no other host can replace a dead voter.",
+      "A single shard that has a replica on every node keeps them, dead ones too, while no other host can replace a dead voter.",
     page: "design/placement.md",
     sentence: "While a voter is down, it drops none.",
   },

@@ -105,7 +105,8 @@ function flawOf(world: World): string | null {
     replicas[at]!.length === home.length &&
     group.acceptors.some((node) =>
       mayBeThirdZone(group, node) ||
-      mustStay(group, node) && members.length > 3 && members.every(({ id }) => group.learners.includes(id)) &&
+      groups.length === 1 && mustStay(group, node) && members.length > 3 &&
+        members.every(({ id }) => group.learners.includes(id)) &&
         excused("opt-in-awaits-voter")
     );
   const unrepaired = groups.flatMap((group, at) =>
