@@ -8,6 +8,7 @@ import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import { ownerOf } from "../check/residency.ts";
 import type { Client } from "../client.ts";
+import { has } from "../features/feature.ts";
 import type { Api } from "../fronts.ts";
 import type { Wipes } from "../wipes.ts";
 import { Adapter } from "./adapters.ts";
@@ -145,6 +146,7 @@ export class Survivals implements Users {
       this.#puts.push({ key, version: reply.value.version, calledAt, state: "present" });
     } else if (chance < 0.7) {
       const log = `${tenant}log`;
+      if (this.#isBeingRestored(log)) return;
       const reply = await client.ask((api) => api.log(log).append(key, { timeoutMs }));
       if (reply.ok && reply.value.ok) {
         this.#appends.push({ log, offset: reply.value.first, text: key, calledAt });
@@ -159,6 +161,13 @@ export class Survivals implements Users {
       const reply = await client.ask(({ kv }) => kv.get(put.key, { timeoutMs }));
       if (reply.ok) this.#judge(put, reply.value !== null, client);
     }
+  }
+
+  /** Unless its group is closed, an append could take the offset of a saved record. The restore would report that. */
+  #isBeingRestored(log: string): boolean {
+    const { operator, plan } = this.#kit.world;
+    return operator.stage.startsWith("the restore") && !has(plan, "closed-restore") &&
+      this.#wipes.mayHaveLost(log, 0);
   }
 
   #judge(
