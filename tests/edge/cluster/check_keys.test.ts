@@ -17,6 +17,7 @@ import { reaching } from "../../harness/marks.ts";
 import { until } from "../../harness/until.ts";
 import {
   before,
+  forceWithoutHandOvers,
   fra,
   loseSin,
   move,
@@ -357,7 +358,6 @@ test.each([undefined, "lost"] as const)(
     await using cluster = await startLagging();
     const { kv, admin } = cluster.node("fra");
     await fill(cluster, "sin/t/");
-    const { position: after } = await kv.read("sin/t/a");
     const own = before(cluster, kvService, opOwn);
     await stopCopies(cluster);
     await kv.put("sin/t/a", "new");
@@ -365,18 +365,19 @@ test.each([undefined, "lost"] as const)(
     (await own)(fate);
     await loseSin(cluster);
     const resumed = before(cluster, kvService, opOpen);
-    await cluster.node("iad").admin.forceRecovery(["sin"]);
+    await forceWithoutHandOvers(cluster);
     // The move waits while the recovery could still be abandoned.
-    await until("the group serves", () => kv.read("sin/stays").catch(() => null));
+    await until("the old entry is served", () => kv.get("sin/t/a").catch(() => null));
     const finished = admin.finishRecovery(["sin"]);
     const proceed = await resumed;
+    const { entry, position: after } = await kv.read("sin/t/a");
     const finish = async (): Promise<void> => {
       proceed();
       await finished;
       await movesEnded(cluster);
     };
     await (fate === "lost" ? reaching(["move: a recovery has undone the hand-over"], finish) : finish)();
-    expect((await kv.get("sin/t/a"))?.text()).toBe("new");
+    expect([entry?.text(), (await kv.get("sin/t/a"))?.text()]).toEqual(["old", "new"]);
     const watch = kv.watch({ prefix: "sin/t/" }, { after })[Symbol.asyncIterator]();
     expect((await failure(watch.next())).code).toBe("compacted");
   },

@@ -68,6 +68,14 @@ export async function recover(cluster: Cluster): Promise<readonly string[]> {
   return repaired!;
 }
 
+/** As a survivor does that does not know of a move's commit. It logs only the announcement of the loss. */
+export async function forceWithoutHandOvers(cluster: Cluster): Promise<void> {
+  const node = cluster.running(2);
+  const force = node.force.bind(node);
+  node.force = (group, commands) => force(group, commands?.slice(0, 1));
+  await cluster.node("iad").admin.forceRecovery(["sin"]);
+}
+
 /** As 0.2.0 did. */
 export async function recoverWithoutRepair(cluster: Cluster): Promise<void> {
   await loseSin(cluster);

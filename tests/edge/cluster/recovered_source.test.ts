@@ -5,7 +5,15 @@ import * as keys from "../../../services/machines/kv/moves.ts";
 import * as logs from "../../../services/machines/log/move_command.ts";
 import type { Cluster } from "../../harness/cluster.ts";
 import { until } from "../../harness/until.ts";
-import { before, expectFine, loseSin, movesEnded, sin, startLagging, stopCopies, syd } from "./lagging.ts";
+import {
+  before,
+  expectFine,
+  forceWithoutHandOvers,
+  loseSin,
+  movesEnded,
+  startLagging,
+  stopCopies,
+} from "./lagging.ts";
 
 /** Begins the write between the two steps of the recovery. */
 async function recoverAround(cluster: Cluster, write: () => Promise<unknown>): Promise<void> {
@@ -61,7 +69,7 @@ test("if the survivor has not repeated the hand-over, the repair keeps the later
   await node.admin.moveLogs("fra", { name: "a" });
   (await own)();
   await loseSin(cluster);
-  for (const group of [sin, syd]) cluster.running(2).force(group);
+  await forceWithoutHandOvers(cluster);
   await until("the group serves", () => node.kv.put("sin/stays", "").catch(() => null));
   await node.log("a").append("new");
   await node.admin.finishRecovery(["sin"]);

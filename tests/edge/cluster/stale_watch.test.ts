@@ -6,7 +6,7 @@ import { opOwn } from "../../../services/machines/kv/moves.ts";
 import { holdingsCall } from "../../../services/move/keys/holdings.ts";
 import { failure } from "../../harness/failure.ts";
 import { until } from "../../harness/until.ts";
-import { before, loseSin, repair, startLagging, stopCopies, syd } from "./lagging.ts";
+import { before, forceWithoutHandOvers, loseSin, repair, startLagging, stopCopies, syd } from "./lagging.ts";
 
 test("a repair that cannot check every group leaves a stale copy to the next, which ends its watches", async () => {
   await using cluster = await startLagging();
@@ -18,7 +18,7 @@ test("a repair that cannot check every group leaves a stale copy to the next, wh
   await admin.moveKeys("fra", { prefix: "sin/t/" });
   (await own)();
   await loseSin(cluster);
-  await cluster.node("iad").admin.forceRecovery(["sin"]);
+  await forceWithoutHandOvers(cluster);
   const { entry, position: after } = await until("a read", () => kv.read("sin/t/a").catch(() => null));
   expect(entry?.text()).toBe("old");
 
