@@ -68,7 +68,7 @@ export async function recover(cluster: Cluster): Promise<readonly string[]> {
   return repaired!;
 }
 
-/** As a survivor does that does not know of a move's commit. It logs only the announcement of the loss. */
+/** Logs only the announcement of the loss, like a survivor that has missed the move's commit. */
 export async function forceWithoutHandOvers(cluster: Cluster): Promise<void> {
   const node = cluster.running(2);
   const force = node.force.bind(node);

@@ -4,6 +4,7 @@ import { kvService, logMoveService } from "../../../services/machines/command.ts
 import * as keys from "../../../services/machines/kv/moves.ts";
 import * as logs from "../../../services/machines/log/move_command.ts";
 import type { Cluster } from "../../harness/cluster.ts";
+import { reaching } from "../../harness/marks.ts";
 import { until } from "../../harness/until.ts";
 import {
   before,
@@ -34,7 +35,9 @@ test.each([undefined, "lost"] as const)("keys keep their later writes (last step
   await stopCopies(cluster);
   await admin.moveKeys("fra", { prefix: "sin/é/" });
   (await own)(fate);
-  await recoverAround(cluster, () => Promise.all([kv.put("sin/é/put", ""), kv.delete("sin/é/deleted")]));
+  const recover = () =>
+    recoverAround(cluster, () => Promise.all([kv.put("sin/é/put", ""), kv.delete("sin/é/deleted")]));
+  await (fate === "lost" ? reaching(["move: a recovery has undone the hand-over"], recover) : recover)();
   expect((await kv.scan({ prefix: "sin/é/" })).entries.map(({ key }) => key)).toEqual(["sin/é/put"]);
 });
 

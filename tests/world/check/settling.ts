@@ -101,18 +101,14 @@ function flawOf(world: World): string | null {
         }))
       );
   // Such a voter also keeps its shard from dropping the replicas that it began with.
+  const awaitsVoter = (group: GroupSpec): boolean =>
+    groups.length === 1 && members.length > 3 && members.every(({ id }) => group.learners.includes(id)) &&
+    group.acceptors.some((node) => mustStay(group, node)) && excused("opt-in-awaits-voter");
   const keepsAll = (group: GroupSpec, at: number): boolean =>
-    replicas[at]!.length === home.length &&
-    group.acceptors.some((node) =>
-      mayBeThirdZone(group, node) ||
-      groups.length === 1 && mustStay(group, node) && members.length > 3 &&
-        members.every(({ id }) => group.learners.includes(id)) &&
-        excused("opt-in-awaits-voter")
-    );
-  const unrepaired = groups.flatMap((group, at) =>
-    [...group.acceptors, ...keepsAll(group, at) ? [] : group.learners].filter((node) =>
-      !mustStay(group, node)
-    )
+    replicas[at]!.length === home.length && group.acceptors.some((node) => mayBeThirdZone(group, node)) ||
+    awaitsVoter(group);
+  const unrepaired = groups.flatMap((group) =>
+    [...group.acceptors, ...awaitsVoter(group) ? [] : group.learners].filter((node) => !mustStay(group, node))
   )
     .find((node) => broken.has(node) && members.some(({ id }) => id === node));
   if (unrepaired !== undefined) return flaw(`n${unrepaired} is not replaced`);
