@@ -15,7 +15,7 @@ import { type ClusterDocument, isActive, type KeyMove, type LogMove, movesOf } f
 
 const readMs: Millis = 1_000;
 
-/** The commands that this node logs as it forces the group. A step that the log has already changes no owner. */
+/** The commands that this node logs as it forces the group. Repeating a step does not change the owner. */
 export async function handOversOf(
   context: Context,
   group: GroupId,

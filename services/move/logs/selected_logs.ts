@@ -22,7 +22,7 @@ interface Filter {
 const what = (): string => "list logs";
 
 /**
- * Reads the catalog, linearizably at another node if this one lacks it. Returns about `limit` logs: a queue is not
+ * Reads the catalog. If this node lacks it, a peer reads it linearizably. Returns about `limit` logs: a queue is not
  * separated from its dead-letter log.
  */
 export function selectedLogs(
