@@ -28,15 +28,21 @@ export function startExpiryTimer(
   const onFailure = failureLog(log, "Cannot delete expired keys");
   const { timekeeping } = node.orderer;
   let cancel = () => {};
+  let pollAt = Infinity;
   const plan = (): void => {
-    cancel();
     const { next } = expiry;
     if (next === null) return;
     const waitMsMax = timekeeping.times().trust === "confirmed" ? pollIntervalMsMax : unconfirmedMsMax;
     const waitMs = Math.min(Math.max((next - timekeeping.now()) / 1_000, pollIntervalMs), waitMsMax);
-    cancel = clock.wakeAt(clock.now().mono + waitMs, poll);
+    const at = clock.now().mono + waitMs;
+    // If each call restarted the minimum wait, steady traffic would postpone the poll indefinitely.
+    if (at >= pollAt) return;
+    cancel();
+    pollAt = at;
+    cancel = clock.wakeAt(at, poll);
   };
   const poll = (): void => {
+    pollAt = Infinity;
     if (timekeeping.times().trust !== "unknown") {
       expiry.end(timekeeping.now(), coordinatorsAt(node)).catch(onFailure);
     }
