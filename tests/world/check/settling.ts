@@ -104,9 +104,17 @@ function flawOf(world: World): string | null {
   const awaitsVoter = (group: GroupSpec): boolean =>
     groups.length === 1 && members.length > 3 && members.every(({ id }) => group.learners.includes(id)) &&
     group.acceptors.some((node) => mustStay(group, node)) && excused("opt-in-awaits-voter");
+  // The planned replicas are right, but the same change adds one in another region, whose node has died since.
+  const awaitsNewcomer = ({ learners, next }: GroupSpec): boolean =>
+    groups.length === 1 && next !== undefined &&
+    home.filter(({ id }) => learners.includes(id)).length > 3 &&
+    home.filter(({ id }) => next.learners.includes(id)).length === 3 &&
+    next.learners.some((node) =>
+      broken.has(node) && !learners.includes(node) && !members.some(({ id }) => id === node)
+    ) && excused("role-of-broken-node");
   const keepsAll = (group: GroupSpec, at: number): boolean =>
     replicas[at]!.length === home.length && group.acceptors.some((node) => mayBeThirdZone(group, node)) ||
-    awaitsVoter(group);
+    awaitsVoter(group) || awaitsNewcomer(group);
   const unrepaired = groups.flatMap((group) =>
     [...group.acceptors, ...awaitsVoter(group) ? [] : group.learners].filter((node) => !mustStay(group, node))
   )
