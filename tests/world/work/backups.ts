@@ -221,8 +221,8 @@ export class Backups implements Users {
     const options = { partial, timeoutMs: client.timeoutMs / 4 };
     const reply = await client.askEmbedded(
       ({ components: { services } }) => inParts ? saveInParts(services, options) : save(services, options),
-      // A group may be removed after it has been listed.
-      inParts ? [/^Cannot back up "(spare|global)": the groups that have data/] : [],
+      // An added group or shard may be removed after it has been listed.
+      inParts ? [/^Cannot back up "(spare|global|g1\.\d+)": the groups that have data/] : [],
     );
     if (!reply.ok) return false;
     const saved = await read(reply.value);
