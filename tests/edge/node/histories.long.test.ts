@@ -54,7 +54,10 @@ test(
       for (const node of quorum) await again(() => node.services.kv.get("key/1"));
       expect(digests(third)).toEqual(digests(quorum[0]!));
       expect(group(third).abandoned).toMatchObject({ number: 1 });
-      expect(group(third).abandoned!.commands).toBeGreaterThan(0);
+      // `commands` leaves out what n3 has trimmed, which may be all of them. tests/data/diverged.txt checks it.
+      expect(group(third).abandoned!.entries).toBeGreaterThan(0);
+      // A peer learns of the rollback from the next consistency probe, up to a second later.
+      await until("no peer lists n3", () => quorum.every((node) => group(node).divergent.length === 0));
       for (const node of [...quorum, third]) {
         expect([group(node).divergent, group(node).isDiverged]).toEqual([[], false]);
       }
