@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { cp, readdir, rm } from "node:fs/promises";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { formatPosition } from "../../../core/position.ts";
 import { until } from "../../harness/until.ts";
 import { again, digests, inDirectory, Node, topologyOf, write } from "../storage/checkpoints/kit.ts";
 
@@ -21,7 +22,7 @@ test(
       for (const self of [1, 2]) await cp(folder(self), `${folder(self)}.before`, { recursive: true });
 
       const second = await Promise.all([1, 2, 3].map(start));
-      await again(() => second[0]!.services.kv.put("lost", "acknowledged"));
+      const lost = await again(() => second[0]!.services.kv.put("lost", "acknowledged"));
       await write(second[0]!, 60, 100);
       for (const node of second) {
         expect((await again(() => node.services.kv.get("lost")))?.text()).toBe("acknowledged");
@@ -55,7 +56,7 @@ test(
       expect(digests(third)).toEqual(digests(quorum[0]!));
       expect(group(third).abandoned).toMatchObject({ number: 1 });
       // `commands` leaves out what n3 has trimmed, which may be all of them. tests/data/diverged.txt checks it.
-      expect(group(third).abandoned!.entries).toBeGreaterThan(0);
+      expect(lost.ok && formatPosition(group(third).abandoned!.upTo) > lost.version).toBe(true);
       // A peer learns of the rollback from the next consistency probe, up to a second later.
       await until("no peer lists n3", () => quorum.every((node) => group(node).divergent.length === 0));
       for (const node of [...quorum, third]) {
