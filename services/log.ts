@@ -108,6 +108,9 @@ export class OneLog implements Omit<Log, "create" | "retain" | "delete" | "tail"
     const clamp = options?.clamp ?? options?.from === undefined;
     const log = await findToRead(context, this.name, options, () => `read log "${this.name}"`);
     const { replica, machine } = log;
+    // A peer's checkpoint may have another history, so the offset and the session must be checked again after one.
+    const { restoredAt } = replica;
+    const isRestored = (): boolean => replica.restoredAt !== restoredAt;
     if (
       options?.consistency === "session" && options.after !== undefined && options.generation !== undefined
     ) {
@@ -118,12 +121,14 @@ export class OneLog implements Omit<Log, "create" | "retain" | "delete" | "tail"
     }
 
     const from = resolveOffset(this.name, machine.extent(log.name), wanted, clamp);
+    const readAgain = (): Promise<LogPage> =>
+      this.read({ ...options, from, clamp, generation: generationOf(log.name), waitMs: 0 });
     if (waitMs > 0 && from === machine.extent(log.name).next) {
       const before = formatPosition(replica.parking.executedUpTo(replica.applied, logClaim(log.name)));
       await this.#arrival(log, from, waitMs, options?.signal);
       // The wait ends early, because it could outlast the caller's deadline if it began again in the new group.
       if (machine.isElsewhere(log.name)) {
-        if (options?.strict) return await this.read({ ...options, from, waitMs: 0 });
+        if (options?.strict) return await readAgain();
         return { records: [], next: from, tail: from, generation: generationOf(log.name), position: before };
       }
     }
@@ -133,6 +138,7 @@ export class OneLog implements Omit<Log, "create" | "retain" | "delete" | "tail"
     if (turn !== null) await turn;
     // While this waited, the log may have been deleted, or trimmed beyond `from`.
     if (machine.isDeleted(log.name)) throw deleted(this.name);
+    if (isRestored()) return await readAgain();
     const { first } = machine.extent(log.name);
     const at = from < first && clamp ? first : from;
     if (at < first) throw trimmed(this.name, at, first);
@@ -143,7 +149,7 @@ export class OneLog implements Omit<Log, "create" | "retain" | "delete" | "tail"
       machine.read(log.name, at, limit, bytes),
     );
     if (machine.isDeleted(log.name)) throw deleted(this.name);
-    if (machine.isElsewhere(log.name)) return await this.read({ ...options, from: at, clamp, waitMs: 0 });
+    if (machine.isElsewhere(log.name) || isRestored()) return await readAgain();
     const position = replica.parking.executedUpTo(replica.applied, logClaim(log.name));
     await passedByAll(context, position, "none", () => `read log "${this.name}"`, options);
     return {
@@ -219,7 +225,7 @@ export class OneLog implements Omit<Log, "create" | "retain" | "delete" | "tail"
       .map(([name, state]) => infoOf(context, log, this.name, name, state));
   }
 
-  /** Resolves when the record at `offset` exists, the log has moved, or after `waitMs`. */
+  /** Resolves when the record at `offset` exists, the log has moved or become shorter, or after `waitMs`. */
   async #arrival(
     { name, machine }: Found,
     offset: number,
@@ -235,7 +241,7 @@ export class OneLog implements Omit<Log, "create" | "retain" | "delete" | "tail"
         options,
       }, (request) => {
         cancel = machine.watch(name, () => {
-          if (machine.extent(name).next > offset || machine.isElsewhere(name)) {
+          if (machine.extent(name).next !== offset || machine.isElsewhere(name)) {
             this.#logs.context.requests.settle(request, undefined);
           }
         });
