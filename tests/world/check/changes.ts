@@ -41,7 +41,9 @@ function needsBroken(world: World, sentence: string): boolean {
   const { acceptors, learners, next } = group;
   const awaited = sentence.includes("online")
     ? acceptors
-    : next?.learners.filter((node) => !learners.includes(node) || next.learners.length < 3) ?? [];
+    : next?.learners.filter((node) =>
+      !next.ready.includes(node) && (!learners.includes(node) || next.learners.length < 3)
+    ) ?? [];
   return awaited.some((node) => broken.has(node) && !world.members.departs(node)) &&
     excused("role-of-broken-node");
 }

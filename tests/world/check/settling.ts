@@ -110,7 +110,8 @@ function flawOf(world: World): string | null {
     home.filter(({ id }) => learners.includes(id)).length > 3 &&
     home.filter(({ id }) => next.learners.includes(id)).length === 3 &&
     next.learners.some((node) =>
-      broken.has(node) && !learners.includes(node) && !members.some(({ id }) => id === node)
+      broken.has(node) && !learners.includes(node) && !next.ready.includes(node) &&
+      !members.some(({ id }) => id === node)
     ) && excused("role-of-broken-node");
   const keepsAll = (group: GroupSpec, at: number): boolean =>
     replicas[at]!.length === home.length && group.acceptors.some((node) => mayBeThirdZone(group, node)) ||
