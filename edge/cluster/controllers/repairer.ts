@@ -292,9 +292,18 @@ export class Repairer {
     });
   }
 
+  /** The view without the symptoms of nodes that have been silent for long. A node that dies while sick never loses them. */
+  #viewFor(document: ClusterDocument, id: GroupId): HealthView {
+    const view = this.#options.view();
+    const isGone = (node: NodeId): boolean =>
+      (this.#silences.get(id)?.get(node)?.ms ?? 0) >=
+        backoffFactor * (waitMsOf(document, id, node) ?? Infinity);
+    return { ...view, sick: view.sick?.filter(({ node }) => !isGone(node)) ?? [] };
+  }
+
   /** Returns the same document unless this node should repair the group now. */
   #plan(document: ClusterDocument, id: GroupId): ClusterDocument {
-    const view = this.#options.view();
+    const view = this.#viewFor(document, id);
     const due = this.#troubles(document, id).filter((one) =>
       one.leftMs <= 0 && !isOverload(document, view, one)
     );
@@ -366,7 +375,7 @@ export class Repairer {
     trouble: Trouble,
     all: readonly Trouble[],
   ): Prospect {
-    const [view, policy] = [this.#options.view(), policyOf(document, group.id)];
+    const [view, policy] = [this.#viewFor(document, group.id), policyOf(document, group.id)];
     if (view.groups.some((seen) => seen.group === metaId && seen.missing.length > 0)) {
       return "no-configuration";
     }

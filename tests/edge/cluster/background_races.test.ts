@@ -81,6 +81,45 @@ describe("the repairer", () => {
     expect(scene.configStore.newest.groups[1] === document.groups[1]).toBe(repairs === 0);
   });
 
+  test("copies a shard whose voter has died after a series of outages, and cannot be replaced", async () => {
+    const single = founded({ fra: 4 }, { regions: [{ name: "fra", shards: "auto" }] });
+    const nodes = single.nodes.map((node) => ({ ...node, host: `h${node.id % 3}` }));
+    const hosted = withFields({ ...single, nodes, groups: [{ ...single.groups[0]!, learners: [1, 2, 3] }] }, {
+      replaceAfterMs: sampleMs,
+    });
+    const scene = new Scene(hosted);
+    scene.configStore.down = [3];
+    scene.groups[metaId] = { coordinates: 0 };
+    const view = () => ({ ...scene.view(), sick: [{ node: 3, symptom: "intermittent", ms: 60_000 }] });
+    const repairer = new Repairer(fake({ ...scene, view }));
+    for (let samples = 0; samples < 4; samples++) await repairer.sample(hosted);
+    expect(scene.configStore.changes).toBe(0);
+    await repairer.sample(hosted);
+    expect(scene.configStore.newest.groups[0]).toMatchObject({
+      acceptors: [1, 2, 3],
+      next: { learners: [1, 2, 3, 4] },
+    });
+  });
+
+  test("does not take the last symptom of a dead node for overload", async () => {
+    const single = founded({ fra: 5 }, { regions: [{ name: "fra", shards: "auto" }] });
+    const groups = [{ ...single.groups[0]!, acceptors: [1, 2, 3], learners: [1, 2, 3], q1: 2, q2: 2 }];
+    const document = withFields({ ...single, groups }, { replaceAfterMs: sampleMs });
+    const scene = new Scene(document);
+    scene.configStore.down = [5];
+    scene.groups[metaId] = { coordinates: 0 };
+    const sick = [{ node: 5, symptom: "intermittent", ms: 60_000 }, {
+      node: 3,
+      symptom: "stalled",
+      ms: 60_000,
+    }];
+    const repairer = new Repairer(fake({ ...scene, view: () => ({ ...scene.view(), sick }) }));
+    for (let samples = 0; samples < 4; samples++) await repairer.sample(document);
+    expect(scene.repairs).toEqual([]);
+    await repairer.sample(document);
+    expect(scene.repairs).toMatchObject([{ silent: ["fra-3"], by: ["fra-4"] }]);
+  });
+
   test("does not call the configuration group before a repair is due", async () => {
     const scene = new Scene(document);
     scene.configStore.down = [victim];
