@@ -50,4 +50,26 @@ export const findings: readonly Finding[] = [{
       "fails: nothing explains joining for the call of last visitor of n1 at n1 from 8532 to 8533 ms (disturbed: nothing): Cannot serve this here: replica g2 is being compared with the others, because this node rolled back decisions of another group. Use another node",
     ],
   },
+}, {
+  name: "backup-trusts-isolated-replica",
+  summary:
+    "A backup reads a group from another node, which is then cut off while it waits for the backup's position. That node reports that the group has no quorum, and its reply arrives when the cut ends. The backup fails with this retryable error, and does not try another replica, although the group had a quorum throughout.",
+  harm: "transient",
+  // All disturbances are links of one node.
+  message:
+    /no-quorum for the call of saver.*\(disturbed:(?=[^)]*\b(n\d+)\b[^)]*\b\1\b)(?: \1-n\d+| n\d+-\1)+\): Cannot make a (?:whole )?backup: group "[^"]+" has no quorum/,
+  counted: ["features: backups", "faults: cut"],
+  oracle: "errors",
+  seen: {
+    commit: "6cd6c882",
+    target: { simulator: "world" },
+    seed: 775307106,
+    message:
+      'nothing explains no-quorum for the call of saver 5 at n6 from 3837 to 6565 ms (disturbed: n1-n3 n2-n3 n3-n4 n3-n5 n3-n6): Cannot make a backup: group "g1" has no quorum',
+    plan: [
+      "features: deployed-hosts,registers,pipelines,logs,routed,watches,backups,queues,remote,fail-over,tokens,default-timers,small-files,short-history,few-idempotency-keys,key-moves,log-moves,shards,repairs,at-step",
+      '0.0 at-step step="placement drop" skips=0 afterMs=315.35 victim="replica" until={"step":"repair copy","skips":0,"afterMs":0}: cut shape="isolated" target=marked lastsMs=7000 breaks=false',
+      'fails: nothing explains no-quorum for the call of saver 5 at n6 from 3822 to 6552 ms (disturbed: n1-n3 n2-n3 n3-n4 n3-n5 n3-n6): Cannot make a backup: group "g1" has no quorum',
+    ],
+  },
 }];
