@@ -191,7 +191,7 @@ export class Members {
     const { loop, plan, coverage } = this.#world;
     if (invitedAt !== undefined) {
       await loop.sleep(invitedAt);
-      await this.#join(plan.topology.nodes.filter(({ id }) => this.isAbsent(id)));
+      await this.#join(plan.topology.nodes.filter(({ id }) => this.isAbsent(id) && !this.#departed.has(id)));
     }
     for (const { at, node } of removals) {
       await loop.sleep(Math.max(0, at - this.#world.elapsedMs));
