@@ -27,6 +27,10 @@ export const deadNode: readonly Feature[] = [
       const { id, region } = prng.pick(sharding && founding ? founding.nodes : nodes);
       const isRemovable = regions === undefined ||
         nodes.some((other) => other.id !== id && other.region === region);
+      // Other removals would wait for ever for the dead voter, which is its region's last node and must stay.
+      if (!isRemovable && sharding?.removals !== undefined) {
+        return { death: { at, node: id }, sharding: { ...sharding, removals: [] } };
+      }
       return {
         death: {
           at,
