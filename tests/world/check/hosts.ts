@@ -29,8 +29,12 @@ export function checkHosts(
     if (host === undefined || !wasSafe) continue;
     if (orderedPartOf(before) !== orderedPartOf(after) && excused("ordered-placement")) continue;
     // A drain does not wait until the hosts are known.
-    const mayBeDrain = after.nodes.every(({ host }) => host === undefined) &&
-      old?.acceptors.some((node) => !group.acceptors.includes(node)) &&
+    const mayBeDrain = before.nodes.some((node) =>
+      node.host === undefined && group.acceptors.includes(node.id) && hostOf(domains, node.id) === host
+    ) &&
+      old?.acceptors.some((node) =>
+        !group.acceptors.includes(node)
+      ) &&
       old.acceptors.every((node) => group.acceptors.includes(node) || undrained.includes(node));
     if (mayBeDrain && excused("ordered-placement")) continue;
     const text = circumstances(domains, after, group, old, failed);
