@@ -43,6 +43,8 @@ export class Disturbances {
   readonly #world: World;
   readonly #all = new Map<number, Disturbance>();
   readonly #incarnations = new Map<NodeId, number>();
+  /** The acceptors that had yet to gain a vote when all groups had coordinators. */
+  readonly #lateFounders = new Set<NodeId>();
   #hasFormed = false;
 
   constructor(world: World) {
@@ -83,9 +85,15 @@ export class Disturbances {
   clear(): void {
     this.#hasFormed = true;
     const { machines } = this.#world;
-    for (const a of machines.keys()) {
+    for (const [a, { incarnation }] of machines) {
+      const node = incarnation?.node;
+      const lacksVote = node?.standing === "unconfirmed" &&
+        node.wholeView().groups.some(({ acceptors, voting }) => acceptors.includes(a) && !voting);
+      if (lacksVote) this.#lateFounders.add(a);
       for (const b of machines.keys()) {
-        if (a === b || this.#stateBetween(a, b) === "healthy") this.#all.delete(keyOf(a, b));
+        if (a === b ? !this.#lateFounders.has(a) : this.#stateBetween(a, b) === "healthy") {
+          this.#all.delete(keyOf(a, b));
+        }
       }
     }
   }
@@ -109,8 +117,8 @@ export class Disturbances {
     const { faults, members, plan, loop } = this.#world;
     // A removed node runs until it learns of that.
     if (members.departs(id) && this.#world.topology.nodes.every((node) => node.id !== id)) return "impaired";
-    // On a bad network, the faults can begin before the founders have met.
-    const isForming = !this.#hasFormed && has(plan, "bad-network") &&
+    // The faults can begin before the founders have met on a bad network, or before the last has registered its journal.
+    const isForming = (this.#hasFormed ? this.#lateFounders.has(id) : has(plan, "bad-network")) &&
       incarnation.node!.standing === "unconfirmed";
     // Only a node that is new or has lost data may withhold its vote. The check of liveness bounds for how long.
     const mayBeNew = loop.queue.now <= this.of(id).until && (isForming || has(plan, "diskless", "bootstrap"));
