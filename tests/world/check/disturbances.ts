@@ -117,8 +117,9 @@ export class Disturbances {
     const { faults, members, plan, loop } = this.#world;
     // A removed node runs until it learns of that.
     if (members.departs(id) && this.#world.topology.nodes.every((node) => node.id !== id)) return "impaired";
-    // The faults can begin before the founders have met on a bad network, or before the last has registered its journal.
-    const isForming = (this.#hasFormed ? this.#lateFounders.has(id) : has(plan, "bad-network")) &&
+    // The clients can begin before the last founder has a vote, or, with a bad network or slow disks, before a group has begun.
+    const isForming =
+      (this.#hasFormed ? this.#lateFounders.has(id) : has(plan, "bad-network", "slow-syncs")) &&
       incarnation.node!.standing === "unconfirmed";
     // Only a node that is new or has lost data may withhold its vote. The check of liveness bounds for how long.
     const mayBeNew = loop.queue.now <= this.of(id).until && (isForming || has(plan, "diskless", "bootstrap"));
