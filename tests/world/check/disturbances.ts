@@ -118,8 +118,9 @@ export class Disturbances {
     // A removed node runs until it learns of that.
     if (members.departs(id) && this.#world.topology.nodes.every((node) => node.id !== id)) return "impaired";
     // The clients can begin before the last founder has a vote, or, with a bad network or slow disks, before a group has begun.
-    const isForming =
-      (this.#hasFormed ? this.#lateFounders.has(id) : has(plan, "bad-network", "slow-syncs")) &&
+    const isLate = !this.#world.isHealed &&
+      (this.#hasFormed ? this.#lateFounders.has(id) : has(plan, "slow-syncs"));
+    const isForming = (isLate || !this.#hasFormed && has(plan, "bad-network")) &&
       incarnation.node!.standing === "unconfirmed";
     // Only a node that is new or has lost data may withhold its vote. The check of liveness bounds for how long.
     const mayBeNew = loop.queue.now <= this.of(id).until && (isForming || has(plan, "diskless", "bootstrap"));
