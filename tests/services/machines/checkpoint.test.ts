@@ -308,12 +308,12 @@ test("a tail continues across a restore without a gap or a duplicate, and a long
   const waiting = tail.next();
   installAll(b, checkpoints(cluster));
   seen.push((await waiting).value!);
+  expect(await poll).toEqual(["5", "6", "7", "8", "9"]);
   await a.log("e").append("10");
   for (let n = 6; n <= 10; n++) seen.push((await tail.next()).value!);
   expect(seen.map((record) => [record.offset, record.text()])).toEqual(
     Array.from({ length: 11 }, (_, n) => [n, `${n}`]),
   );
-  expect(await poll).toEqual(["5", "6", "7", "8", "9"]);
   // It had read five, and the next are not kept any more.
   expect(await trimmed).toMatchObject({ code: "trimmed", facts: { oldest: 9 } });
   expect(await b.log("e").info()).toEqual(await a.log("e").info());
