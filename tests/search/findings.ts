@@ -55,9 +55,9 @@ export const findings: readonly Finding[] = [{
   summary:
     "A backup reads a group from another node, which is then cut off while it waits for the backup's position. That node reports that the group has no quorum, and its reply arrives when the cut ends. The backup fails with this retryable error, and does not try another replica, although the group had a quorum throughout.",
   harm: "transient",
-  // All disturbances are links of one node.
+  // All disturbances are links of one node, which is not the caller's.
   message:
-    /no-quorum for the call of saver.*\(disturbed:(?=[^)]*\b(n\d+)\b[^)]*\b\1\b)(?: \1-n\d+| n\d+-\1)+\): Cannot make a (?:whole )?backup: group "[^"]+" has no quorum/,
+    /no-quorum for the call of saver \d+ at (n\d+) .*\(disturbed:(?=[^)]*\b(?!\1\b)(n\d+)\b[^)]*\b\2\b)(?: \2-n\d+| n\d+-\2)+\): Cannot make a (?:whole )?backup: group "[^"]+" has no quorum/,
   counted: ["features: backups", "faults: cut"],
   oracle: "errors",
   seen: {

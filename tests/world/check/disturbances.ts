@@ -117,7 +117,7 @@ export class Disturbances {
     const { faults, members, plan, loop } = this.#world;
     // A removed node runs until it learns of that.
     if (members.departs(id) && this.#world.topology.nodes.every((node) => node.id !== id)) return "impaired";
-    // The clients can begin before the last founder has a vote, or, with a bad network or slow disks, before a group has begun.
+    // The clients can begin before the last founder has a vote. On a bad network or slow disks, no founder may have one yet.
     const isLate = !this.#world.isHealed &&
       (this.#hasFormed ? this.#lateFounders.has(id) : has(plan, "slow-syncs"));
     const isForming = (isLate || !this.#hasFormed && has(plan, "bad-network")) &&
