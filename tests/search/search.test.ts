@@ -101,6 +101,15 @@ test("seeds that hang fail, and a search that stops has run a prefix of its seed
   expect(taken.sort()).toEqual(["1 hang", "2 hang"]);
 });
 
+test("a seed that only waits for a core does not hang", async () => {
+  const slow = scripted("return setTimeout(() => process.send(result), 200)");
+  const failures: unknown[] = [];
+  // All of its time counts as waiting.
+  const starved = { ...slow, timeoutMs: 50, queuedMs: () => performance.now() };
+  await runTasks(starved, tasksOf({ simulator: "sim" }, 1, 2), ({ failure }) => failures.push(failure) > 0);
+  expect(failures).toEqual([null, null]);
+});
+
 test("the content is the imported code, wherever it lies and whatever its comments say", () => {
   const hashOf = (name: string, imported: string, ignored?: RegExp): string => {
     mkdirSync(join(folder, name));

@@ -3,6 +3,7 @@ import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { join } from "node:path";
 import process from "node:process";
+import { sampleOf } from "../harness/outage/scheduling.ts";
 import type { Outcome, Task } from "./simulators.ts";
 import type { Target } from "./target.ts";
 
@@ -19,8 +20,10 @@ export interface Pool {
   readonly command: readonly string[];
   readonly workers: number;
   readonly env?: Readonly<Record<string, string>>;
-  /** Real time after which a seed counts as hung. Default: five minutes. */
+  /** Real time after which a seed counts as hung, without the time that it waits for a core. Default: five minutes. */
   readonly timeoutMs?: number;
+  /** How long a process has waited for a core so far. Default: what Linux reports, and elsewhere 0. */
+  readonly queuedMs?: (pid: number) => number;
 }
 
 export function* tasksOf(target: Target, from: number, seeds: number): Generator<Task> {
@@ -56,7 +59,7 @@ class Worker {
   }
 
   run(task: Task): Promise<Result> {
-    const { command: [program, ...args], env, timeoutMs = 300_000 } = this.#pool;
+    const { command: [program, ...args], env, timeoutMs = 300_000, queuedMs = queuedMsOf } = this.#pool;
     const child = this.#child ??= spawn(program!, args, {
       stdio: ["ignore", "inherit", "inherit", "ipc"],
       // A worker in an endless loop would not notice that its parent has gone.
@@ -76,7 +79,15 @@ class Worker {
         if (signal === "SIGINT" || signal === "SIGTERM") process.kill(process.pid, signal);
         else fail("crash", `its process ended with ${code ?? signal}`);
       };
-      const timer = setTimeout(() => fail("hang", `no result after ${timeoutMs / 1_000} s`), timeoutMs);
+      // A search has the lowest priority, so other work can keep it off the cores for minutes.
+      const ownTimeMs = (): number => performance.now() - queuedMs(child.pid!);
+      const deadlineMs = ownTimeMs() + timeoutMs;
+      const onTimeout = (): void => {
+        const remainingMs = deadlineMs - ownTimeMs();
+        if (remainingMs > 0) timer = setTimeout(onTimeout, remainingMs);
+        else fail("hang", `no result after ${timeoutMs / 1_000} s`);
+      };
+      let timer = setTimeout(onTimeout, timeoutMs);
       // A trace may wait for a pager, and shrinking makes many runs.
       if (task.trace || task.shrink) clearTimeout(timer);
       child.on("exit", onExit).on("message", finish).send(task);
@@ -90,4 +101,8 @@ class Worker {
     child.kill("SIGKILL");
     await once(child, "exit");
   }
+}
+
+function queuedMsOf(pid: number): number {
+  return sampleOf(pid)?.queuedMs ?? 0;
 }
