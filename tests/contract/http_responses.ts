@@ -107,6 +107,25 @@ export function httpResponses(runtime: Runtime): void {
       equal((await (await respond(pass(`${url}/a`, get()))).arrayBuffer()).byteLength, size);
     }));
 
+  test("http responses: a server may close the connection while the reader has paused it", () =>
+    withServer(async ({ send }, url, next) => {
+      // Its last byte pauses the connection.
+      const size = 64 << 10;
+      const readAfterClose = async (framing: string): Promise<number> => {
+        const asked = send(`${url}/a`, get());
+        const { socket } = await next();
+        socket.end(`HTTP/1.1 200 OK\r\nconnection: close\r\n${framing}\r\n${"x".repeat(size)}`);
+        const answer = await asked;
+        await until("the connection has closed", () => socket.destroyed);
+        let received = 0;
+        for await (const { byteLength } of answer.chunks()) received += byteLength;
+        return received;
+      };
+      equal(await readAfterClose(`content-length: ${size}\r\n`), size);
+      equal(await readAfterClose(""), size);
+      equal(neverSent(await rejects(readAfterClose(`content-length: ${size + 1}\r\n`))), false);
+    }));
+
   test("http responses: a reader that leaves closes the connection", () =>
     withServer(async ({ send, pass }, url, next) => {
       const readers = [
