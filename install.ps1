@@ -40,8 +40,9 @@ function Get-ReleaseFile([string] $Name) {
   }
 }
 
-# A 32-bit PowerShell says x86, and the second variable what the machine is.
-$processor = if ($env:PROCESSOR_ARCHITEW6432) { $env:PROCESSOR_ARCHITEW6432 } else { $env:PROCESSOR_ARCHITECTURE }
+# The process's own variable is wrong under emulation: on ARM, a PowerShell that Git Bash has started reports AMD64.
+$processor = [Environment]::GetEnvironmentVariable("PROCESSOR_ARCHITECTURE", "Machine")
+if (-not $processor) { $processor = $env:PROCESSOR_ARCHITECTURE }
 $platform = switch ($processor) {
   "AMD64" { "windows-x64" }
   "ARM64" { "windows-arm64" }
