@@ -7,6 +7,8 @@ before it takes the place of an older one. Changes nothing outside one folder, a
 -To       folder for the program (default: .local\bin in your home folder)
 -Release  where the archives and SHA256SUMS are: an http(s):// or file:// address, or a folder
 #>
+# Without this, a misspelled flag would be ignored.
+[CmdletBinding()]
 param(
   [string] $To = (Join-Path $HOME ".local\bin"),
   # In a checkout, what `npm run release` has made. The copy that is published with a release has its address here.
@@ -17,6 +19,10 @@ param(
 $ErrorActionPreference = "Stop"
 # Windows PowerShell 5 draws a bar for each block, which slows a download down many times.
 $ProgressPreference = "SilentlyContinue"
+
+# Files are handled through .NET. Several cmdlets take brackets in a path for a pattern, and Windows PowerShell 5 cannot
+# load Get-FileHash and Expand-Archive if PowerShell 7 has started it.
+Add-Type -AssemblyName System.IO.Compression.FileSystem
 
 # Prints what happened and what to do about it.
 function Stop-Install([string] $What, [string] $Next) {
@@ -30,13 +36,14 @@ function Get-ReleaseFile([string] $Name) {
   $target = Join-Path $Work $Name
   try {
     if ($Release -match "^https?://") {
-      Invoke-WebRequest -UseBasicParsing -Uri "$Release/$Name" -OutFile $target
+      $response = Invoke-WebRequest -UseBasicParsing -Uri "$($Release.TrimEnd('/'))/$Name"
+      [IO.File]::WriteAllBytes($target, $response.RawContentStream.ToArray())
     } else {
       $folder = if ($Release -match "^file:") { ([Uri] $Release).LocalPath } else { $Release }
-      Copy-Item -LiteralPath (Join-Path $folder $Name) -Destination $target
+      [IO.File]::Copy((Convert-Path -LiteralPath (Join-Path $folder $Name)), $target)
     }
   } catch {
-    Stop-Install "Cannot get $Name from ${Release}: $_" ".\install.ps1 -Release ADDRESS   (of another release, or a folder)"
+    Stop-Install "Cannot get $Name from ${Release}: $($_.Exception.Message)" ".\install.ps1 -Release ADDRESS   (of another release, or a folder)"
   }
 }
 
@@ -54,47 +61,52 @@ $platform = switch ($processor) {
 $archive = "carillon-$platform.zip"
 
 try {
-  $To = (New-Item -ItemType Directory -Force -Path $To).FullName
-  $Work = (New-Item -ItemType Directory -Path (Join-Path $To ".carillon.$PID")).FullName
+  $To = $ExecutionContext.SessionState.Path.GetUnresolvedProviderPathFromPSPath($To)
+  $installed = Join-Path $To "carillon.exe"
+  if ([IO.Directory]::Exists($installed)) {
+    Stop-Install "Cannot install carillon as ${installed}: there is a folder of that name" ".\install.ps1 -To ANOTHER-FOLDER"
+  }
+  $Work = [IO.Directory]::CreateDirectory((Join-Path $To ".carillon.$PID")).FullName
 } catch {
-  Stop-Install "Cannot write to ${To}: $_" ".\install.ps1 -To ANOTHER-FOLDER"
+  Stop-Install "Cannot write to ${To}: it is no folder, or you have no right to" ".\install.ps1 -To ANOTHER-FOLDER"
 }
 
 # `finally` runs after `exit` and after Ctrl-C too.
 try {
   Get-ReleaseFile "SHA256SUMS"
-  $line = Get-Content (Join-Path $Work "SHA256SUMS") | Where-Object { $_ -match "^[0-9a-f]{64}  $([regex]::Escape($archive))$" }
+  $line = Get-Content -LiteralPath (Join-Path $Work "SHA256SUMS") | Where-Object { $_ -match "^[0-9a-f]{64}  $([regex]::Escape($archive))$" }
   if (-not $line) {
     Stop-Install "Cannot install carillon: the release at $Release has no $archive" ".\install.ps1 -Release ANOTHER-ADDRESS"
   }
   Get-ReleaseFile $archive
-  $found = (Get-FileHash -Algorithm SHA256 -LiteralPath (Join-Path $Work $archive)).Hash
+  $hash = [Security.Cryptography.SHA256]::Create().ComputeHash([IO.File]::ReadAllBytes((Join-Path $Work $archive)))
+  $found = [BitConverter]::ToString($hash).Replace("-", "")
   if ($found -ne $line.Substring(0, 64)) {
     Stop-Install "Cannot use ${archive}: its checksum is not the one in SHA256SUMS, so that it is incomplete or was changed" `
       "run this script again; if that does not help, tell whoever publishes $Release"
   }
 
   try {
-    Expand-Archive -LiteralPath (Join-Path $Work $archive) -DestinationPath $Work
+    [IO.Compression.ZipFile]::ExtractToDirectory((Join-Path $Work $archive), $Work)
   } catch {
     Stop-Install "Cannot unpack ${archive}: $_" "make room on the disk of $To, then run this script again"
   }
   $program = Join-Path $Work "carillon-$platform\carillon.exe"
   try { $version = & $program --version } catch { $version = $null }
-  if (-not $version) {
+  if (-not $version -or $LASTEXITCODE -ne 0) {
     Stop-Install "Cannot start carillon on this machine, so it was not installed" `
       "run it from its source, with Node 20.15 or later: npm ci; npx bun edge/main.ts dev"
   }
   try {
-    Move-Item -Force -LiteralPath $program -Destination (Join-Path $To "carillon.exe")
+    Move-Item -Force -LiteralPath $program -Destination $installed
   } catch {
-    Stop-Install "Cannot replace $To\carillon.exe: $_" "stop carillon if it is running, then run this script again"
+    Stop-Install "Cannot replace ${installed}: $_" "stop carillon if it is running, then run this script again"
   }
 } finally {
   Remove-Item -Recurse -Force -LiteralPath $Work -ErrorAction SilentlyContinue
 }
 
-Write-Output "carillon $version is now $To\carillon.exe ($platform, checksum verified)"
+Write-Output "carillon $version is now $installed ($platform, checksum verified)"
 if (($env:Path -split ";") -notcontains $To) {
   Write-Output "$To is not in your Path. Type this for the current window, and for all new ones:"
   Write-Output "  `$env:Path = `"$To;`$env:Path`""

@@ -133,15 +133,23 @@ fetch() {
   case $release in
     http://* | https://*)
       if command -v curl > /dev/null; then
-        curl -fsSL -o "$work/$1" "$release/$1" 2> "$work/why"
+        curl -fsSL -o "$work/$1" "${release%/}/$1" 2> "$work/why"
       elif command -v wget > /dev/null; then
-        wget -nv -O "$work/$1" "$release/$1" 2> "$work/why"
+        wget -nv -O "$work/$1" "${release%/}/$1" 2> "$work/why"
       else
         fail "Cannot download carillon: neither curl nor wget is installed" \
           "install one of them; or download $archive and SHA256SUMS in another way, then: sh install.sh --release FOLDER"
       fi
       ;;
-    *) cp "${release#file://}/$1" "$work/$1" 2> "$work/why" ;;
+    *)
+      folder=${release#file://}
+      # A URL that was copied from a browser has escapes such as %20, which curl decodes.
+      if [ "$folder" != "$release" ] && [ ! -d "$folder" ] && command -v curl > /dev/null; then
+        curl -fsS -o "$work/$1" "$release/$1" 2> "$work/why"
+      else
+        cp "$folder/$1" "$work/$1" 2> "$work/why"
+      fi
+      ;;
   esac || fail "Cannot get $1 from $release: $(reason)" \
     "sh install.sh --release ADDRESS   (or, in a checkout: npm ci && npm run build && sh install.sh)"
 }

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Installs the programs that the long tests need: from Debian's packages, and Kubernetes, MinIO and actionlint from
-# conda-forge into .programs. Without them those tests are skipped, and in CI they fail.
+# Installs the programs that the long tests need: from Debian's packages, and Kubernetes, MinIO, actionlint and
+# PowerShell from conda-forge into .programs. Without them those tests are skipped, and in CI they fail.
 set -u
 cd "$(dirname "$0")/.." || exit
 PATH=$PATH:/usr/sbin
@@ -38,7 +38,7 @@ from_debian() (
   apt-get install -y -qq --no-install-recommends $missing >/dev/null
 )
 
-# from_conda_forge PROGRAM PACKAGE, for what Debian lacks.
+# from_conda_forge PROGRAM PACKAGE [FOLDER], for what Debian lacks. FOLDER has the program, if it needs the files beside it.
 from_conda_forge() (
   [ -x ".programs/$1" ] || command -v "$1" >/dev/null 2>&1 && exit 0
   if ! command -v micromamba >/dev/null 2>&1; then
@@ -48,8 +48,12 @@ from_conda_forge() (
   echo "Installing $1"
   work=$(mktemp -d)
   trap 'rm -rf "$work"' EXIT
-  micromamba create -q -y -p "$work/env" -c conda-forge --no-deps "$2" >/dev/null &&
-    mkdir -p .programs && cp "$work/env/bin/$1" .programs/
+  micromamba create -q -y -p "$work/env" -c conda-forge --no-deps "$2" >/dev/null && mkdir -p .programs || exit
+  if [ $# -eq 2 ]; then
+    cp "$work/env/bin/$1" .programs/
+  else
+    cp -R "$work/env/$3" .programs/ && ln -sf "$3/$1" ".programs/$1"
+  fi
 )
 
 code=0
@@ -58,4 +62,5 @@ from_conda_forge kube-apiserver kubernetes-server=1.34.3 || code=1
 from_conda_forge kube-controller-manager kubernetes-server=1.34.3 || code=1
 from_conda_forge minio minio-server=2025.01.20.14.49.07 || code=1
 from_conda_forge actionlint actionlint=1.7.12 || code=1
+from_conda_forge pwsh powershell=7.6.6 powershell || code=1
 exit "$code"

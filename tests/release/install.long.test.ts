@@ -16,9 +16,10 @@ import {
 } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { pathToFileURL } from "node:url";
 import { type Ended, runToEnd } from "../../tools/release/run.ts";
 import { needs } from "../harness/prerequisite.ts";
-import { smallRelease } from "./small_release.ts";
+import { serveRelease, smallRelease } from "./small_release.ts";
 
 const root = join(import.meta.dir, "../..");
 const folder = mkdtempSync(join(tmpdir(), "carillon-install-"));
@@ -104,17 +105,20 @@ Next: carillon dev
     });
 
     test("installs over HTTP, with curl or with wget, into another folder", async () => {
-      using server = Bun.serve({
-        hostname: "127.0.0.1",
-        port: 0,
-        fetch: (request) => new Response(Bun.file(join(good, new URL(request.url).pathname.slice(3)))),
-      });
+      using server = serveRelease(good);
       const address = `http://127.0.0.1:${server.port}/v1`;
       for (const other of ["curl", "wget"]) {
         const to = join(folder, `${shell} without ${other}`, "new folder");
         const path = tools(`${shell} tools without ${other}`, [other]);
         const { code, stderr } = await install(["--release", address, "--to", to], { path });
         expect({ code, stderr, left: readdirSync(to) }).toEqual({ code: 0, stderr: "", left: ["carillon"] });
+      }
+    });
+
+    test("takes a URL with a final slash, or with escapes", async () => {
+      using server = serveRelease(good);
+      for (const address of [`${server.url}v1/`, pathToFileURL(good).href]) {
+        expect(await install(["--release", address])).toMatchObject({ code: 0, left: ["carillon"] });
       }
     });
 
