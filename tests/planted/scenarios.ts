@@ -1,6 +1,7 @@
 /** Tries a planted bug with the test that its patch names. */
 import process from "node:process";
 import type { ByTest, Verdict } from "./bugs.ts";
+import type { Loading } from "./compiled_tests.ts";
 import { switchVariable } from "./tree.ts";
 
 interface TestRun {
@@ -14,13 +15,15 @@ interface TestRun {
 export class TestTrials {
   readonly #folder: string;
   readonly #timeoutMs: number;
+  readonly #loading: (file: string) => Loading;
   /** Runs without a bug. Many bugs share a test. */
   readonly #baselines = new Map<string, Promise<TestRun>>();
 
   /** `timeoutMs` ends a process in an endless loop, which the timeout of a test cannot interrupt. */
-  constructor(folder: string, timeoutMs = 180_000) {
+  constructor(folder: string, timeoutMs = 180_000, loading = fromSource) {
     this.#folder = folder;
     this.#timeoutMs = timeoutMs;
+    this.#loading = loading;
   }
 
   async try(rule: string, test: ByTest): Promise<Verdict> {
@@ -49,11 +52,19 @@ export class TestTrials {
     const { TEST_BINARY: _, ...env } = process.env;
     const pattern = name.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
     const flags = ["--bail", "--no-orphans", "--timeout=60000", `--test-name-pattern=${pattern}`];
-    const child = Bun.spawn([process.execPath, "test", ...flags, `./${file}`], {
+    const loading = this.#loading(file);
+    const child = Bun.spawn([process.execPath, "test", ...flags, ...loading.args], {
       cwd: this.#folder,
       // One test ends before the last tier of the JIT compiler has repaid its CPU time.
-      env: { ...env, [switchVariable]: rule, TEST_EXHAUSTIVE: "1", BUN_JSC_useFTLJIT: "0", FORCE_COLOR: "0" },
-      stdio: ["ignore", "ignore", "pipe"],
+      env: {
+        ...env,
+        ...loading.env,
+        [switchVariable]: rule,
+        TEST_EXHAUSTIVE: "1",
+        BUN_JSC_useFTLJIT: "0",
+        FORCE_COLOR: "0",
+      },
+      stdio: ["ignore", "ignore", "pipe", ...loading.descriptors],
       timeout: this.#timeoutMs,
       killSignal: "SIGKILL",
     });
@@ -68,4 +79,8 @@ export class TestTrials {
       cpuMs: Number(child.resourceUsage()?.cpuTime.total ?? 0) / 1_000,
     };
   }
+}
+
+function fromSource(file: string): Loading {
+  return { args: [`./${file}`], env: {}, descriptors: [] };
 }

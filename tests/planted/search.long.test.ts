@@ -4,9 +4,11 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
+import { isAheadOfTime } from "../../tools/compiler.ts";
 import { testSeed } from "../harness/seed.ts";
 import { tasksOf } from "../search/workers.ts";
 import { allRules, type Bug, parseBug, readBug } from "./bugs.ts";
+import { compileTests } from "./compiled_tests.ts";
 import { trySeeds } from "./seeds.ts";
 import { TestTrials } from "./scenarios.ts";
 import { root, switchVariable, updateTree } from "./tree.ts";
@@ -26,6 +28,7 @@ test("adds (1 + 10)", () => expect(sum()).toBe(11));
 test("is lenient", () => expect(sum()).toBeNumber());
 test("is broken", () => expect(sum()).toBe(0));
 test.skip("is skipped", () => {});`,
+  "other.test.ts": `throw new Error("A trial has loaded another file");`,
   "print.ts": `import { sum } from "./sum.ts"; console.log(String(sum()));`,
   // Seed 2 always fails, and every fifth seed detects a bug.
   "worker.ts": `import { sum } from "./sum.ts";
@@ -99,6 +102,26 @@ test.each([
   const trials = new TestTrials(updateTree(bugs, checkout()).folder, rule === "endless" ? 300 : undefined);
   const verdict = await trials.try(rule, { kind: "test", file: "sum.test.ts", name });
   expect(verdict).toMatchObject({ isFound, detail: expect.stringContaining(detail) });
+});
+
+test.if(isAheadOfTime())("compiled tests give the same verdicts, without their source", async () => {
+  const { folder } = updateTree(bugs, checkout());
+  const trials = new TestTrials(
+    folder,
+    undefined,
+    await compileTests(folder, ["other.test.ts", "sum.test.ts"]),
+  );
+  rmSync(join(folder, "sum.ts"));
+  const verdicts = await Promise.all(
+    ["adds", "is lenient", "is broken", "does not exist"]
+      .map((name) => trials.try("body", { kind: "test", file: "sum.test.ts", name })),
+  );
+  expect(verdicts.map(({ isFound, detail }) => [isFound, detail.split("\n")[0]])).toEqual([
+    [true, "adds (1 + 10)"],
+    [false, "the test passes with the bug"],
+    [false, "the test also fails without the bug:"],
+    [false, "the test gave no result:"],
+  ]);
 });
 
 test("a seed that also fails without the bug is no detection", async () => {

@@ -2,12 +2,22 @@
 import { basename, join, relative } from "node:path";
 import process from "node:process";
 import { didYouMean } from "../../edge/util/suggest.ts";
+import { isAheadOfTime } from "../../tools/compiler.ts";
 import { anySeed, CommandLine, exit } from "../harness/arguments.ts";
 import { compiled } from "../harness/compile.ts";
 import { commandOf, simulators } from "../search/target.ts";
 import { tasksOf, workerScript } from "../search/workers.ts";
 import { Prng } from "../sim/prng.ts";
-import { allRules, type Bug, type BySeeds, readBug, type Verdict, writeSeedsMax } from "./bugs.ts";
+import {
+  allRules,
+  type Bug,
+  type BySeeds,
+  type ByTest,
+  readBug,
+  type Verdict,
+  writeSeedsMax,
+} from "./bugs.ts";
+import { compileTests } from "./compiled_tests.ts";
 import { TestTrials } from "./scenarios.ts";
 import { seedsNeeded, type Tally, targetOf, trySeeds } from "./seeds.ts";
 import { root, updateTree } from "./tree.ts";
@@ -21,7 +31,7 @@ A bug is found if a test or seed fails with it and passes without it.
   --sample FRACTION  a random share of the bugs, such as 0.1
   --from N           first seed, which also draws the sample (default: random, printed)
   --workers N        bugs tried in parallel (default: 1)
-  --source           does not compile the simulators, which is faster for a few seeds
+  --source           compiles neither simulators nor tests, which is faster for a few seeds
   --measure          estimates the rates of the bugs that seeds find, and prints the number of seeds to state
     --hits N         ends a measurement after this many detections (default: 4)
     --budget S       or after this many seconds of CPU time (default: 30)
@@ -31,6 +41,8 @@ Exit code: 0 if all were found, 1 if one was not or a seed failed without any, 2
 
 /** A measurement normally ends earlier, by its hits or its budget. */
 const measuredSeedsMax = 100_000;
+/** Compiling the tests costs about as much as it saves in this many trials. */
+const compiledTrialsMin = 40;
 
 const commandLine: CommandLine = new CommandLine("try the planted bugs", {
   values: ["only", "sample", "from", "workers", "hits", "budget"],
@@ -54,6 +66,7 @@ const allBugs = allRules.map(readBug);
 const bugs = select();
 const tree = updateTree(allBugs);
 const tests = new TestTrials(tree.folder);
+const compiledTests = await compileTrials();
 const script = join(tree.folder, relative(root, workerScript));
 const isCompiled = !commandLine.has("source") && bugs.some(({ foundBy }) => foundBy.kind === "seeds");
 const worker = isCompiled ? await compiled(script) : [process.execPath, script];
@@ -79,6 +92,13 @@ function select(): Bug[] {
   }
   const drawn = new Prng(from).sample(matching, Math.ceil(share * matching.length));
   return matching.filter((bug) => drawn.includes(bug));
+}
+
+async function compileTrials(): Promise<TestTrials | null> {
+  const files = bugs.flatMap(({ foundBy }) => foundBy.kind === "test" ? [foundBy.file] : []);
+  if (files.length < compiledTrialsMin || commandLine.has("source") || !isAheadOfTime()) return null;
+  console.log("Compiling the tests, which takes a minute or two.");
+  return new TestTrials(tree.folder, undefined, await compileTests(tree.folder, [...new Set(files)]));
 }
 
 async function tryAll(): Promise<number> {
@@ -114,8 +134,16 @@ async function tryAll(): Promise<number> {
 
 async function tryBug({ rule, foundBy }: Bug): Promise<Verdict> {
   if (tree.errors.has(rule)) throw new Error(tree.errors.get(rule));
-  if (foundBy.kind === "test") return await tests.try(rule, foundBy);
+  if (foundBy.kind === "test") return await tryTest(rule, foundBy);
   return await (isMeasuring ? measure : find)(rule, foundBy);
+}
+
+async function tryTest(rule: string, foundBy: ByTest): Promise<Verdict> {
+  const first = await compiledTests?.try(rule, foundBy);
+  if (first?.isFound) return first;
+  // Short tests need not work when compiled.
+  const verdict = await tests.try(rule, foundBy);
+  return { ...verdict, cpuMs: verdict.cpuMs + (first?.cpuMs ?? 0) };
 }
 
 async function find(rule: string, foundBy: BySeeds): Promise<Verdict> {
