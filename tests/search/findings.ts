@@ -72,4 +72,23 @@ export const findings: readonly Finding[] = [{
       'fails: nothing explains no-quorum for the call of saver 5 at n6 from 3822 to 6552 ms (disturbed: n1-n3 n2-n3 n3-n4 n3-n5 n3-n6): Cannot make a backup: group "g1" has no quorum',
     ],
   },
+}, {
+  name: "retry-trusts-lagging-log-replica",
+  summary:
+    "A transaction that appends to two logs is retried with its idempotency key, at a node whose replica has yet to learn that one log had moved before the first attempt. The former group has no record of the key. `checked` in relocation.ts asks only the local replica, so the second attempt goes there too. The call fails with `key-reused` and the outcome `unknown`, although both groups have their results. Nothing is applied twice. The plan is not shrunk.",
+  harm: "transient",
+  message:
+    /Cannot commit a transaction: its idempotency key has been used before, and not all groups remember the outcome/,
+  counted: ["features: bank", "orders: move-logs", "faults: slow-replica"],
+  oracle: "bank",
+  seen: {
+    commit: "bfc1cea9",
+    target: { simulator: "world" },
+    seed: 345779481,
+    message:
+      'customer 2: Cannot finish the call to "a/bank", "z/bank": Cannot commit a transaction: its idempotency key has been used before, and not all groups remember the outcome; the write may have been applied, wholly or in part, or may still be, so repeat it only if it is idempotent. The command may be applied',
+    plan: [
+      "features: sparse,registers,pipelines,logs,write-once,watches,transfers,bank,counts,sequences,backups,log-deletions,etcd,tenants,tokens,frequent-checkpoints,short-logs,short-history,leases,key-moves,log-moves,cancels,group-removal,far-skew,drift,at-mark,crash,cut,cut-tail,silences,confined,shuttles",
+    ],
+  },
 }];
