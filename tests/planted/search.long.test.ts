@@ -5,6 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
 import { isAheadOfTime } from "../../tools/compiler.ts";
+import { needs } from "../harness/prerequisite.ts";
 import { testSeed } from "../harness/seed.ts";
 import { tasksOf } from "../search/workers.ts";
 import { allRules, type Bug, parseBug, readBug } from "./bugs.ts";
@@ -104,7 +105,9 @@ test.each([
   expect(verdict).toMatchObject({ isFound, detail: expect.stringContaining(detail) });
 });
 
-test.if(isAheadOfTime())("compiled tests give the same verdicts, and load only their file", async () => {
+const withCompiler = needs("the ahead-of-time compiler of Linux x64", isAheadOfTime());
+
+withCompiler("compiled tests give the same verdicts, and load only their file", async () => {
   const { folder } = updateTree(bugs, checkout());
   const trials = new TestTrials(
     folder,
