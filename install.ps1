@@ -68,7 +68,7 @@ try {
   }
   $Work = [IO.Directory]::CreateDirectory((Join-Path $To ".carillon.$PID")).FullName
 } catch {
-  Stop-Install "Cannot write to ${To}: it is no folder, or you have no right to" ".\install.ps1 -To ANOTHER-FOLDER"
+  Stop-Install "Cannot write to ${To}: $($_.Exception.GetBaseException().Message)" ".\install.ps1 -To ANOTHER-FOLDER"
 }
 
 # `finally` runs after `exit` and after Ctrl-C too.

@@ -41,7 +41,7 @@ Exit code: 0 if all were found, 1 if one was not or a seed failed without any, 2
 
 /** A measurement normally ends earlier, by its hits or its budget. */
 const measuredSeedsMax = 100_000;
-/** Compiling the tests costs about as much as it saves in this many trials. */
+/** An estimate of the trials that repay the compilation. */
 const compiledTrialsMin = 40;
 
 const commandLine: CommandLine = new CommandLine("try the planted bugs", {

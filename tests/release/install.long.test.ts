@@ -115,7 +115,7 @@ Next: carillon dev
       }
     });
 
-    test("takes a URL with a final slash, or with escapes", async () => {
+    test("takes a URL with a trailing slash, or with escapes", async () => {
       using server = serveRelease(good);
       for (const address of [`${server.url}v1/`, pathToFileURL(good).href]) {
         expect(await install(["--release", address])).toMatchObject({ code: 0, left: ["carillon"] });

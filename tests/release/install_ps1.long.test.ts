@@ -69,7 +69,7 @@ test("install.ps1 reports a problem, and keeps the older program", async () => {
       [/^x .*its checksum is not the one/, "-Release", changed, "-To", to],
       [/^x Cannot get SHA256SUMS .*404.*\n {2}try: .*\n$/, "-Release", `${server.url}v2`, "-To", to],
       [/^x .*there is a folder of that name.*\n {2}try: .*\n$/, "-Release", good, "-To", "occupied"],
-      [/^x Cannot write to .*carillon.exe: it is no folder/, "-Release", good, "-To", program],
+      [/^x Cannot write to .*carillon.exe: .*kept.carillon.exe/, "-Release", good, "-To", program],
       [/'Too'/, "-Release", good, "-Too", to],
     ] as const
   ) {
