@@ -2,14 +2,52 @@
 import type { Target } from "./target.ts";
 import type { Result } from "./workers.ts";
 
-/** `lasting`: it remains after the faults have healed. A release may have only `transient` findings. */
-export type Harm = "lost data" | "wrong answer" | "lasting" | "transient";
+/** Whether each kind of harm blocks a release, the worst first. A finding has the worst that it can cause, however rarely. */
+export const harms = {
+  /** Acknowledged data is gone. */
+  "lost data": true,
+  /** What is stored breaks a promise: a write is applied twice or in part, or a deletion is undone. */
+  "wrong data": true,
+  /** A response breaks a promise, although the stored data is right. */
+  "wrong answer": true,
+  /** A node or a service stays unavailable or unprotected until someone intervenes, or for as long as a tolerated fault or load lasts. */
+  "lasting": true,
+  /** A program that works with an earlier release fails. */
+  "broken program": true,
+  /** A call fails or is slow, and a retry succeeds without any intervention. */
+  "transient": false,
+  /** A misleading or missing diagnostic, a surprising default, or a needless refusal with a simple workaround. */
+  "usability": false,
+} as const;
+
+export type Harm = keyof typeof harms;
 
 export interface Finding {
   readonly name: string;
   /** What goes wrong, and why, as far as that is known. */
   readonly summary: string;
   readonly harm: Harm;
+  readonly evidence: Evidence;
+}
+
+export type Evidence = SeedEvidence | TestEvidence | CodeEvidence;
+
+export interface TestEvidence {
+  readonly kind: "test";
+  /** A test file that passes the finding's name to `expectedFailure`. */
+  readonly file: string;
+}
+
+export interface CodeEvidence {
+  readonly kind: "code";
+  readonly file: string;
+  /** Part of one line of the file. Unlike a line number, it survives edits elsewhere. */
+  readonly quote: string;
+}
+
+/** Only this kind stands for failures of a simulator. */
+export interface SeedEvidence {
+  readonly kind: "seed";
   readonly oracle: string;
   /** A failure's message must match this. */
   readonly message: RegExp;
@@ -29,17 +67,17 @@ export interface Sighting {
 }
 
 export function blocksRelease({ harm }: Finding): boolean {
-  return harm !== "transient";
+  return harms[harm];
 }
 
 export function findingOf(result: Omit<Result, "cpuMs">, open: readonly Finding[]): Finding | undefined {
-  return open.find((finding) => mismatches(result, finding).length === 0);
+  return open.find(({ evidence }) => evidence.kind === "seed" && mismatches(result, evidence).length === 0);
 }
 
 /** What the finding needs, and the run lacks. */
 export function mismatches(
   { task, failure, counts }: Omit<Result, "cpuMs">,
-  { oracle, message, counted, seen: { target: { simulator } } }: Finding,
+  { oracle, message, counted, seen: { target: { simulator } } }: SeedEvidence,
 ): string[] {
   return [
     ...simulator === task.target.simulator ? [] : [`the simulator ${simulator}`],

@@ -34,7 +34,9 @@ test("an excuse is counted, unless it is withdrawn", () => {
 });
 
 test("every finding has its own name, a commit, a plan, and a pattern that matches what was seen", () => {
-  const problems = findings.flatMap(({ name, message, counted, seen }, index) =>
+  const problems = findings.flatMap(({ name, evidence }) =>
+    evidence.kind === "seed" ? [{ name, ...evidence }] : []
+  ).flatMap(({ name, message, counted, seen }, index) =>
     Object.entries({
       "its name is taken": findings.findIndex((one) => one.name === name) < index,
       "it names no count that its defect needs": counted.length === 0,
@@ -57,7 +59,7 @@ test("no simulator imports the findings, so editing them draws no new seeds", ()
 test.each([["transient", 0], ["lasting", 1], ["wrong answer", 1], ["lost data", 1]])(
   "with an open finding of the kind %s, the release's check exits with %d",
   (harm, code) => {
-    const finding = { name: "one", harm, seen: { target: { simulator: "sim" }, seed: 1 } };
+    const finding = { name: "one", harm, evidence: { kind: "test", file: "a.test.ts" } };
     const script = `(await import("./findings.ts")).findings.splice(0, Infinity, ${JSON.stringify(finding)});
       await import("./open.ts")`;
     const { status, stdout } = spawnSync(process.execPath, ["--eval", script], { cwd: import.meta.dir });

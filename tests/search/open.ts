@@ -1,13 +1,18 @@
 /** `npm run findings`: lists the open findings, and fails while one blocks a release. */
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
 import { CommandLine, exit } from "../harness/arguments.ts";
-import { blocksRelease } from "./finding.ts";
+import { blocksRelease, type Evidence, harms } from "./finding.ts";
 import { findings } from "./findings.ts";
 import { commandOf } from "./target.ts";
 
 const usage = `npm run findings
 
-Lists the entries of tests/search/findings.ts.
-Exit code: 1 while one loses data, gives a wrong answer or lasts after healing, 2 for a usage error, and otherwise 0.`;
+Lists the known defects in tests/search/findings.ts, each with a command that shows it or its place in the code.
+These harms block a release: ${
+  Object.entries(harms).flatMap(([harm, blocks]) => blocks ? [harm] : []).join(", ")
+}.
+Exit code: 1 while a finding blocks a release, 2 for a usage error, and otherwise 0.`;
 
 const commandLine = new CommandLine("list the findings", { values: [], flags: ["help"] });
 if (commandLine.words.length > 0) commandLine.complain(`it takes no arguments:\n${usage}`);
@@ -15,11 +20,32 @@ if (commandLine.has("help")) {
   console.log(usage);
   exit(0);
 }
-for (const { name, harm, summary, seen: { commit, target, seed } } of findings) {
-  console.log(
-    `${name} (${harm})\n  ${summary}\n  In a checkout of ${commit}: ${commandOf(target, `--seed ${seed}`)}\n`,
-  );
+// The worst come last, where a terminal or the end of a log shows them.
+for (const [harm, blocks] of Object.entries(harms).reverse()) {
+  const group = findings.filter((finding) => finding.harm === harm);
+  if (group.length > 0) {
+    console.log(`== ${harm}: ${group.length}${blocks ? ", TO FIX BEFORE A RELEASE" : ""} ==\n`);
+  }
+  for (const { name, summary, evidence } of group) {
+    console.log(`${name} (${harm})\n  ${summary}\n  ${describe(evidence)}\n`);
+  }
 }
 const blocking = findings.filter(blocksRelease).map(({ name }) => name);
 console.log(`Open findings: ${findings.length}. To fix before a release: ${blocking.join(", ") || "none"}`);
 exit(blocking.length === 0 ? 0 : 1);
+
+function describe(evidence: Evidence): string {
+  switch (evidence.kind) {
+    case "seed": {
+      const { commit, target, seed } = evidence.seen;
+      return `In a checkout of ${commit}: ${commandOf(target, `--seed ${seed}`)}`;
+    }
+    case "test":
+      return `Expected failure: npx bun test --timeout 600000 ./${evidence.file}`;
+    case "code": {
+      const lines = readFileSync(join(import.meta.dir, "../..", evidence.file), "utf8").split("\n");
+      const index = lines.findIndex((line) => line.includes(evidence.quote));
+      return `Place: ${evidence.file}${index < 0 ? "" : `:${index + 1}`}`;
+    }
+  }
+}

@@ -70,7 +70,8 @@ export class Report {
     // A planted bug is no finding.
     if (this.#replayFlags.length > 0) return plan.forEach((line) => console.log(line));
     const seen: Sighting = { commit: currentCommit(), target, seed, message: failure!.message, plan };
-    const fields = JSON.stringify({ oracle: failure!.check, seen }, null, 2).replace(
+    const evidence = { kind: "seed", oracle: failure!.check, seen };
+    const fields = JSON.stringify({ evidence }, null, 2).replace(
       /^( +)"(\w+)":/gm,
       "$1$2:",
     );
@@ -90,9 +91,10 @@ export class Report {
     else if (open === undefined) {
       console.log(`shrink: ${commandOf(target, ...this.#replayFlags, `--seed ${seed} --shrink`)}`);
     }
-    for (const finding of open === undefined ? this.#findings : []) {
-      const [only, ...more] = mismatches(result, finding);
-      if (more.length === 0) console.log(`It is not ${finding.name}, which needs ${only}.`);
+    for (const { name, evidence } of open === undefined ? this.#findings : []) {
+      if (evidence.kind !== "seed") continue;
+      const [only, ...more] = mismatches(result, evidence);
+      if (more.length === 0) console.log(`It is not ${name}, which needs ${only}.`);
     }
     if (open === undefined) this.failedSeeds.push(seed);
     else this.openSeeds.set(open, [...this.openSeeds.get(open) ?? [], seed]);
@@ -107,7 +109,9 @@ export function reportUnneeded(reports: readonly Report[], findings: readonly Fi
   const excuses = excuseNames.filter((name) =>
     reports.every((report) => report.total(`excuses: ${name}`) === 0)
   );
-  const unmet = findings.filter(({ name }) => reports.every(({ openSeeds }) => !openSeeds.has(name)));
+  const unmet = findings.filter(({ name, evidence }) =>
+    evidence.kind === "seed" && reports.every(({ openSeeds }) => !openSeeds.has(name))
+  );
   console.log(`\nExcuses that never applied: ${excuses.join(", ") || "none"}`);
   console.log(`Open findings that no seed met: ${unmet.map(({ name }) => name).join(", ") || "none"}`);
 }

@@ -39,10 +39,13 @@ const finding: Finding = {
   name: "lost-in-move",
   summary: "A move loses a write.",
   harm: "lost data",
-  oracle: "durable",
-  message: /is lost in a move/,
-  counted: ["features: async"],
-  seen: { commit: "00000000", target: { simulator: "world" }, seed: 99, message: "", plan: [] },
+  evidence: {
+    kind: "seed",
+    oracle: "durable",
+    message: /is lost in a move/,
+    counted: ["features: async"],
+    seen: { commit: "00000000", target: { simulator: "world" }, seed: 99, message: "", plan: [] },
+  },
 };
 
 test.each([

@@ -153,7 +153,8 @@ test("a recovery may take only what no survivor has synced", () => {
 });
 
 test("no finding stands for a lost write, even if the power failed during its move", () => {
-  const counts = Object.fromEntries(findings.flatMap(({ counted }) => counted.map((name) => [name, 1])));
+  const counted = findings.flatMap(({ evidence }) => evidence.kind === "seed" ? evidence.counted : []);
+  const counts = Object.fromEntries(counted.map((name) => [name, 1]));
   for (const world of [newWorld(), move(newWorld(), 60)]) {
     const { oracle: check, message } = missing(losePower(world, 1), [10, 20, 20])!;
     const task = { target: { simulator: "world" }, seed: 1 } as const;
