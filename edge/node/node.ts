@@ -365,7 +365,7 @@ export class LocalNode implements LocalCarillon, Extensions {
     checkDuration(Math.max(0, withinMs ?? Infinity), "withinMs", { maxMs: Infinity });
     const started = this.#clock.mono();
     for (;;) {
-      const { notReady } = this.#status();
+      const notReady = this.#notReady();
       if (this.#failed !== null || this.#closing !== null) {
         throw new CarillonError("closed", "Cannot become ready: this node is closed");
       }
