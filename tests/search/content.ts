@@ -6,17 +6,23 @@ import type { Simulator } from "./target.ts";
 
 /** A hash of the script and all that it imports, except packages. Comments, types and the checkout's path do not count. */
 export function contentHash(script: string, ignored: readonly RegExp[] = []): string {
+  const codes = [...modulesOf(script)].filter(([file]) => !ignored.some((pattern) => pattern.test(file)));
+  return createHash("sha256").update(codes.map(([, code]) => code).sort().join("")).digest("hex");
+}
+
+/** By file, the JavaScript of the script and of all that it imports, except other packages. */
+export function modulesOf(script: string): Map<string, string> {
   const transpiler = new Bun.Transpiler({ loader: "ts", target: "bun" });
-  const codes: string[] = [];
+  const modules = new Map<string, string>();
   const files = new Set([script]);
   for (const file of files) {
     const code = transpiler.transformSync(readFileSync(file, "utf8"));
-    if (!ignored.some((pattern) => pattern.test(file))) codes.push(code);
+    modules.set(file, code);
     for (const { path } of transpiler.scanImports(code)) {
-      if (/^[.#]/.test(path)) files.add(Bun.resolveSync(path, dirname(file)));
+      if (/^([.#]|@carillon\/)/.test(path)) files.add(Bun.resolveSync(path, dirname(file)));
     }
   }
-  return createHash("sha256").update(codes.sort().join("")).digest("hex");
+  return modules;
 }
 
 const entries: Readonly<Record<Simulator, string>> = {

@@ -99,3 +99,8 @@ export const searchQuotas: readonly Quota[] = [
     ]),
   },
 ];
+
+/** More seeds of the small simulators have found nothing, so a release adds only seeds of `world`. */
+export const releaseQuotas: readonly Quota[] = searchQuotas.map((quota) =>
+  quota.simulator === "world" ? { ...quota, seeds: 1_500 } : quota
+);

@@ -3,12 +3,12 @@ import { afterAll, beforeAll, expect, spyOn, test } from "bun:test";
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import process from "node:process";
 import { reaching } from "../harness/marks.ts";
 import { contentHash } from "./content.ts";
 import type { Finding } from "./finding.ts";
+import { scripted } from "./scripted.ts";
 import { conclude, judge } from "./verdict.ts";
-import { type Pool, runTasks, tasksOf } from "./workers.ts";
+import { runTasks, tasksOf } from "./workers.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "carillon-search-"));
 let log: { mockRestore(): void };
@@ -17,17 +17,6 @@ afterAll(() => {
   log.mockRestore();
   rmSync(folder, { recursive: true });
 });
-
-/** `change` is code that may alter `result`, given `seed`. */
-function scripted(change = ""): Pool {
-  const code = `process.on("message", (task) => {
-    const { seed } = task;
-    const result = { task, failure: null, digest: "0", counts: { calls: 1, "marks: a: b": 1 }, cpuMs: 1 };
-    ${change};
-    process.send(result);
-  })`;
-  return { command: [process.execPath, "--eval", code], workers: 2 };
-}
 
 const lostWrite =
   `result.failure = { check: "durable", message: "an acknowledged write is lost", stack: "" }`;
@@ -85,7 +74,7 @@ test.each([
       atMost: { excused: "calls" },
     }],
     findings: [finding],
-    compiled: scripted(compiled),
+    compile: () => Promise.resolve(scripted(compiled)),
     source: scripted(source),
     marks: ["a: b"],
   });

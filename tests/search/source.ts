@@ -17,6 +17,7 @@ import { rerun } from "../harness/rerun.ts";
 
 interface Copy {
   readonly folder: string;
+  readonly checkout: string;
   readonly commit: string;
 }
 
@@ -28,6 +29,9 @@ const keptFile = "search-copy.kept";
 const copy: Copy | null = existsSync(join(root, copyFile))
   ? JSON.parse(readFileSync(join(root, copyFile), "utf8"))
   : null;
+
+/** The real checkout, also in a copy. */
+export const checkout: string = copy?.checkout ?? root;
 
 /** Ends with `-dirty` if uncommitted changes can affect a run. */
 export function currentCommit(): string {
@@ -47,7 +51,9 @@ export function currentCommit(): string {
 
 /** Call this with a failure, whose replay needs the copy. */
 export function keepCopy(): void {
-  if (copy !== null) writeFileSync(join(copy.folder, keptFile), "");
+  if (copy === null || existsSync(join(copy.folder, keptFile))) return;
+  writeFileSync(join(copy.folder, keptFile), "");
+  console.error(`The copy stays for the printed commands. To delete it afterwards: rm -r "${copy.folder}"`);
 }
 
 /** How a printed command begins, so that it runs on this source. */
@@ -56,7 +62,11 @@ export const npmRun: string = copy === null ? "npm run" : `npm --prefix "${copy.
 /** Reruns the command in a new copy at the lowest priority, and returns its exit code. Returns null in a copy. */
 export async function rerunInCopy(script: string): Promise<number | null> {
   if (copy !== null) return null;
-  const made: Copy = { folder: mkdtempSync(join(tmpdir(), "carillon-search-")), commit: currentCommit() };
+  const made: Copy = {
+    folder: mkdtempSync(join(tmpdir(), "carillon-search-")),
+    checkout,
+    commit: currentCommit(),
+  };
   const { folder, commit } = made;
   for (const name of readdirSync(root).filter((name) => !notCopied.test(name))) {
     cpSync(join(root, name), join(folder, name), { recursive: true });
@@ -69,6 +79,5 @@ export async function rerunInCopy(script: string): Promise<number | null> {
   const code = await rerun(join(folder, script));
   process.chdir(root);
   if (!existsSync(join(folder, keptFile))) rmSync(folder, { recursive: true });
-  else console.error(`The copy stays for the printed commands. To delete it: rm -r "${folder}"`);
   return code;
 }

@@ -1,10 +1,12 @@
 /** Runs a search with several simulators, and decides whether it passes. */
 import { isDeepStrictEqual } from "node:util";
+import { drawSeeds, type Wanted } from "./draw.ts";
 import type { Finding } from "./finding.ts";
+import type { SeedRecord } from "./record.ts";
 import { Report, reportMarks, reportUnneeded } from "./report.ts";
 import { keepCopy } from "./source.ts";
 import { commandOf, type Simulator } from "./target.ts";
-import { type Pool, type Result, runTasks, tasksOf } from "./workers.ts";
+import { type Pool, type Result, runTasks } from "./workers.ts";
 
 export interface Quota {
   readonly simulator: Simulator;
@@ -18,8 +20,9 @@ export interface Quota {
 }
 
 export interface Search {
-  readonly quotas: readonly (Quota & { readonly from: number })[];
-  readonly compiled: Pool;
+  readonly quotas: readonly (Quota & Wanted)[];
+  /** Called only if a seed has to run. */
+  readonly compile: () => Promise<Pool>;
   readonly source: Pool;
   /** A seed or a scenario must reach each of these. */
   readonly marks: readonly string[];
@@ -27,34 +30,33 @@ export interface Search {
   readonly findings?: readonly Finding[];
   /** What the printed commands need to give the same runs. */
   readonly replayFlags?: readonly string[];
+  /** Its seeds are judged without running again, and it receives the others. */
+  readonly record?: SeedRecord;
+  /** Checks only for violations, because a later search completes the quotas. */
+  readonly isPart?: boolean;
 }
 
 /** For the name of each check, its problems. */
 export type Verdict = ReadonlyMap<string, readonly string[]>;
 
-export async function judge(
-  { quotas, compiled, source, marks, findings = [], replayFlags = [] }: Search,
-): Promise<Verdict> {
+export async function judge(search: Search): Promise<Verdict> {
+  const { quotas, source, marks, findings = [], replayFlags = [], isPart = false } = search;
   const verdict = new Map<string, readonly string[]>();
   const reports: Report[] = [];
-  for (const { simulator, from, seeds, repeated, least, atMost = {} } of quotas) {
-    console.log(
-      `\n${commandOf({ simulator }, ...replayFlags, `--from ${from} --seeds ${seeds} --compiled`)}`,
-    );
+  let pool: Promise<Pool> | undefined;
+  const compile = (): Promise<Pool> => pool ??= search.compile();
+  for (const quota of quotas) {
+    const { simulator, repeated, least, atMost = {} } = quota;
     const report = new Report(simulator, findings, replayFlags);
-    const toRepeat: Result[] = [];
-    await runTasks(compiled, tasksOf({ simulator }, from, seeds), (result) => {
-      report.add(result);
-      if (result.task.seed < from + repeated) toRepeat.push(result);
-      return true;
-    });
-    report.printCoverage();
+    const results = await collect({ ...search, compile }, quota, report);
+    if (!isPart) report.printCoverage();
     console.log(report.summary());
     reports.push(report);
     verdict.set(
       `${simulator} finds no violation`,
       report.failedSeeds.map((seed) => commandOf({ simulator }, ...replayFlags, `--seed ${seed}`)),
     );
+    if (isPart) continue;
     verdict.set(
       `${simulator} covers enough`,
       [
@@ -64,11 +66,41 @@ export async function judge(
           .map(([name, other]) => `"${name}" was counted more often than "${other}"`),
       ],
     );
-    verdict.set(`${simulator} runs the same from source`, await differences(source, toRepeat));
+    verdict.set(
+      `${simulator} runs the same from source`,
+      await differences(source, results.slice(0, repeated)),
+    );
   }
+  if (isPart) return verdict;
   reportUnneeded(reports, findings);
   if (marks.length === 0) return verdict;
   return verdict.set("a seed or scenario reaches every mark", reportMarks(reports, marks));
+}
+
+/** Reports the recorded seeds, and runs the missing ones. Returns the results of both, ordered by seed. */
+async function collect(
+  { compile, record, replayFlags = [] }: Search,
+  quota: Quota & Wanted,
+  report: Report,
+): Promise<Result[]> {
+  const { simulator, from, seeds } = quota;
+  const { recorded, unfinished, missing } = drawSeeds(quota, record?.read(simulator) ?? []);
+  console.log(`\n${commandOf({ simulator }, ...replayFlags, `--from ${from} --seeds ${seeds} --compiled`)}`);
+  if (record !== undefined) console.log(`Seeds on record: ${recorded.length}. To run: ${missing.length}.`);
+  for (const { task, failure } of unfinished) {
+    console.log(`Seed ${task.seed} runs again after a ${failure!.check}: ${failure!.message}`);
+  }
+  for (const result of recorded) report.add(result);
+  const results = [...recorded];
+  if (missing.length > 0) {
+    await runTasks(await compile(), missing.map((seed) => ({ target: { simulator }, seed })), (result) => {
+      record?.add(result);
+      report.add(result);
+      results.push(result);
+      return true;
+    });
+  }
+  return results.sort((a, b) => a.task.seed - b.task.seed);
 }
 
 async function differences(pool: Pool, earlier: readonly Result[]): Promise<string[]> {
