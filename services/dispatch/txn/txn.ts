@@ -1,7 +1,8 @@
 /** Commits a transaction: finds the groups of its steps, and orders it in all of them at one position. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
-import { formatPosition, type Position, start } from "../../../core/position.ts";
+import { mark } from "../../../core/mark.ts";
+import { comparePositions, formatPosition, type Position, start } from "../../../core/position.ts";
 import { groupById, groupsReaching } from "../../../core/topology.ts";
 import type { Entry, IdempotentOptions, TxnOutcome, TxnResult, Version } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
@@ -369,6 +370,15 @@ export class Transaction extends Steps {
     if (
       isDone && steps.some((step) => !isCheck(step) && !done.some(({ number }) => number === step.number))
     ) {
+      MARK: mark?.(
+        "txn: a retry trusts a lagging replica of a log",
+        operations.filter((one) => lacksAppend([one], replies)).some(({ group, key }) => {
+          const own = context.peers.has(group) && context.replicas.log(group);
+          // The replica may have caught up during this attempt.
+          return own &&
+            (comparePositions(own.replica.applied, first!.position) < 0 || own.machine.isElsewhere(key));
+        }),
+      );
       throw forgotten();
     }
     // Only the commands of an earlier release get here with too many reads or a rounded number.
