@@ -41,7 +41,7 @@ export interface TestEvidence {
 export interface CodeEvidence {
   readonly kind: "code";
   readonly file: string;
-  /** Part of one line of the file. Unlike a line number, it survives edits elsewhere. */
+  /** Part of exactly one line of the file. Unlike a line number, it survives edits elsewhere. */
   readonly quote: string;
 }
 
