@@ -22,14 +22,14 @@ import {
 } from "../machines/command.ts";
 import { readDate } from "../machines/log/time.ts";
 
-/** 2: 0.1.2. 3: 0.2.0. 4: 0.3.0. 5: 0.4.0. */
-export type Level = 2 | 3 | 4 | 5;
+/** 2: 0.1.2. 3: 0.2.0. 4: 0.3.0. 5: 0.4.0. 6: 0.5.0. */
+export type Level = 2 | 3 | 4 | 5 | 6;
 /** The level of a cluster that has recorded no higher one, as when a member has not run since 0.1.x. */
 export const oldestLevel: Level = 2;
 /** That of the oldest release that may run beside this one. Node-by-node upgrades and holds start here. */
 export const oldestPeerLevel: Level = 3;
 /** It rises with each release, so a feature tests for its own level, and never for this one. */
-export const currentLevel: Level = 5;
+export const currentLevel: Level = 6;
 
 /** `bytes` includes room for the header, and an idempotency key if `service` has `keyedBit`. */
 export function levelOf(service: number, bytes: Uint8Array): Level {
@@ -118,9 +118,11 @@ function kvLevel(reader: Reader): Level {
     case 24:
       return pageLevel(reader);
     case 30:
+    case 31:
+      if (op === 31) reader.skip(positionBytes);
       if (reader.u16() !== 1) return currentLevel;
       skipRange(reader);
-      return ifDone(reader, 4);
+      return ifDone(reader, op === 31 ? 5 : 4);
     default:
       return currentLevel;
   }
@@ -169,13 +171,17 @@ function logLevel(reader: Reader): Level {
       return ifDone(reader);
     case 4:
       return ifDone(reader);
+    case 6:
+    case 7:
+      if (op === 7) reader.skip(7);
+      return ifDone(reader, 5);
     default:
       return currentLevel;
   }
 }
 
 /** By op: the bytes between the op and the name. */
-const catalogFields: Readonly<Record<number, number>> = { 1: 3, 2: 22, 3: 7, 4: 0 };
+const catalogFields: Readonly<Record<number, number>> = { 1: 3, 2: 22, 3: 7, 4: 0, 11: 7, 12: 3 };
 
 function catalogLevel(reader: Reader): Level {
   const op = reader.u8();
@@ -198,23 +204,32 @@ function catalogLevel(reader: Reader): Level {
     reader.skip(reader.u8());
     return ifDone(reader, 4);
   }
+  if (op === 10) {
+    reader.skip(9);
+    return ifDone(reader, 5);
+  }
   const fields = catalogFields[op];
   if (fields === undefined) return currentLevel;
   reader.skip(fields);
   reader.skip(reader.u8());
-  return ifDone(reader);
+  return ifDone(reader, op > 10 ? 5 : 2);
 }
 
 function txnLevel(reader: Reader): Level {
   const count = reader.u16();
+  // Without operations, it trims the cache of counters.
+  if (count === 0) {
+    reader.skip(4);
+    return ifDone(reader, 5);
+  }
   let level: Level = 2;
   for (let left = count; left > 0 && reader.ok; left--) {
     const kind = reader.u8();
-    if (kind >= 17) level = 4;
-    else if (kind >= 14 && level < 3) level = 3;
+    const needed = kind >= 25 ? 5 : kind >= 17 ? 4 : kind >= 14 ? 3 : 2;
+    if (needed > level) level = needed;
     skipTxnOperation(reader, kind);
   }
-  return count === 0 ? currentLevel : ifDone(reader, level);
+  return ifDone(reader, level);
 }
 
 function skipTxnOperation(reader: Reader, kind: number): void {
@@ -244,6 +259,7 @@ function skipTxnOperation(reader: Reader, kind: number): void {
       if (kind === 8) reader.skip(7);
       break;
     case 5:
+    case 28:
       skipContent(reader);
       break;
     case 9:
@@ -267,6 +283,17 @@ function skipTxnOperation(reader: Reader, kind: number): void {
     case 16:
       skipEtcdAction(reader);
       skipKnownHead(reader);
+      break;
+    case 25:
+      reader.skip(reader.u8() + 14);
+      reader.skip(reader.u8());
+      break;
+    case 26:
+      skipTiming(reader);
+      skipContent(reader);
+      break;
+    case 27:
+      reader.skip(reader.u8());
       break;
     default:
       reader.fail();
@@ -310,6 +337,7 @@ function skipKnownHead(reader: Reader): void {
 function queueLevel(reader: Reader): Level {
   const op = reader.u8();
   reader.skip(reader.u8());
+  if (op >= 14) return jobsLevel(reader, op);
   if (op < 9 || op > 11) reader.skip(reader.u8());
   switch (op) {
     case 1:
@@ -318,15 +346,7 @@ function queueLevel(reader: Reader): Level {
       break;
     case 2:
     case 6:
-      reader.skip(reader.u8());
-      for (let left = reader.u16(); left > 0 && reader.ok; left--) {
-        reader.skip(14);
-        const disposition = reader.u8();
-        if (disposition > (op === 2 ? 4 : 5)) return currentLevel;
-        if (disposition === 1 || disposition === 2) reader.skip(7);
-        if (disposition >= 4) skipContent(reader);
-        if (disposition === 5) skipContent(reader);
-      }
+      skipSettlement(reader, op);
       break;
     case 3:
     case 8:
@@ -359,6 +379,103 @@ function queueLevel(reader: Reader): Level {
   return ifDone(reader);
 }
 
+/** The reader is after the name of the log. */
+function jobsLevel(reader: Reader, op: number): Level {
+  switch (op) {
+    case 14:
+      skipTiming(reader);
+      return logLevel(reader) === 2 ? 5 : currentLevel;
+    case 15:
+    case 29:
+      reader.skip(reader.u8());
+      break;
+    case 16:
+      reader.skip(reader.u8());
+      skipSettlement(reader, op);
+      break;
+    case 17:
+      reader.skip(14 * reader.u16());
+      break;
+    case 18:
+    case 21:
+      reader.skip(reader.u8());
+      if (op === 21) flag(reader);
+      reader.skip(7);
+      reader.skip(14 * reader.u16());
+      break;
+    case 19:
+    case 20:
+      if (op === 19) reader.skip(7);
+      while (reader.ok && !reader.done) skipQueueRow(reader);
+      break;
+    case 22:
+      reader.skip(7);
+      break;
+    case 24:
+      reader.skip(reader.u8());
+      reader.skip(reader.u8() + 21);
+      reader.skip(reader.u8());
+      for (let left = reader.u16(); left > 0 && reader.ok; left--) {
+        reader.skip(7);
+        reader.skip(reader.u32());
+      }
+      break;
+    // These end with the value of a schedule.
+    case 28:
+    case 30:
+      return 5;
+    default:
+      return currentLevel;
+  }
+  return ifDone(reader, 5);
+}
+
+function skipTiming(reader: Reader): void {
+  reader.skip(14);
+  reader.skip(reader.u8());
+}
+
+function skipSettlement(reader: Reader, op: number): void {
+  reader.skip(reader.u8());
+  for (let left = reader.u16(); left > 0 && reader.ok; left--) {
+    reader.skip(14);
+    const disposition = reader.u8();
+    if (disposition > (op === 2 ? 4 : 5)) reader.fail();
+    if (disposition === 1 || disposition === 2) reader.skip(7);
+    if (disposition === 2 && op === 16) reader.skip(reader.u16());
+    if (disposition >= 4) skipContent(reader);
+    if (disposition === 5) skipContent(reader);
+  }
+}
+
+/** By table: how many numbers a row has. */
+const rowNumbers: Readonly<Record<number, number>> = {
+  1: 2,
+  2: 16,
+  3: 0,
+  4: 1,
+  5: 0,
+  6: 5,
+  16: 4,
+  17: 0,
+  18: 4,
+  19: 4,
+  20: 3,
+};
+
+function skipQueueRow(reader: Reader): void {
+  const bodyBytes = reader.u32();
+  reader.skip(3);
+  reader.skip(reader.u8());
+  reader.skip(reader.u8());
+  const table = reader.u8();
+  reader.skip(reader.u8());
+  const numbers = reader.u8();
+  if (numbers !== rowNumbers[table]) reader.fail();
+  reader.skip(7 * numbers);
+  reader.skip(reader.u8() + bodyBytes);
+}
+
 function resolveLevel(reader: Reader): Level {
   for (let decisions = reader.u16(); decisions > 0 && reader.ok; decisions--) {
     reader.skip(positionBytes + 7);
@@ -382,14 +499,16 @@ function retentionLevel(reader: Reader): Level {
 function logMoveLevel(reader: Reader): Level {
   const op = reader.u8();
   if (op < 1 || op > 12) return currentLevel;
-  const level = op > 10 ? 4 : 2;
+  let level: Level = op > 10 ? 4 : 2;
   // These end with idempotency records.
   if (op === 4 || op === 11) return level;
   reader.skip(14 + positionBytes);
   skipMovingLogs(reader);
   while (op === 3 && reader.ok && !reader.done) {
     const kind = reader.u8();
-    if (kind < 1 || kind > 4) return currentLevel;
+    if (kind < 1 || kind > 6) return currentLevel;
+    // Pieces of the rows of a queue. The gate cannot parse them, so a new table needs a new kind.
+    if (kind > 4) level = 5;
     reader.skip(reader.u8());
     reader.skip(reader.u32());
   }

@@ -33,6 +33,7 @@ const response = 17;
  */
 const keys: readonly (readonly [Level, Readonly<Record<string, string>>])[] = [
   [2, { "commands": "1", "commands/2": "2" }],
+  [6, { "commands/6": "6" }],
   [5, { "commands/5": "5" }],
   [4, { "commands/4": "4" }],
   [3, { "commands/3": "3" }],

@@ -11,6 +11,7 @@ import { RealCluster } from "../harness/real_cluster.ts";
 import { until } from "../harness/until.ts";
 import { peerReleases, reachesLevel, restart, statusAt, stop } from "./kit.ts";
 import { useLevel4 } from "./level_4_calls.ts";
+import { useLevel5 } from "./level_5_calls.ts";
 
 const upgrades = peerReleases.flatMap((release) => [1, 3].map((size) => ({ ...release, size })));
 
@@ -71,6 +72,7 @@ for (const { version, commit, level: held, size } of upgrades) {
       await write("held");
       const committed = await commitMany();
       if (held >= 4) await useLevel4(client, "tenant/");
+      if (held >= 5) await useLevel5(client, "tenant/");
       if (size > 1) {
         await stop(first);
         for (const name of readdirSync(first.directory).filter((one) => one !== "node.key")) {
@@ -95,8 +97,8 @@ for (const { version, commit, level: held, size } of upgrades) {
       for (const node of nodes.toReversed()) {
         await restart([node], [executable]);
         const { stdout, stderr } = await finish();
-        // A node of 0.3.0 knows no higher level than its own.
-        if (node === first && held >= 4) expect(stdout).toMatch(/level\W+4/i);
+        // An earlier release knows no higher level than its own.
+        if (node === first && held >= 4) expect(stdout).toMatch(new RegExp(`level\\W+${held}`, "i"));
         else expect(stderr).toMatch(/must be upgraded first|runs an earlier release/);
         await write(`back at ${node.name}`);
       }

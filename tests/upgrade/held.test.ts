@@ -10,6 +10,7 @@ import { heldAtLevel, holdFile } from "../harness/held.ts";
 import { reaching } from "../harness/marks.ts";
 import { until } from "../harness/until.ts";
 import { useLevel4 } from "./level_4_calls.ts";
+import { useLevel5 } from "./level_5_calls.ts";
 
 async function held(names: readonly string[], level = 3): Promise<Cluster> {
   const topology = withMeta(parseTopology({ nodes: names.map((name) => ({ name })) }));
@@ -24,7 +25,7 @@ async function expectLevels(cluster: Cluster, wanted: readonly unknown[]): Promi
   await cluster.sleep(5_000);
   for (const name of cluster.names) {
     const { commandLevel, heldLevel } = await cluster.node(name).status();
-    const isStored = [3, 4].some((level) => existsSync(join(cluster.directory(name), holdFile(level))));
+    const isStored = [3, 4, 5].some((level) => existsSync(join(cluster.directory(name), holdFile(level))));
     expect<unknown>([commandLevel, heldLevel, isStored]).toEqual(
       wanted,
     );
@@ -79,16 +80,19 @@ test("an upgrade is not finished while a node is down, unless that node is lost"
   await expectLevels(cluster, [currentLevel, undefined, false]);
 });
 
-test("a cluster that is held at level 4 has the features of 0.3.0, and no later ones", async () => {
-  await using cluster = await held(["n1", "n2", "n3"], 4);
-  await expectLevels(cluster, [4, 4, true]);
-  await useLevel4(cluster.node("n2"), "a/");
-  await expect(cluster.at("n2").context.upgraded.check(() => "do it", {}, 5)).rejects.toThrow(
-    "held at command level 4",
-  );
-  await cluster.node("n3").admin.finishUpgrade();
-  await expectLevels(cluster, [currentLevel, undefined, false]);
-});
+test.each([[4, 5, useLevel4], [5, 6, useLevel5]] as const)(
+  "a cluster that is held at level %d has its features, and not those of level %d",
+  async (level, next, use) => {
+    await using cluster = await held(["n1", "n2", "n3"], level);
+    await expectLevels(cluster, [level, level, true]);
+    await use(await cluster.client("n2"), "a/");
+    await expect(cluster.at("n2").context.upgraded.check(() => "do it", {}, next)).rejects.toThrow(
+      `held at command level ${level}`,
+    );
+    await cluster.node("n3").admin.finishUpgrade();
+    await expectLevels(cluster, [currentLevel, undefined, false]);
+  },
+);
 
 test("every node has stored the level when an upgrade is finished", async () => {
   await using cluster = await held(["n1", "n2", "n3"], 4);

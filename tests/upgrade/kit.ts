@@ -1,13 +1,18 @@
 /** What the tests with processes of earlier releases share. */
-import type { ClusterStatus } from "../../mod.ts";
+import type { CarillonWithAdmin, ClusterStatus } from "../../mod.ts";
+import type { Extensions, Jobs, Purging } from "../../services/api.ts";
 import { type RealNode, sourceCommand } from "../harness/real_cluster.ts";
 import { testedBinary } from "../harness/tested_binary.ts";
 import { until } from "../harness/until.ts";
+
+/** What a client and an embedded node have in common. */
+export type Handle = Jobs & CarillonWithAdmin & Extensions & Purging;
 
 export const current = testedBinary ?? sourceCommand;
 
 /** The releases that can run beside this one, newest first. */
 export const peerReleases = [
+  { version: "0.4.0", commit: "337f80f8", level: 5 },
   { version: "0.3.0", commit: "1c42a026", level: 4 },
   { version: "0.2.0", commit: "a419f3e2", level: 3 },
 ] as const;

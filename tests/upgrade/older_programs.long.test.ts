@@ -50,6 +50,23 @@ const releases = [{
   tests: ["edge/client", "edge/client_again", "edge/open", "chaos/once", "chaos/watch"],
   different: differentFrom010,
 }, {
+  commit: "337f80f8",
+  tests: sample(6, [
+    "library/counters",
+    "library/destructive",
+    "library/reused_arguments",
+    "library/worker",
+    "edge/client/client",
+    "edge/client/names",
+    "edge/client/probe",
+    "edge/mirror/mirror",
+    "library/sessions",
+    "library/state_machine/calls",
+    "library/state_machine/versions",
+    "library/transact_writes",
+  ]),
+  different: {},
+}, {
   commit: "1c42a026",
   tests: sample(6, [
     "library/counters",
@@ -98,7 +115,7 @@ function runTestsOf({ commit, tests, different }: typeof releases[number]): void
     if (tests.includes("chaos/watch")) pinWriter(join(folder, "tests/chaos/watch.test.ts"));
     if (commit === "1c42a026") acceptLaterLevels(join(folder, "tests/harness/cluster.ts"));
     followMovedDocument(folder);
-    const entryPoints = ["mod.ts", "client.ts", "server.ts", "mirror.ts", "state-machine.ts"];
+    const entryPoints = ["mod.ts", "client.ts", "server.ts", "mirror.ts", "sqlite.ts", "state-machine.ts"];
     for (const name of ["core", "services", "edge", "node_modules", ...entryPoints]) {
       symlinkSync(join(root, name), join(folder, name));
     }

@@ -1,6 +1,7 @@
 /** A queue of an earlier release continues after an upgrade, and gets the new commands. */
 import { expect } from "bun:test";
 import { open } from "../../mod.ts";
+import { currentLevel } from "../../services/call/command_levels.ts";
 import { failure } from "../harness/failure.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { RealCluster } from "../harness/real_cluster.ts";
@@ -51,7 +52,7 @@ needsRelease("1c42a026")(
       await worker.stopped;
       await restart([node]);
     }
-    await reachesLevel(cluster.nodes[0]!, 5);
+    await reachesLevel(cluster.nodes[0]!, currentLevel);
     await schedule(30_000);
     await log.work("c", () => {}, { limit: 1 }).stopped;
     expect(await log.consumer("c").info()).toMatchObject({ done: 3, retried: 2, failed: 0 });

@@ -10,6 +10,7 @@ import { until } from "../harness/until.ts";
 import { untilVotingIsRecorded } from "../harness/voting.ts";
 import { peerReleases, reachesLevel, restart, statusAt } from "./kit.ts";
 import { useLevel4 } from "./level_4_calls.ts";
+import { useLevel5 } from "./level_5_calls.ts";
 
 /** Every node lacks a group, so calls are forwarded, gathered and delegated. */
 const groups = [
@@ -96,6 +97,7 @@ for (const { commit, level } of sample(1, peerReleases)) {
       if (level >= 4) {
         await using upgraded = await open(n3.url);
         await Promise.all([useLevel4(first, "a/tenant/"), useLevel4(upgraded, "z/tenant/")]);
+        if (level >= 5) await Promise.all([useLevel5(first, "a/tenant/"), useLevel5(upgraded, "z/tenant/")]);
       }
       for (const node of [n4, n1]) await restart([node]);
       for (const node of cluster.nodes) await reachesLevel(node, currentLevel);

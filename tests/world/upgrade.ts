@@ -1,9 +1,10 @@
 /**
- * An upgrade from command level 3 or 4. The simulator runs one release, so it models the held upgrade: every first disk has the
- * hold, and the nodes use only the commands, peer calls and stored fields of 0.2.0 or 0.3.0 until an operator finishes it.
+ * An upgrade from command level 3, 4 or 5. The simulator runs one release, so it models the held upgrade: every first disk has the
+ * hold, and the nodes use only the commands, peer calls and stored fields of that level until an operator finishes it.
  */
 import type { Millis } from "../../core/ids.ts";
 import { shardingFlags } from "../../edge/cluster/regions/sharding.ts";
+import { clusterIdLevel } from "../../edge/network/link/cluster_gate.ts";
 import { holdMarker } from "../../edge/node/markers.ts";
 import { currentLevel, oldestPeerLevel } from "../../services/call/command_levels.ts";
 import { demand } from "../sim/oracle/violation.ts";
@@ -39,6 +40,11 @@ export class Upgrade {
     );
   }
 
+  /** Whether the features of this level are available. */
+  allows(level: number): boolean {
+    return level <= this.#level || this.isOver;
+  }
+
   begin(): void {
     const { loop } = this.#world;
     if (this.#finishAt !== null) this.#finish(this.#finishAt).catch((error) => loop.fail(error));
@@ -60,7 +66,7 @@ export class Upgrade {
     for (const { id, incarnation } of machines.values()) {
       const level = incarnation?.services?.commandLevel() ?? 0;
       demand(
-        incarnation?.node?.cluster.id === undefined,
+        this.#level >= clusterIdLevel || incarnation?.node?.cluster.id === undefined,
         "upgrade",
         () => `n${id} has a cluster id during the hold`,
       );

@@ -144,7 +144,7 @@ const rows: readonly Row[] = [
     summary: "generate files that run a cluster in Kubernetes",
     flags: [image],
     examples: [
-      "deploy kubernetes --name orders --image registry.example.com/carillon:0.4.0",
+      "deploy kubernetes --name orders --image registry.example.com/carillon:0.5.0",
       "deploy kubernetes --regions us-east-1,us-west-2,eu-west-1 --nodes-per-region 3 --survive region",
     ],
   },

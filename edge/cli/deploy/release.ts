@@ -68,6 +68,7 @@ export function levelOfVersion(text: string): number | null {
     "0.1": 2,
     "0.2": 3,
     "0.3": 4,
+    "0.4": 5,
     [series(version)]: currentLevel,
   };
   return levels[series(text)] ?? null;

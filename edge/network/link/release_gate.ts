@@ -5,7 +5,7 @@
  * - 0.1.x is refused.
  * - 0.2.0 is admitted until the cluster has level 4, but not by a node whose directory is still at level 2. Below level 3,
  *   0.2.0 sends commit votes in a form that this release ignores.
- * - 0.3.0 is admitted until the cluster has level 5.
+ * - 0.3.0 is admitted until the cluster has level 5, and 0.4.0 until it has level 6.
  *
  * Other directories do not prove the cluster's level, and 0.2.0 may pass commands on to a node of 0.1.2. That is safe,
  * because no command above level 2 is proposed until the cluster has recorded a higher one (services/call/upgraded.ts).

@@ -55,7 +55,7 @@ export interface Run {
 export const format = 3;
 const oldFormat = 2;
 /** The same layout, which may end with `clusterId` from format 7 on; see `level`. */
-export const newestFormat = 7;
+export const newestFormat = 8;
 const magic = 0x4b424c43;
 const headBytes = 12;
 

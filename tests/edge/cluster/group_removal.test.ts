@@ -13,7 +13,7 @@ import { until } from "../../harness/until.ts";
 
 const names = ["n1", "n2", "n3"];
 
-async function start(options: ClusterOptions = {}, acceptors = names, level = 5): Promise<Cluster> {
+async function start(options: ClusterOptions = {}, acceptors = names, level?: number): Promise<Cluster> {
   const groups = [{ name: "main", keys: [{}] }, { name: "side", acceptors }];
   const topology = withMeta(parseTopology({ nodes: names.map((name) => ({ name })), groups }));
   const cluster = await Cluster.start(topology, { durability: "sync", ...options });

@@ -6,6 +6,7 @@
 import { expect } from "bun:test";
 import { executableOf, lastRelease } from "../../../bench/compare/builds.ts";
 import { version } from "../../../edge/version.ts";
+import { currentLevel } from "../../../services/call/command_levels.ts";
 import { hasMinio, minioProgram } from "../../edge/backups/minio.ts";
 import { needs } from "../../harness/prerequisite.ts";
 import { builtCommand } from "../../harness/real_cluster.ts";
@@ -73,11 +74,11 @@ needs(`${hostsNeed}, and MinIO`, canHaveHosts && hasMinio)(
     told = await operator.type("cp newer /usr/local/bin/carillon; carillon deploy systemd --force >commands");
     await operator.type(`${rollOut("newer")} --hold`);
     await operator.nextBackup();
-    await expectAll(version, 4);
+    await expectAll(version, currentLevel - 1);
     await operator.type(rollOut("older"));
-    await expectAll(lastRelease.version, 4);
+    await expectAll(lastRelease.version, currentLevel - 1);
     await operator.type(`${rollOut("newer")} --hold; carillon rollout finish`);
-    await expectAll(version, 5);
+    await expectAll(version, currentLevel);
     const upgraded = await pids();
     await expect(operator.type(rollOut("older"))).rejects.toThrow(/nothing was changed/i);
     await operator.type(rollOut("newer"));

@@ -178,9 +178,76 @@ test.each([
   expect(levelOf(number, command(body))).toBe(4);
 });
 
+const timing = [...zeros(14), ...name];
+const dues = [...u16(1), ...zeros(14)];
+const row = (table: number, numbers: number) =>
+  [
+    [1, 0, 0, 0],
+    u16(13 + 7 * numbers),
+    service.queueService,
+    name,
+    name,
+    table,
+    name,
+    numbers,
+    zeros(7 * numbers),
+    name,
+    120,
+  ].flat();
+
+test.each([
+  ["purge through a position", service.kvService, [31, 0, ...zeros(10), ...u16(1), ...range]],
+  ["exempt logs", service.logService, [6, ...log]],
+  ["sweep logs", service.logService, [7, ...log, ...zeros(7)]],
+  ["fence a group", service.catalogService, [10, ...zeros(9)]],
+  ["sweep the catalog", service.catalogService, [11, ...zeros(7), ...name]],
+  ["create a log at its key", service.catalogService, [12, 0, ...u16(1), ...name]],
+  ["trim the counters", service.txnService, zeros(6)],
+  ["finish a job in a transaction", service.txnService, single(25, ...name, ...zeros(14), ...name)],
+  ["enqueue in a transaction", service.txnService, single(26, ...timing, ...content)],
+  ["cancel in a transaction", service.txnService, single(27, ...name)],
+  ["a dead letter before a step of level 4", service.txnService, [
+    ...u16(2),
+    ...step(28, ...content),
+    ...step(17, 0, ...zeros(24)),
+  ]],
+  ["append jobs", service.queueService, [14, ...name, ...timing, 1, ...log, 0, ...u16(1), ...content]],
+  ["cancel a job", service.queueService, [15, ...name, ...name]],
+  ["settle with a reason", service.queueService, [
+    ...[16, ...name, ...name, ...name, ...u16(3)],
+    ...[verdict(1, ...zeros(7)), verdict(2, ...zeros(7), ...key), verdict(5, ...content, ...content)].flat(),
+  ]],
+  ["delay jobs", service.queueService, [17, ...name, ...dues]],
+  ["postpone jobs", service.queueService, [18, ...name, ...name, ...zeros(7), ...dues]],
+  ["trim around waiting jobs", service.queueService, [19, ...name, ...zeros(7), ...row(3, 0)]],
+  ["restore rows", service.queueService, [
+    ...[20, ...name, ...row(1, 2), ...row(2, 16), ...row(3, 0), ...row(4, 1), ...row(5, 0), ...row(6, 5)],
+    ...[row(16, 4), row(17, 0), row(18, 4), row(19, 4), row(20, 3)].flat(),
+  ]],
+  ["seek with waiting jobs", service.queueService, [21, ...name, ...name, 1, ...zeros(7), ...dues]],
+  ["drop kept jobs", service.queueService, [22, ...name, ...zeros(7)]],
+  ["replay", service.queueService, [
+    ...[24, ...name, ...name, ...name, ...zeros(21), ...name],
+    ...[...u16(1), ...zeros(7), 1, 0, 0, 0, 120],
+  ]],
+  ["unschedule", service.queueService, [29, ...name, ...name]],
+  ["copy rows", service.logMoveService, [3, ...zeros(24), ...moving, 5, ...name, ...zeros(4)]],
+  ["copy a draft of rows", service.logMoveService, [3, ...zeros(24), ...moving, 6, ...name, ...zeros(4)]],
+])("%s has level 5", (_, number, body) => {
+  const bodies = [body, [...body, 0], body.slice(0, -1)];
+  expect(bodies.map((one) => levelOf(number, command(one)))).toEqual([5, currentLevel, currentLevel]);
+});
+
+test.each([
+  ["schedule", [28, ...name, ...name, ...name, ...zeros(21), 0, 120]],
+  ["slot", [30, ...name, ...name, ...zeros(70), 0, 120]],
+])("%s, which ends with a value, has level 5", (_, body) => {
+  expect(levelOf(service.queueService, command(body))).toBe(5);
+});
+
 test("an op, a step, a decision, a condition or a service that no release knows has the current level", () => {
   const unknown: [number, number[]][] = [
-    ...[0, 21, 23, 25, 29, 31].map((
+    ...[0, 21, 23, 25, 29, 32].map((
       op,
     ): [number, number[]] => [service.kvService, [op, 0, ...range, ...zeros(12)]]),
     [service.kvService, [20, 0, 3, ...zeros(31)]],
@@ -190,21 +257,24 @@ test("an op, a step, a decision, a condition or a service that no release knows 
     [service.kvService, [9, 5, ...key, 0, 120, ...zeros(7)]],
     [service.kvService, [16, 0, ...range, ...zeros(14)]],
     [service.kvService, [1, 4, ...key, 0, 120]],
-    [service.logService, [6, ...log]],
-    [service.catalogService, [10, ...name]],
+    [service.logService, [8, ...log]],
+    [service.catalogService, [13, ...name]],
     [service.catalogService, [8, 2]],
     [service.catalogService, [9, ...u16(2), 2, ...u16(1), ...name]],
     [service.txnService, [...u16(2), ...step(3), ...step(19)]],
-    [service.txnService, single(25, ...zeros(7), ...content)],
+    [service.txnService, single(29, ...zeros(7), ...content)],
     [service.txnService, single(15, 1, ...zeros(7), ...content, 0)],
     [service.txnService, single(16, 6, 0)],
     [service.txnService, [...u16(1), ...step(4, 3, ...zeros(8), 0)]],
-    [service.queueService, [14, ...name, ...name]],
+    ...[23, 25, 27, 31].map((op): [number, number[]] => [service.queueService, [op, ...name, ...name]]),
+    [service.queueService, [16, ...name, ...name, 0, ...u16(1), ...verdict(6, ...content)]],
+    [service.queueService, [20, ...name, ...row(7, 0)]],
+    [service.queueService, [20, ...name, ...row(16, 5)]],
     [service.queueService, [2, ...name, ...name, 0, ...u16(1), ...verdict(5)]],
     [service.parkingService, [...u16(1), ...zeros(17), 3, ...u16(0)]],
     [service.retentionService, [2, 0, ...zeros(21), ...name]],
     [service.logMoveService, [13, ...zeros(24), ...moving]],
-    [service.logMoveService, [3, ...zeros(24), ...moving, 5, ...name, ...zeros(4)]],
+    [service.logMoveService, [3, ...zeros(24), ...moving, 7, ...name, ...zeros(4)]],
     [9, []],
   ];
   expect(unknown.map(([number, body]) => levelOf(number, command(body)))).toEqual(

@@ -1,6 +1,7 @@
 /** The first command that needs a level records it in the configuration group, which may still be electing its coordinator. */
 import { expect, test } from "bun:test";
 import { CarillonError } from "../../../core/errors.ts";
+import { currentLevel } from "../../../services/call/command_levels.ts";
 import { outageMs } from "../../../services/call/outages.ts";
 import { Upgraded } from "../../../services/call/upgraded.ts";
 
@@ -28,7 +29,7 @@ function start(outage = null as { missing: number[]; forMs: number } | null, mor
     coordinatorOf: () => 0,
     heardNodes: () => [2],
     listen: (listener: (from: number, bytes: Uint8Array) => void) => onNote = listener,
-    tell: () => queueMicrotask(() => onNote(2, Uint8Array.of(17, 5))),
+    tell: () => queueMicrotask(() => onNote(2, Uint8Array.of(17, currentLevel))),
     ...more,
   };
   const timers = new Set<{ at: number; callback: () => void }>();
@@ -62,7 +63,12 @@ test.each([
   expect(call.state).toBe("pending");
   group.isElected = true;
   await advance(600);
-  expect([call.state, ...group.keys.keys()]).toEqual(["done", "commands", "commands/2", "commands/5"]);
+  expect([call.state, ...group.keys.keys()]).toEqual([
+    "done",
+    "commands",
+    "commands/2",
+    `commands/${currentLevel}`,
+  ]);
 });
 
 test("it is refused if the election does not end", async () => {
@@ -131,6 +137,7 @@ test.each([false, true])("the oldest node determines the level (sparse: %p)", as
   expect(await levelWith([3, 0], { isSparse, nodes: 2 })).toBe(3);
   expect(await levelWith([4, 0], { isSparse, nodes: 2 })).toBe(4);
   expect(await levelWith([5, 0], { isSparse, nodes: 2 })).toBe(5);
+  expect(await levelWith([6, 0], { isSparse, nodes: 2 })).toBe(6);
 });
 
 test.each([false, true])(

@@ -9,7 +9,8 @@ const heartbeats = {
   "0.1.2": { kind: "heartbeat", mode: "neighbour" },
   "0.2.0": { kind: "heartbeat", mode: "neighbour", level: 3 },
   "0.3.0": { kind: "heartbeat", mode: "neighbour", level: 4 },
-  current: { kind: "heartbeat", mode: "neighbour", level: 5 },
+  "0.4.0": { kind: "heartbeat", mode: "neighbour", level: 5 },
+  current: { kind: "heartbeat", mode: "neighbour", level: 6 },
 };
 const kinds = ["heartbeat", "submit", "accept", "entries", "piece"];
 
@@ -105,6 +106,13 @@ test.each([0, 2, 3, 4])("0.3.0 is admitted until the cluster has level 5 (direct
   expect([hears(2, "0.3.0"), sends(2), marks.includes(5)]).toEqual([true, kinds, false]);
   gate.raise(5);
   expect([hears(2, "0.3.0"), sends(2), marks.at(-1)]).toEqual([false, [], 5]);
+});
+
+test("0.4.0 is admitted until the cluster has level 6", () => {
+  const { gate, hears, sends, marks } = start(5);
+  expect([hears(2, "0.4.0"), sends(2), marks]).toEqual([true, kinds, []]);
+  gate.raise(6);
+  expect([hears(2, "0.4.0"), sends(2), marks]).toEqual([false, [], [6]]);
 });
 
 test("a node that restarts at level 4 refuses 0.2.0 from its first heartbeat", () => {

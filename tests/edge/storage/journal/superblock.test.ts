@@ -162,7 +162,7 @@ test("a directory of format 1 is migrated, also across a crash", async () => {
   const newerSum = runtime.crc32(new TextEncoder().encode(other)).toString(16).padStart(8, "0");
   await newer.replace("identity", new TextEncoder().encode(`${other}\n${newerSum}\n`));
   await expect(open(newer)).rejects.toThrow(
-    'Cannot use "/test": its format is 9, and this version reads formats 1 to 7',
+    'Cannot use "/test": its format is 9, and this version reads formats 1 to 8',
   );
 });
 
@@ -179,9 +179,9 @@ function inFormat(disk: FaultyDisk, format: number): void {
 
 test("a superblock of a newer format is refused as such", async () => {
   const disk = await made();
-  inFormat(disk, 8);
+  inFormat(disk, 9);
   await expect(open(disk)).rejects.toThrow(
-    'Cannot use "/test": its format is 8, and this version reads formats 1 to 7',
+    'Cannot use "/test": its format is 9, and this version reads formats 1 to 8',
   );
 });
 
@@ -250,7 +250,7 @@ test("the empty directory of a replicated node stays rejoining until the rejoin 
   await third.journal.close();
 });
 
-test.each([[5, 3], [6, 4], [7, 5]])(
+test.each([[5, 3], [6, 4], [7, 5], [8, 6]])(
   "a stored superblock of format %d has command level %d",
   async (format, level) => {
     const sector = await Bun.file(join(import.meta.dir, `../../../data/superblock_${format}.bin`)).bytes();
