@@ -330,7 +330,7 @@ const cluster: readonly Finding[] = [{
   evidence: { kind: "code", file: "edge/client/erasure.ts", quote: '"node-timeout"' },
 }, {
   name: "recover-misleads",
-  summary: "If the status request after a give-up fails, the error does not say that the give-up was applied. `recover` also prints `--lose` for a group that never began. Found by reading.",
+  summary: "If the status request after a give-up fails, the error does not say that the give-up was applied. `recover` also prints `--lose` for a group that never began. A refused retry of `finishRecovery` can say that nothing was changed, although the first call applied. Found by reading.",
   harm: "usability",
   evidence: { kind: "code", file: "edge/cli/cluster/recover.ts", quote: "async function checkGivenUp(" },
 }, {
@@ -338,6 +338,16 @@ const cluster: readonly Finding[] = [{
   summary: "A restore refuses a staging clone that has production's cluster and node names, since it takes that for a loss.",
   harm: "usability",
   evidence: { kind: "code", file: "edge/cli/backup/restore.ts", quote: "hasIdentityOf(target, head);" },
+}, {
+  name: "partial-backup-shows-empty-log",
+  summary: "A partial backup shows a log of a missing group as empty instead of missing, if it is deleted and created in another group meanwhile. Found by reading.",
+  harm: "wrong answer",
+  evidence: { kind: "code", file: "services/backup/logs.ts", quote: "!byGroup.has(known.group);" },
+}, {
+  name: "expired-token-ends-stream",
+  summary: "A stream ends if the token function returns the expired token once more. Found by reading.",
+  harm: "usability",
+  evidence: { kind: "code", file: "edge/client/token.ts", quote: "if (token === refused) throw error;" },
 }, {
   name: "revert-omits-warning",
   summary: "`kv revert` omits its warning that the range was empty if the read for that fails. Found by reading.",
