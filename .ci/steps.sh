@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# What .ci/run and .ci/release are made of. Their last line is "N passed, N failed" over all steps, and the exit code
-# matches it.
+# Runs and judges the steps of .ci/run and of the release command. The last line is "N passed, N failed" over all
+# steps, and the exit code matches it.
 set -uo pipefail
 
 # A test whose prerequisite is missing fails instead of being skipped.
@@ -10,24 +10,45 @@ PATH=$PWD/node_modules/.bin:$PATH
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
+# `timeout` gives each command its own process group, which Ctrl-C does not reach.
+trap 'touch "$work/stopped"; cat "$work"/*.pid 2>/dev/null | xargs -r kill 2>/dev/null; wait; exit 130' HUP INT TERM
 
 say() { printf '\n=== %s (at %d s)\n' "$*" "$SECONDS"; }
 
 # tally <passed> <failed>: kept in a file, because checks may run in the background.
 tally() { echo "$1 $2" >>"$work/tally"; }
 
-# Prints the slowest files, repeats the failures, and exits.
+# Prints the slowest files and the duration of each part, repeats the failures, and exits.
 finish() {
   if [ -s "$work/slow" ]; then
     say "the slowest files"
     sort -rn "$work/slow" | head -n 25
   fi
+  if [ -s "$work/parts" ]; then
+    say "the parts"
+    cat "$work/parts"
+  fi
   if [ -s "$work/failed" ]; then
     say "failures"
     tail -n 150 "$work/failed"
   fi
+  [ ! -s "$work/repeat" ] || printf '\nTo repeat what has failed: .ci/run %s\n' "$(xargs <"$work/repeat")"
   awk '{ passed += $1; failed += $2 } END { printf "\n%d passed, %d failed\n", passed, failed; exit failed > 0 }' "$work/tally"
   exit
+}
+
+# limited <output file> <seconds> <command…>
+limited() {
+  local out=$1 limit=$2 code
+  shift 2
+  [ ! -e "$work/stopped" ] || exit 130
+  # In the background, because only `wait` lets a trap run before the command has ended.
+  { (echo "$BASHPID" >"$out.pid" && exec timeout -k 30 "$limit" "$@") 2>&1 | tee "$out"; } &
+  wait $!
+  code=$?
+  rm -f "$out.pid"
+  [ "$code" -ne 124 ] || echo "(fail) stopped at its limit of $limit s" | tee -a "$out"
+  return "$code"
 }
 
 # step <name> <seconds> <command…>: passes or fails as a whole.
@@ -36,8 +57,8 @@ step() {
   shift 2
   say "$name"
   out=$(mktemp -p "$work")
-  timeout -k 30 "$limit" "$@" 2>&1 | tee "$out"
-  code=${PIPESTATUS[0]}
+  limited "$out" "$limit" "$@"
+  code=$?
   if [ "$code" -eq 0 ]; then
     tally 1 0
   else
@@ -56,8 +77,8 @@ suite() {
   shift 2
   say "$name"
   out=$(mktemp -p "$work")
-  timeout -k 30 "$limit" "$@" 2>&1 | tee "$out"
-  code=${PIPESTATUS[0]}
+  limited "$out" "$limit" "$@"
+  code=$?
   good=$(grep -aoE '^ *[0-9]+ pass(ed, [0-9]+ failed)?$' "$out" | tail -n 1 | grep -oE '[0-9]+' | head -n 1)
   bad=$(grep -aoE '^ *[0-9]+ fail$|^[0-9]+ passed, [0-9]+ failed$' "$out" | tail -n 1 | grep -oE '[0-9]+' | tail -n 1)
   if [ -z "$good" ] || [ -z "$bad" ]; then
@@ -76,9 +97,10 @@ suite() {
     { echo "--- $name"; grep -aE -B 25 '^\(fail\)' "$out" || tail -n 40 "$out"; } >>"$work/failed"
   fi
   tally "$good" "$bad"
+  [ "$bad" -eq 0 ]
 }
 
-# in_background <step or suite…>: its output is held back until `join_background`.
+# in_background <command…>: its output is held back until `join_background`.
 background=()
 in_background() {
   background+=("$(mktemp -p "$work")")
@@ -87,6 +109,6 @@ in_background() {
 
 join_background() {
   wait
-  cat "${background[@]}"
+  cat /dev/null "${background[@]}"
   background=()
 }

@@ -11,10 +11,14 @@ export interface Suite {
   readonly loading?: "shared" | "compiled";
   /** Tests that name no program start the binary instead of the source. */
   readonly usesBinary?: boolean;
+  /** It leaves out the tests that are marked with tests/harness/slow.ts. */
+  readonly omitsSlow?: boolean;
 }
 
 export const suites: Readonly<Record<string, Suite>> = {
-  "short": { ending: "test.ts", workers: 2, loading: "shared" },
+  "short": { ending: "test.ts", workers: 2, loading: "shared", omitsSlow: true },
+  // Whole files, because a test may build on those before it.
+  "slow": { ending: "test.ts", containing: '/slow.ts";\n', workers: 2, loading: "shared" },
   "binary": { ending: "test.ts", containing: "\nonVirtualTimeUnlessBinary(", workers: 2, usesBinary: true },
   "long": { ending: "long.test.ts", workers: 3, loading: "compiled", usesBinary: true },
   "serial.long": { ending: "serial.long.test.ts", workers: 1 },

@@ -1,8 +1,8 @@
-/** `bun tools/test.ts SUITE [flags of bun test]` runs one of the suites, and prints its slowest files. */
+/** `bun tools/test.ts SUITE [FILE or FOLDER…] [flags of bun test]` runs one of the suites, and prints its slowest files. */
 import { spawnSync } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join, resolve } from "node:path";
+import { join, resolve, sep } from "node:path";
 import { commandArguments, exit } from "../edge/runtime/system.ts";
 import { isAheadOfTime } from "./compiler.ts";
 import { isIn, type Suite, suites } from "./suites.ts";
@@ -20,10 +20,13 @@ const slowSeconds: Readonly<Record<string, number>> = {
   "tests/gathering/real_time.test.ts": 15,
 };
 
-const [name = "", ...givenFlags] = commandArguments();
+const [name = "", ...given] = commandArguments();
+const flagsAt = [...given, "-"].findIndex((word) => word.startsWith("-"));
+const [places, givenFlags] = [given.slice(0, flagsAt), given.slice(flagsAt)];
 const suite = suites[name] ?? refuse(`the suites are ${Object.keys(suites).join(", ")}`);
-const paths = [...new Bun.Glob("tests/**/*.test.ts").scanSync()].map((path) => path.replaceAll("\\", "/"))
+const all = [...new Bun.Glob("tests/**/*.test.ts").scanSync()].map((path) => path.replaceAll("\\", "/"))
   .filter((path) => isIn(suite, path, readFileSync(path, "utf8"))).sort();
+const paths = places.length === 0 ? all : [...new Set(places.flatMap(filesAt))];
 if (paths.length === 0) refuse("it has no files");
 
 const folder = mkdtempSync(join(tmpdir(), "carillon-suite-"));
@@ -40,6 +43,13 @@ printSlowest(JSON.parse(readFileSync(timings, "utf8")).files);
 rmSync(folder, { recursive: true });
 exit(status ?? 1);
 
+function filesAt(place: string): string[] {
+  const found = all.filter((path) => `${resolve(path)}${sep}`.startsWith(`${resolve(place)}${sep}`));
+  return found.length > 0
+    ? found
+    : refuse(`it has no file at "${place}". A file's name decides its suite: see tools/suites.ts`);
+}
+
 function flagsOf({ workers, loading }: Suite): string[] {
   return [
     "--timeout=60000",
@@ -54,12 +64,13 @@ function flagsOf({ workers, loading }: Suite): string[] {
   ];
 }
 
-function environmentOf({ loading, usesBinary }: Suite): NodeJS.ProcessEnv {
+function environmentOf({ loading, usesBinary, omitsSlow }: Suite): NodeJS.ProcessEnv {
   return {
     // Short tests end before the last tier of the JIT compiler has repaid its CPU time.
     ...loading === "shared" && { BUN_JSC_useFTLJIT: "0" },
     ...usesBinary && { TEST_BINARY: resolve("dist/carillon") },
     ...process.env,
+    TEST_OMIT_SLOW: omitsSlow ? "1" : "",
   };
 }
 

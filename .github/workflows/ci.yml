@@ -1,4 +1,4 @@
-# Runs .ci/run. This workflow has not run on GitHub yet: see "The workflows" in CONTRIBUTING.md.
+# Runs the parts of .ci/run in three jobs. This workflow has not run on GitHub yet: see "The workflows" in CONTRIBUTING.md.
 name: CI
 
 on:
@@ -17,7 +17,15 @@ concurrency:
 jobs:
   run:
     runs-on: ubuntu-24.04
-    timeout-minutes: 150
+    timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        # tests/tidy/commands.test.ts checks that each part is here once.
+        parts:
+          - check short slow planted
+          - long
+          - serial deno node binary gate
     container:
       # .ci/install.sh needs root, and Debian's packages.
       image: node:20-bookworm
@@ -40,4 +48,4 @@ jobs:
       - run: chown -R root:root .
       - run: npm install --global npm@11
       # With this variable, Bun adds annotations to the output that the scripts read.
-      - run: env -u GITHUB_ACTIONS .ci/run
+      - run: env -u GITHUB_ACTIONS .ci/run ${{ matrix.parts }}

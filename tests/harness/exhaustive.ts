@@ -1,6 +1,6 @@
 /**
  * `npm test` and the long tests run a sample of costly seeds, sizes and variants. With TEST_EXHAUSTIVE=1 a file runs all of them, which
- * exhaustive.serial.release.test.ts does for every test file that imports this one.
+ * the release command does for every test file that imports this one.
  */
 import { test } from "bun:test";
 import type { Test } from "./prerequisite.ts";

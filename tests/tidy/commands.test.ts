@@ -1,9 +1,13 @@
-/** .ci/run and .ci/release, with stand-ins for the programs that they start: they run every test, and hide no failure. */
+/** .ci/run, with stand-ins for the programs that it starts: it runs every test, and hides no failure. */
 import { describe, expect, test } from "bun:test";
 import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { suites } from "../../tools/suites.ts";
+import { slow } from "../harness/slow.ts";
+import { until } from "../harness/until.ts";
+import { Checkout } from "../release/command/inputs.ts";
+import { stepsOf } from "../release/command/steps.ts";
 
 const root = join(import.meta.dir, "../..");
 const read = (path: string): string => readFileSync(join(root, path), "utf8");
@@ -15,7 +19,7 @@ interface Run {
 }
 
 /** Every command reports two passed tests, unless `instead` has shell code for it. */
-function run(script: "run" | "release", instead: Readonly<Record<string, string>> = {}): Run {
+function run(parts: readonly string[], instead: Readonly<Record<string, string>> = {}): Run {
   const folder = mkdtempSync(join(tmpdir(), "carillon-ci-"));
   try {
     cpSync(join(root, ".ci"), join(folder, ".ci"), { recursive: true });
@@ -32,19 +36,21 @@ function run(script: "run" | "release", instead: Readonly<Record<string, string>
     for (const path of [".ci/install.sh", ...programs]) {
       writeFileSync(join(folder, path), standIn, { mode: 0o755 });
     }
-    const { exitCode, stdout } = Bun.spawnSync(["bash", join(folder, ".ci", script)]);
-    const commands = readFileSync(join(folder, "commands"), "utf8").trimEnd().split("\n");
-    return { code: exitCode, output: stdout.toString(), commands };
+    for (const path of ["commands", "node_modules/.package-lock.json"]) writeFileSync(join(folder, path), "");
+    const { exitCode, stdout, stderr } = Bun.spawnSync(["bash", join(folder, ".ci/run"), ...parts]);
+    const commands = readFileSync(join(folder, "commands"), "utf8").split("\n")
+      .filter((line) => !/^$|^(node --version|git rev-parse|bun --print)/.test(line));
+    return { code: exitCode, output: `${stdout}${stderr}`, commands };
   } finally {
     rmSync(folder, { recursive: true });
   }
 }
 
 describe.if(process.platform === "linux")("CI", () => {
-  test("and the release command run every suite, and every test program that the manual cites", () => {
+  slow("and the release command run every suite, and every test program that the manual cites", () => {
     const { scripts } = JSON.parse(read("package.json"));
-    expect(scripts["test:release"]).toBe("bash .ci/release");
-    const commands = [...run("run").commands, ...run("release").commands]
+    const ofRelease = stepsOf(new Checkout(root)).map(({ command }) => command.join(" "));
+    const commands = [...run([]).commands, ...ofRelease]
       .map((command) => command === "npm test" ? scripts.test : command);
     const cited = read("docs/reference/guarantees.md").match(
       /(?<=`)(bun tests\/(chaos|wire|fuzz)\/|npm run wire)[^`]*/g,
@@ -59,23 +65,24 @@ describe.if(process.platform === "linux")("CI", () => {
     );
   });
 
-  test("ends with the slowest files and the sum of all counts", () => {
-    const { code, output } = run("run", {
+  test("ends with the slowest files, the duration of each part, and the sum of all counts", () => {
+    const { code, output } = run([], {
       "npm test": `printf ' 100 pass\n 0 fail\n(slow)    9.0 s  seed %s\n' "$TEST_SEED"`,
       "bun tools/test.ts long": "printf ' 1000 pass\n 0 fail\n(slow)   10.0 s  long\n'",
     });
-    expect(output).toEndWith("  10.0 s  long\n   9.0 s  seed 7\n\n1116 passed, 0 failed\n");
+    expect(output).toContain("  10.0 s  long\n   9.0 s  seed 7\n\n=== the parts");
+    expect(output).toMatch(/\d s {2}gate\n\n1118 passed, 0 failed\n$/);
     expect(code).toBe(0);
   });
 
   test.each(["npm ci", "npm run check", "npm run build"])("stops if %s fails", (command) => {
-    const { code, output, commands } = run("run", { [command]: "exit 1" });
+    const { code, output, commands } = run([], { [command]: "exit 1" });
     expect([code, commands.at(-1)]).toEqual([1, command]);
     expect(output).toEndWith(" passed, 1 failed\n");
   });
 
   test("counts every kind of failure, and goes on", () => {
-    const { code, output } = run("run", {
+    const { code, output } = run([], {
       "npm run gate": "echo '5 passed, 10 failed'",
       "bun --print": "exit 1",
       "npm test": "printf ' 3 pass\n 0 fail\n'; exit 1",
@@ -86,15 +93,48 @@ describe.if(process.platform === "linux")("CI", () => {
     });
     expect(output).toEndWith(" passed, 115 failed\n");
     expect(output.split("=== failures")[1]).toContain("(fail) a name");
+    expect(/To repeat what has failed: .ci\/run (.*)/.exec(output)![1]!.split(" ").sort())
+      .toEqual(["binary", "deno", "gate", "long", "serial", "short"]);
     expect(code).toBe(1);
   });
 
-  test.each(["planted", "wire -- fuzz", "search", "findings"])(
-    "fails a release if `npm run %s` fails",
-    (script) => {
-      const { code, output } = run("release", { [`npm run ${script}`]: "sleep 0.3; exit 1" });
-      expect(output).toEndWith(" passed, 1 failed\n");
-      expect(code).toBe(1);
-    },
-  );
+  test("runs a part by its name, after only what it needs", () => {
+    expect(run(["gate", "short"]).commands).toEqual(["npm test", "npm run gate"]);
+    expect(run(["serial"]).commands).toEqual([
+      "install.sh ",
+      "npm run build",
+      "bun tools/test.ts serial.long",
+    ]);
+  });
+
+  test.each(["lon", "", "long,gate", "--long"])("refuses the part %j before it runs any", (name) => {
+    expect(run(["check", name])).toEqual({
+      code: 2,
+      output: expect.stringContaining("no such part"),
+      commands: [],
+    });
+  });
+
+  slow("runs every check in exactly one of the workflow's three jobs", () => {
+    const { jobs } = Bun.YAML.parse(read(".github/workflows/ci.yml")) as {
+      jobs: { run: { strategy: { matrix: { parts: string[] } } } };
+    };
+    const checksOf = (parts: string[]) =>
+      run(parts).commands.filter((command) => !/^(npm ci|npm run build|install\.sh )$/.test(command));
+    const ofJobs = jobs.run.strategy.matrix.parts.map((parts) => checksOf(parts.split(" ")));
+    expect(ofJobs).toHaveLength(3);
+    expect(ofJobs.flat().sort()).toEqual(checksOf([]).sort());
+  });
+
+  test("stops its step at a signal, and begins no other", async () => {
+    const script = `. .ci/steps.sh; step one 600 sh -c 'echo "pid $$."; exec sleep 600'; step two 600 true`;
+    await using shell = Bun.spawn(["bash", "-c", script], { cwd: root });
+    let output = "";
+    const reading = Array.fromAsync(shell.stdout, (chunk) => output += Buffer.from(chunk));
+    const [, pid] = await until("the step has begun", () => /pid (\d+)\./.exec(output));
+    shell.kill();
+    await reading;
+    expect([await shell.exited, output.includes("=== two")]).toEqual([130, false]);
+    expect(() => process.kill(Number(pid), 0)).toThrow("ESRCH");
+  });
 });

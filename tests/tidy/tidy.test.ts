@@ -19,7 +19,7 @@ describe("tidy", () => {
   }
 
   test("some command runs every file in tests/", () => {
-    const files = ["package.json", ".ci/run", ".ci/release", "tools/test.ts"];
+    const files = ["package.json", ".ci/run", "tests/release/command/steps.ts", "tools/test.ts"];
     expect(neverRun(tree, files.map((path) => readFileSync(`${root}/${path}`, "utf8")).join())).toEqual([]);
     expect(neverRun(tree, "")).toContain("tests/chaos/flips.ts");
   });

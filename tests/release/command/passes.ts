@@ -1,0 +1,46 @@
+/** The record of the release command: one small file for each step and hash of inputs with which it has passed. */
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+
+export interface Pass {
+  readonly seconds: number;
+  /** ISO 8601. */
+  readonly at: string;
+}
+
+export class Passes {
+  readonly #folder: string;
+
+  constructor(root: string) {
+    this.#folder = join(root, ".checks/release");
+  }
+
+  /** Null also for a damaged record, so that its step runs again. */
+  get(step: string, hash: string): Pass | null {
+    try {
+      const { seconds, at } = JSON.parse(readFileSync(join(this.#folder, step, hash), "utf8"));
+      return typeof seconds === "number" && typeof at === "string" ? { seconds, at } : null;
+    } catch {
+      return null;
+    }
+  }
+
+  /** The step's newest pass, with any inputs. */
+  latest(step: string): Pass | null {
+    const folder = join(this.#folder, step);
+    const passes = existsSync(folder)
+      ? readdirSync(folder).flatMap((hash) => this.get(step, hash) ?? [])
+      : [];
+    return passes.sort((a, b) => b.at.localeCompare(a.at))[0] ?? null;
+  }
+
+  add(step: string, hash: string, seconds: number): void {
+    const pass: Pass = { seconds, at: new Date().toISOString() };
+    mkdirSync(join(this.#folder, step), { recursive: true });
+    writeFileSync(join(this.#folder, step, hash), `${JSON.stringify(pass)}\n`);
+  }
+
+  remove(step: string, hash: string): void {
+    rmSync(join(this.#folder, step, hash), { force: true });
+  }
+}
