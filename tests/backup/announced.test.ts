@@ -7,6 +7,7 @@ import { positionAt } from "../../services/kv/as_of.ts";
 import type { Cluster } from "../harness/cluster.ts";
 import { failure } from "../harness/failure.ts";
 import { startRegional } from "../harness/regional_cluster.ts";
+import { slow } from "../harness/slow.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
 
 onVirtualTime();
@@ -24,7 +25,7 @@ async function run(cluster: Cluster, command: string): Promise<string> {
   return stderr;
 }
 
-test("an early write in a standby does not make the other cluster's past look empty", async () => {
+slow.test("an early write in a standby does not make the other cluster's past look empty", async () => {
   await using standby = await start();
   await using source = await start();
   const { kv } = standby.node(1);
@@ -62,7 +63,7 @@ test("a restore warns if versions go back", async () => {
   expect(await run(target, "backup restore ahead")).toContain("fencing tokens go back");
 });
 
-test("a group that is down does not delay the restore of another", async () => {
+slow.test("a group that is down does not delay the restore of another", async () => {
   await using cluster = await startRegional({});
   await cluster.node("eu1").kv.put("eu/plan", "pro");
   await run(cluster, "backup save regions");

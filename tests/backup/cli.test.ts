@@ -10,6 +10,7 @@ import { ResponseCheck } from "../edge/protocols/http/described.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { isExhaustive, sample } from "../harness/exhaustive.ts";
 import { type Ended, fromSource, runProgram } from "../harness/program.ts";
+import { slow } from "../harness/slow.ts";
 import { until } from "../harness/until.ts";
 import { inRealTime, onVirtualTimeUnlessBinary } from "../harness/virtual_time.ts";
 
@@ -109,7 +110,7 @@ async function fill({ cluster }: Served): Promise<void> {
   await log("a").consumer("newcomer").seek("tail-0");
 }
 
-test("a backup is restored into a cluster of another shape, also after an interruption", async () => {
+slow.test("a backup is restored into a cluster of another shape, also after an interruption", async () => {
   await using source = await serve(threeGroups);
   await fill(source);
   const before = await contentOf(source);
@@ -188,7 +189,7 @@ test("a backup is restored into a cluster of another shape, also after an interr
   expect(await contentOf(target)).toEqual(before);
 }, 60_000);
 
-test(
+slow.test(
   "an interrupted restore suggests repeating it with the same flags",
   inRealTime(async () => {
     await using served = await serve({ nodes: [{ name: "n1" }] });
@@ -232,7 +233,7 @@ test("a damaged file changes nothing, and a failed backup leaves the old one", a
   expect((await readdir(directory)).filter((name) => name.endsWith(".part"))).toEqual([]);
 });
 
-test("what ls and read print with --ndjson is imported, as people save it", async () => {
+slow.test("what ls and read print with --ndjson is imported, as people save it", async () => {
   await using source = await serve(threeGroups);
   await fill(source);
   const keys = (await source.carillon(["kv", "ls", "--ndjson"])).stdout;
@@ -294,7 +295,7 @@ test("a bad line is named, and what was written before it", async () => {
   ]);
 });
 
-test("what is saved while others write is a consistent snapshot after the restore", async () => {
+slow.test("what is saved while others write is a consistent snapshot after the restore", async () => {
   await using source = await serve(threeGroups);
   const { cluster } = source;
   await cluster.at(1).log("a").create({ group: "eu" });
@@ -343,7 +344,7 @@ test("what is saved while others write is a consistent snapshot after the restor
   }
 });
 
-test(
+slow.test(
   "a symbolic link is preserved, a pipe stays a pipe, and a directory is refused",
   inRealTime(async () => {
     await using served = await serve({ nodes: [{ name: "n1" }] });

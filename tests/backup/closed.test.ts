@@ -17,6 +17,7 @@ import { hasCatalog } from "../harness/catalog.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { reaching } from "../harness/marks.ts";
 import { freePorts } from "../harness/ports.ts";
+import { slow } from "../harness/slow.ts";
 import { until } from "../harness/until.ts";
 
 const token = "the-root-token-of-this-test";
@@ -125,7 +126,7 @@ function etcd(cluster: Cluster, path: string, body: object): Promise<Response> {
   return fetch(`${cluster.node("iad").etcdUrl}/v3/${path}`, request);
 }
 
-test(
+slow.test(
   "applications wait for a region that is given up, while the others serve",
   reaching(["restore: an application is refused", "restore: a lost log is replaced"], async () => {
     using file = backupFile();
@@ -182,7 +183,7 @@ test(
   }),
 );
 
-test("a cluster that is bootstrapped for a restore is closed until it opens once", async () => {
+slow.test("a cluster that is bootstrapped for a restore is closed until it opens once", async () => {
   using file = backupFile();
   let stored: string;
   {
@@ -221,7 +222,7 @@ test("a cluster that is bootstrapped for a restore is closed until it opens once
   expect(await app.admin.whoami()).toMatchObject({ name: "app" });
 });
 
-test("the setting also closes Deno KV and invited nodes, and costs no history if nothing is restored", async () => {
+slow.test("the setting also closes Deno KV and invited nodes, and costs no history if nothing is restored", async () => {
   using data = backupFile();
   await using cluster = await start("monday");
   const { kv } = cluster.at("sin").forRestore;
@@ -265,7 +266,7 @@ test("a replica refuses the calls of a node that has not heard of the closing", 
   expect(await iad.kv.get("sin/saved", { at: version })).not.toBeNull();
 });
 
-test(
+slow.test(
   "a local read waits if the opening overtakes the restored data",
   reaching(["restore: a read waits for the restored data"], async () => {
     await using cluster = await start();
@@ -280,7 +281,7 @@ test(
   }),
 );
 
-test(
+slow.test(
   "a closed group stays closed if it is lost again, or its opening is interrupted",
   reaching(["restore: about to open"], async () => {
     await using cluster = await start();

@@ -1,7 +1,8 @@
 /** A backup is a consistent snapshot, even while others write to several groups. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { readBackup, writeBackup } from "../../edge/backups/file/content.ts";
 import { startNodes, type TestNode } from "../edge/protocols/http/nodes.ts";
+import { slow } from "../harness/slow.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
 import { laggingServices } from "./lagging.ts";
 
@@ -40,7 +41,7 @@ const writers = 6;
 const forMs = 2_000;
 
 for (const [what, groups] of [["independent groups", apart], ["one group spans them", spanned]] as const) {
-  test(`what was written later is never there without what was written before: ${what}`, async () => {
+  slow.test(`what was written later is never there without what was written before: ${what}`, async () => {
     await using cluster = await startNodes({
       nodes: [{ name: "n1" }, { name: "n2" }, { name: "n3" }],
       groups,

@@ -1,11 +1,12 @@
 /** A backup that runs out of time tells an election from a lost quorum. */
 import { expect, test } from "bun:test";
 import { startRegional } from "../harness/regional_cluster.ts";
+import { slow } from "../harness/slow.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
 
 onVirtualTime();
 
-test.each([[1, "timeout"], [2, "no-quorum"]])(
+slow.test.each([[1, "timeout"], [2, "no-quorum"]])(
   "just after %d of three nodes have failed, it is %s",
   async (failed, code) => {
     await using cluster = await startRegional({ regions: { eu: 3 }, delayMs: () => 100 });

@@ -8,6 +8,7 @@ import { counterKey } from "../../services/machines/kv/etcd_layout.ts";
 import { binaryBytes, binaryString } from "../../services/memory/bytes.ts";
 import type { Cluster } from "../harness/cluster.ts";
 import { startRegional } from "../harness/regional_cluster.ts";
+import { slow } from "../harness/slow.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
 
 onVirtualTime();
@@ -59,7 +60,7 @@ beforeAll(async () => {
 
 afterAll(() => rm(directory, { recursive: true }));
 
-test.each([
+slow.test.each([
   "backup restore backup",
   "backup restore backup --prefix etcd/keys/",
   "backup restore backup --group ap --existing keep",
@@ -94,7 +95,7 @@ test("leases are restored after their keys", () => {
   expect([...order.release(true)].flat().map(({ key }) => binaryString(key))).toEqual(keys.toReversed());
 });
 
-test.each(["keep", "replace"])(
+slow.test.each(["keep", "replace"])(
   "a restore leaves each lock with its holder (--existing %s)",
   async (existing) => {
     await using cluster = await start();

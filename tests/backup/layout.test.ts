@@ -15,6 +15,7 @@ import { Cluster } from "../harness/cluster.ts";
 import { failure } from "../harness/failure.ts";
 import type { Ended } from "../harness/program.ts";
 import { settled } from "../harness/regional_cluster.ts";
+import { slow } from "../harness/slow.ts";
 import { stallMovesAt } from "../harness/stalled_moves.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
 
@@ -120,7 +121,7 @@ beforeAll(async () => {
 });
 afterAll(() => rm(directory, { recursive: true, force: true }));
 
-test("a cluster that starts from its first files is as before, and no value touches another region", async () => {
+slow.test("a cluster that starts from its first files is as before, and no value touches another region", async () => {
   await using target = await start(three, regions);
   const empty = await stateOf(target);
   const planned = await must(target, "backup restore all --dry-run");
@@ -148,7 +149,7 @@ test("a cluster that starts from its first files is as before, and no value touc
   ]);
 });
 
-test("parts restore nodes of other names, which have no regions yet, and a missing part is named", async () => {
+slow.test("parts restore nodes of other names, which have no regions yet, and a missing part is named", async () => {
   await using target = await start(three, { groups: [{ name: "fra", keys: [{}] }] }, "new-");
   const refused = await run(target, "backup restore fra iad");
   expect([refused.code, refused.stderr.split("\n")[0]]).toEqual([
@@ -161,7 +162,7 @@ test("parts restore nodes of other names, which have no regions yet, and a missi
   expect(holders(target)).toEqual(["new-sin-1"]);
 });
 
-test("without its region, data is named before it is written elsewhere, and --layout exact refuses", async () => {
+slow.test("without its region, data is named before it is written elsewhere, and --layout exact refuses", async () => {
   await using target = await start({ fra: 1, iad: 1 }, { regions: regions.regions.slice(0, 2) });
   const empty = await stateOf(target);
   const refused = await run(target, "backup restore all --layout exact");
@@ -187,7 +188,7 @@ test("without its region, data is named before it is written elsewhere, and --la
   expect((await target.node(1).log("audit").info()).next).toBe(1);
 });
 
-test("a restore counts the changes that it does not list", async () => {
+slow.test("a restore counts the changes that it does not list", async () => {
   const prefixes = Array.from({ length: 102 }, (_, at) => `t/${at}/`);
   const two = { fra: 1, sin: 1 };
   {
@@ -202,14 +203,14 @@ test("a restore counts the changes that it does not list", async () => {
   expect(lines.at(-1)).toBe("layout: made 3 more changes");
 });
 
-test("a pipe restores the layout too", async () => {
+slow.test("a pipe restores the layout too", async () => {
   await using target = await start(three, regions);
   expect((await run(target, "backup restore -", readFileSync(join(directory, "all")))).code).toBe(0);
   expect(await stateOf(target)).toEqual(saved);
   expect(holders(target)).toEqual(["sin-1"]);
 });
 
-test("--prefix brings one tenant back into a cluster that is in use, and nothing else", async () => {
+slow.test("--prefix brings one tenant back into a cluster that is in use, and nothing else", async () => {
   await using target = await start(three, regions);
   const [{ kv, log }, { admin }] = [target.at(1), target.node(1)];
   await kv.put("tenant/43/a", "newer");
@@ -235,7 +236,7 @@ test("--prefix brings one tenant back into a cluster that is in use, and nothing
   ]);
 });
 
-test("a prefix that the backup lacks is refused, and changes no layout", async () => {
+slow.test("a prefix that the backup lacks is refused, and changes no layout", async () => {
   await using target = await start(three, regions);
   const before = await stateOf(target);
   for (const [prefix, hint] of [["tenant/42/b", ""], ["tenant/42/*", ' (a prefix takes no "*")']]) {
@@ -259,7 +260,7 @@ test("the suggested restore goes to the cluster that --url has named", async () 
   );
 });
 
-test.each(["", " --existing keep"])(
+slow.test.each(["", " --existing keep"])(
   "after an early write, restore%s prints a command that brings all back",
   async (flags) => {
     await using target = await start(three, regions);
@@ -273,7 +274,7 @@ test.each(["", " --existing keep"])(
   },
 );
 
-test("the cluster that made the backup keeps a later move", async () => {
+slow.test("the cluster that made the backup keeps a later move", async () => {
   await using cluster = await start(three, regions);
   await cluster.at(1).kv.put("tenant/42/a", "1");
   await must(cluster, "backup save own");
@@ -288,7 +289,7 @@ test("the cluster that made the backup keeps a later move", async () => {
   await must(cluster, "backup restore own --existing replace");
 });
 
-test("joined parts restore a closed cluster from a pipe, which opens only after the repetition", async () => {
+slow.test("joined parts restore a closed cluster from a pipe, which opens only after the repetition", async () => {
   await using target = await start(three, regions);
   await must(target, "backup close monday");
   const parts = Object.keys(three).map((name) => ({
@@ -309,7 +310,7 @@ test("joined parts restore a closed cluster from a pipe, which opens only after 
   expect(holders(target)).toEqual(["sin-1"]);
 });
 
-test("a restore waits for a move that an earlier attempt has begun", async () => {
+slow.test("a restore waits for a move that an earlier attempt has begun", async () => {
   await using target = await start(three, regions);
   using stall = stallMovesAt(opHandOver);
   await target.node(1).admin.moveKeys("sin", { from: "tenant/42/", to: "tenant/420" });
@@ -321,7 +322,7 @@ test("a restore waits for a move that an earlier attempt has begun", async () =>
   expect(holders(target)).toEqual(["sin-1"]);
 });
 
-test("a cluster that is in use changes its layout and credentials only on request", async () => {
+slow.test("a cluster that is in use changes its layout and credentials only on request", async () => {
   await using target = await start(three, regions);
   const [{ kv, log }, { admin }] = [target.at(1), target.node(1)];
   await kv.put("tenant/42/new", "1");
@@ -390,7 +391,7 @@ test("--prefix within etcd's keys leaves the revision of the others alone", asyn
   expect((await Array.fromAsync(kv.list())).map((entry) => entry.text())).toEqual(["live", "1"]);
 });
 
-test("the stored parts of 0.2.0 restore the same cluster", async () => {
+slow.test("the stored parts of 0.2.0 restore the same cluster", async () => {
   await using target = await start(three, regions);
   await cp(join(import.meta.dir, "../data/backup-parts"), join(directory, "stored"), { recursive: true });
   await must(target, "backup restore stored/fra stored/iad stored/sin --layout exact");

@@ -12,6 +12,7 @@ import type { Cluster } from "../harness/cluster.ts";
 import type { Ended } from "../harness/program.ts";
 import { startRegional } from "../harness/regional_cluster.ts";
 import { replace } from "../harness/simulation/time.ts";
+import { slow } from "../harness/slow.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
 
 onVirtualTime();
@@ -59,7 +60,7 @@ async function keysOf(cluster: Cluster): Promise<unknown[]> {
   return (await cluster.node("eu1").kv.scan({})).entries.map(({ key }) => key);
 }
 
-test("a lost group gets its data from before the loss, and in another region only on request", async () => {
+slow.test("a lost group gets its data from before the loss, and in another region only on request", async () => {
   await using cluster = await startRegional({ durability: "sync" });
   await cluster.node("eu1").kv.put("us/a", "1");
   const before = await store(cluster, "lost");
@@ -81,7 +82,7 @@ test("a lost group gets its data from before the loss, and in another region onl
   expect((await cluster.node("eu1").admin.config()).lostGroups).toMatchObject([{ isRestored: true }]);
 });
 
-test.each(["open", "closed"])(
+slow.test.each(["open", "closed"])(
   "a group that is %s gets what has moved to it, and not what has left",
   async (state) => {
     await using cluster = await startRegional({ durability: "sync" });
@@ -146,7 +147,7 @@ test("an empty backup is refused, and one without credentials gives a warning", 
   await ends(cluster, "backup restore bare --existing keep", 0, "has no credentials");
 });
 
-test("a closed group stays closed after a backup without its data, and needs only its own part intact", async () => {
+slow.test("a closed group stays closed after a backup without its data, and needs only its own part intact", async () => {
   await using cluster = await startRegional({ durability: "sync" });
   for (const key of ["eu/a", "us/a"]) await cluster.node("eu1").kv.put(key, "1");
   const before = await store(cluster, "successor");
@@ -163,7 +164,7 @@ test("a closed group stays closed after a backup without its data, and needs onl
   expect(await keysOf(cluster)).toEqual(["eu/a", "us/a"]);
 });
 
-test("a group is restored although the file of another region cannot be read", async () => {
+slow.test("a group is restored although the file of another region cannot be read", async () => {
   await using cluster = await startRegional({ durability: "sync" });
   await cluster.node("eu1").kv.put("us/a", "1");
   await store(cluster, "denied");
@@ -202,7 +203,7 @@ test("after a second loss, the backup that the settings still name is not taken 
   expect(await keysOf(cluster)).toEqual(["a", "b"]);
 });
 
-test("closing a cluster that is in use does not make its data count as none", async () => {
+slow.test("closing a cluster that is in use does not make its data count as none", async () => {
   await using cluster = await startRegional();
   const { kv } = cluster.node("eu1");
   for (const key of ["eu/a", "eu/moved/a"]) await kv.put(key, "good");

@@ -7,6 +7,7 @@ import { timeOfMajor } from "../../services/machines/log/time.ts";
 import { Transfers } from "../gathering/transfers.ts";
 import { failure } from "../harness/failure.ts";
 import { startRegional } from "../harness/regional_cluster.ts";
+import { slow } from "../harness/slow.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
 import { atEachStep, eu, Moving, us } from "../services/log/moving.ts";
 
@@ -134,7 +135,7 @@ test("missing parts are named, and files of different backups are refused", asyn
   expect(await why({ ...first, isReadOnce: true })).toEndWith("save it as a file first");
 });
 
-test("while timestamps are ahead, parts take their time, which a refusal names", async () => {
+slow.test("while timestamps are ahead, parts take their time, which a refusal names", async () => {
   await using cluster = await startRegional({ regions: { eu: 1, us: 1 } });
   for (const stepMs of [3_600_000, -3_600_000]) {
     for (const name of cluster.names) cluster.machine(name).clock.step(stepMs);
@@ -150,7 +151,7 @@ test("while timestamps are ahead, parts take their time, which a refusal names",
   expect([head.keys, head.missing]).toEqual([1, undefined]);
 });
 
-test("regions make parts of one snapshot without each other, also while one is cut off", async () => {
+slow.test("regions make parts of one snapshot without each other, also while one is cut off", async () => {
   await using cluster = await startRegional();
   const groups = ["ap", "eu", "us"];
   const nowMs = (): number => Date.now();

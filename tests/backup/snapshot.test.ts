@@ -11,6 +11,7 @@ import { LogMachine } from "../../services/machines/log/machine.ts";
 import { recordsOf } from "../../services/machines/log/view.ts";
 import { kvService, logService } from "../../services/machines/command.ts";
 import { FilesView } from "../../services/machines/store/view.ts";
+import { slow } from "../harness/slow.ts";
 import { Holder } from "../services/machines/store/kit.ts";
 
 const at = (major: number): Position => ({ major, group: 1, minor: 0 });
@@ -53,7 +54,7 @@ test("entries that are overwritten and deleted meanwhile", async () => {
   );
 });
 
-test("logs that are appended to and trimmed meanwhile", async () => {
+slow.test("logs that are appended to and trimmed meanwhile", async () => {
   await fc.assert(
     fc.asyncProperty(fc.integer(), async (seed) => {
       const random = new Prng(seed);

@@ -4,6 +4,7 @@ import { parseTopology, type TopologyInput } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document/document.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { failure } from "../harness/failure.ts";
+import { slow } from "../harness/slow.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
 
 onVirtualTime();
@@ -15,7 +16,7 @@ async function start(input: Omit<TopologyInput, "nodes"> = {}): Promise<Cluster>
   return cluster;
 }
 
-test("a restored spanning group orders appends, also for a node that was down, and after restarts", async () => {
+slow.test("a restored spanning group orders appends, also for a node that was down, and after restarts", async () => {
   const acceptors = ["n1", "n2"];
   const groups = [
     { name: "eu", acceptors, keys: [{ to: "m" }] },

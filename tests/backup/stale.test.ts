@@ -10,6 +10,7 @@ import { binaryBytes, binaryString } from "../../services/memory/bytes.ts";
 import type { Cluster } from "../harness/cluster.ts";
 import { failure } from "../harness/failure.ts";
 import { startRegional } from "../harness/regional_cluster.ts";
+import { slow } from "../harness/slow.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
 
 onVirtualTime();
@@ -50,7 +51,7 @@ async function afterMissedMove(): Promise<Cluster> {
   return cluster;
 }
 
-test("a backup has only what each group owns", async () => {
+slow.test("a backup has only what each group owns", async () => {
   await using cluster = await afterMissedMove();
   for (const node of ["ap1", "eu1"]) {
     const backup = await cluster.at(node).backup();
@@ -67,7 +68,7 @@ test("a backup has only what each group owns", async () => {
   }]]);
 });
 
-test("a restore fails if one of its groups fails the check", async () => {
+slow.test("a restore fails if one of its groups fails the check", async () => {
   await using cluster = await afterMissedMove();
   const { code, stderr } = await cluster.carillon("ap1", [
     "backup",
@@ -176,7 +177,7 @@ test.each([
   ]);
 });
 
-test("the restore of a group names a log that may have moved there, and restores it once it is there", async () => {
+slow.test("the restore of a group names a log that may have moved there, and restores it once it is there", async () => {
   await using cluster = await startRegional({ durability: "sync" });
   const run = (command: string) => cluster.carillon("eu1", command.split(" "));
   const log = cluster.at("eu1").log("came");

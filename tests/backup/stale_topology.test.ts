@@ -9,6 +9,7 @@ import type { BackupOptions } from "../../services/backup/backup.ts";
 import { CatalogMove } from "../../services/log/catalog_move.ts";
 import { catalogMoved } from "../harness/catalog.ts";
 import { Cluster } from "../harness/cluster.ts";
+import { slow } from "../harness/slow.ts";
 import { until } from "../harness/until.ts";
 
 /** n3 is stale. The new group is empty. */
@@ -63,25 +64,25 @@ async function saved(cluster: Cluster, options: BackupOptions = {}) {
 const whole = { keys: ["a", "z"], logs: [], missing: undefined };
 const partial = { keys: ["a"], logs: [], missing: [{ group: "old", start: { key: "m" } }] };
 
-test("a whole backup has the keys of that group", async () => {
+slow.test("a whole backup has the keys of that group", async () => {
   await using cluster = await stale();
   expect(await saved(cluster)).toEqual(whole);
 });
 
-test("without the configuration group, a partial one lists them as missing", async () => {
+slow.test("without the configuration group, a partial one lists them as missing", async () => {
   await using cluster = await stale();
   cluster.kill("n1", "n2");
   expect(await saved(cluster, { partial: true })).toEqual(partial);
 });
 
-test("a node that cannot save the configuration makes a whole backup", async () => {
+slow.test("a node that cannot save the configuration makes a whole backup", async () => {
   await using cluster = await stale();
   using save = spyOn(ConfigFile.prototype, "save").mockRejectedValue(new Error("no space left"));
   expect(await saved(cluster)).toEqual(whole);
   expect(save).toHaveBeenCalled();
 });
 
-test("a node that cannot load the configuration makes only a partial one", async () => {
+slow.test("a node that cannot load the configuration makes only a partial one", async () => {
   await using cluster = await stale();
   using _ = spyOn(ConfigEntries.prototype, "load").mockRejectedValue(new Error("a read has failed"));
   await expect(saved(cluster)).rejects.toThrow(
@@ -93,13 +94,13 @@ test("a node that cannot load the configuration makes only a partial one", async
 describe("while the first group has the catalog", () => {
   const keepingCatalog = () => spyOn(CatalogMove.prototype, "start").mockReturnValue();
 
-  test("a whole backup has the moved keys", async () => {
+  slow.test("a whole backup has the moved keys", async () => {
     using _ = keepingCatalog();
     await using cluster = await stale(false);
     expect(await saved(cluster)).toEqual(whole);
   });
 
-  test("a whole backup has a log that was created in the new group", async () => {
+  slow.test("a whole backup has a log that was created in the new group", async () => {
     using _ = keepingCatalog();
     await using cluster = await withNewGroup(false);
     await until("n1 has the group", () => cluster.at("n1").context.replicas.logs.has(3));
@@ -107,7 +108,7 @@ describe("while the first group has the catalog", () => {
     expect(await saved(cluster)).toEqual({ ...whole, logs: ["events"] });
   });
 
-  test("without the configuration group, only a partial one is made", async () => {
+  slow.test("without the configuration group, only a partial one is made", async () => {
     using _ = keepingCatalog();
     await using cluster = await stale(false);
     cluster.kill("n1", "n2");

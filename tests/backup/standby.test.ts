@@ -7,6 +7,7 @@ import { PeerNetwork } from "../harness/peer_network.ts";
 import { startRegional } from "../harness/regional_cluster.ts";
 import { settled } from "../harness/sequencer.ts";
 import { closedAfterEach } from "../harness/services_cluster.ts";
+import { slow } from "../harness/slow.ts";
 
 const start = closedAfterEach(afterEach);
 const text = (bytes: Uint8Array): string => new TextDecoder().decode(bytes);
@@ -33,7 +34,7 @@ async function filled() {
   return { peers, kv, log, open };
 }
 
-test("a backup is the same whenever its replica dies, whatever has been written since", async () => {
+slow.test("a backup is the same whenever its replica dies, whatever has been written since", async () => {
   for (let blocks = 1;; blocks++) {
     const { peers, kv, log, open } = await filled();
     const expected = await Array.fromAsync(await open());
@@ -63,7 +64,7 @@ test("a standby that is silent does not delay a backup, and one that has died to
   expect(await failure(Array.fromAsync(sections))).toMatchObject({ code: "unreachable", retryable: true });
 });
 
-test("a backup of another region continues over links when the node that sends it is killed", async () => {
+slow.test("a backup of another region continues over links when the node that sends it is killed", async () => {
   await using cluster = await startRegional({ regions: { eu: 1, us: 3 } });
   const value = new Uint8Array(1 << 19);
   for (let n = 0; n < 24; n++) await cluster.node("us1").kv.put(`us/${n}`, value);

@@ -8,6 +8,7 @@ import { readStatus } from "../../bench/protocols/http2.ts";
 import { keyPicker } from "../../bench/load/picker.ts";
 import { keyText, template } from "../../bench/protocols/request.ts";
 import { eachMessage } from "../../bench/systems/nats.ts";
+import { slow } from "../harness/slow.ts";
 
 test("quantiles are within half a microsecond or 1.6 % of the true ones, also after a trip through JSON", () => {
   const a = new Histogram();
@@ -102,7 +103,7 @@ test("messages of NATS are found between its other lines, and one that is not co
   expect(text.slice(end)).toBe("MSG a 1 2\r\nh");
 });
 
-test("a stream of the soak test that fails is counted, and opened again", async () => {
+slow.test("a stream of the soak test that fails is counted, and opened again", async () => {
   const stop = new AbortController();
   const broken = (): never => {
     throw new Error("broken");
@@ -115,7 +116,7 @@ test("a stream of the soak test that fails is counted, and opened again", async 
   expect(failures).toEqual(["watch: broken", "watch: broken"]);
 });
 
-test("a paced put that is refused counts as the slowest, and does not end the measurement", async () => {
+slow.test("a paced put that is refused counts as the slowest, and does not end the measurement", async () => {
   const put = (key: number) => key === 0 ? Promise.reject(new Error("refused")) : Promise.resolve();
   let key = 0;
   const calls = await offer(() => put(key++), 500, 500);

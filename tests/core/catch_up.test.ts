@@ -6,6 +6,7 @@ import { defaultLimits, type Limits } from "../../core/limits.ts";
 import type { Message } from "../../core/message.ts";
 import { CoreNode } from "../../core/node.ts";
 import { parseTopology } from "../../core/topology.ts";
+import { slow } from "../harness/slow.ts";
 import { JournalState } from "../sim/journal_state.ts";
 
 const topology = parseTopology({ nodes: ["n1", "n2", "n3"].map((name) => ({ name })) });
@@ -189,7 +190,7 @@ test("a fetch from a member that falls silent continues at another, without its 
   expect(far.catchUp()).toBeLessThanOrEqual(far.lacking + 10);
 });
 
-test("a path on which a chunk takes longer than the timeout is not filled with repetitions", () => {
+slow.test("a path on which a chunk takes longer than the timeout is not filled with repetitions", () => {
   const far = new Far({ chunkMs: 1_000 });
   far.catchUp();
   expect(far.chunks).toBeLessThanOrEqual(far.lacking + 10);

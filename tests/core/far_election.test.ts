@@ -2,13 +2,14 @@
  * Distant nodes elect one coordinator in one ballot: a node that receives a candidate's request in time lets it
  * win.
  */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import type { Input } from "../../core/effects.ts";
 import type { Ballot, Millis, NodeId } from "../../core/ids.ts";
 import { defaultLimits } from "../../core/limits.ts";
 import type { Message } from "../../core/message.ts";
 import { CoreNode } from "../../core/node.ts";
 import { parseTopology } from "../../core/topology.ts";
+import { slow } from "../harness/slow.ts";
 
 const topology = parseTopology({ nodes: ["n1", "n2", "n3"].map((name) => ({ name })) });
 const oneWayMs = 40;
@@ -80,7 +81,7 @@ class Far {
   }
 }
 
-test("with 40 ms between nodes, the death of the coordinator costs one ballot and less than a second", () => {
+slow.test("with 40 ms between nodes, the death of the coordinator costs one ballot and less than a second", () => {
   for (let seed = 1; seed <= 40; seed++) {
     const far = new Far(seed);
     let ticket = 0;

@@ -2,6 +2,7 @@
 import { describe, expect, test } from "bun:test";
 import type { Millis, NodeId } from "../../core/ids.ts";
 import { Apart } from "../harness/apart.ts";
+import { slow } from "../harness/slow.ts";
 
 interface Load {
   readonly meanMs: number;
@@ -64,7 +65,7 @@ describe("a coordinator", () => {
       expect(meanMs).toBeLessThan(2 * oneWayMs + 10);
     });
   }
-  test("near its acceptors lets commands gather while two entries are in flight", () => {
+  slow.test("near its acceptors lets commands gather while two entries are in flight", () => {
     const { meanMs, commandsPerEntry } = load(1, 64);
     expect(meanMs).toBeLessThan(4);
     expect(commandsPerEntry).toBeGreaterThan(15);

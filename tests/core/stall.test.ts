@@ -6,6 +6,7 @@ import type { Message } from "../../core/message.ts";
 import { CoreNode } from "../../core/node.ts";
 import { parseTopology } from "../../core/topology.ts";
 import { CoreEnv } from "../harness/core_env.ts";
+import { slow } from "../harness/slow.ts";
 
 const topology = parseTopology({ nodes: ["n1", "n2", "n3"].map((name) => ({ name })) });
 
@@ -32,7 +33,7 @@ function afterStall(phaseMs: number, stallMs: number): string[] {
   return env.take().filter((line) => / (coordinates|stops coordinating) | prepare /.test(line));
 }
 
-test("a coordinator that was away for less than any node worries continues", () => {
+slow.test("a coordinator that was away for less than any node worries continues", () => {
   for (let phaseMs = 0; phaseMs < 40; phaseMs += 4) {
     for (const stallMs of [190, 225]) {
       expect(afterStall(phaseMs, stallMs), `phase ${phaseMs}, ${stallMs} ms`).toEqual([]);

@@ -4,6 +4,7 @@ import { DecodeError, Reader, Writer } from "../../edge/codec/bytes.ts";
 import { decodeCbor, encodeCbor } from "../../edge/codec/cbor.ts";
 import { decodeMessage, encodeMessage } from "../../edge/codec/message.ts";
 import { decodeRecord, encodeRecord } from "../../edge/codec/record.ts";
+import { slow } from "../harness/slow.ts";
 import { mutate } from "./mutate.ts";
 import { Random, randomMessage, randomRecord } from "./random.ts";
 import { isExhaustive } from "../harness/exhaustive.ts";
@@ -50,7 +51,7 @@ function fuzz(target: Target): number {
   return accepted;
 }
 
-test("damaged messages", () => {
+slow.test("damaged messages", () => {
   const writer = new Writer();
   const accepted = fuzz({
     make: (random) => {
@@ -88,7 +89,7 @@ test("damaged journal records", () => {
   expect(accepted).toBeGreaterThan(inputs / 50);
 });
 
-test("damaged CBOR", () => {
+slow.test("damaged CBOR", () => {
   const accepted = fuzz({
     make: (random) => encodeCbor(randomValue(random, 0)),
     check: (bytes) => {

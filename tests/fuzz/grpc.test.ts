@@ -9,6 +9,7 @@ import { methods } from "../../edge/protocols/facades/etcd/methods.ts";
 import { decode } from "../../edge/protocols/facades/protobuf.ts";
 import { joined } from "../../edge/util/text.ts";
 import { bytes, Client, openWithEtcd, span } from "../edge/protocols/facades/etcd/kit.ts";
+import { slow } from "../harness/slow.ts";
 import { mutate } from "./mutate.ts";
 import { Random } from "./random.ts";
 
@@ -84,7 +85,7 @@ test("corrupted bodies are parsed or refused, and nothing else", () => {
   expect(() => documentsIn(bytes("[".repeat(100_000)))).toThrow("nested");
 });
 
-test("a node responds to corrupted requests without an internal error", async () => {
+slow.test("a node responds to corrupted requests without an internal error", async () => {
   const notices: string[] = [];
   await using node = await openWithEtcd({ onNotice: (text) => notices.push(text) });
   using client = new Client(node.etcdUrl);

@@ -1,5 +1,5 @@
 /** Unauthenticated clients on the link port are rejected or disconnected, whatever they send. Peers are unaffected. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { runtime } from "#runtime";
 import { connect } from "node:net";
 import { parseTopology } from "../../core/topology.ts";
@@ -8,6 +8,7 @@ import type { Link } from "../../edge/network/link/link.ts";
 import { headerNames } from "../../edge/network/link/requests.ts";
 import { streamPath } from "../../edge/network/link/http2/server.ts";
 import { testIdentity } from "../harness/identity.ts";
+import { slow } from "../harness/slow.ts";
 import { elapse, until } from "../harness/until.ts";
 import { mutate } from "./mutate.ts";
 import { Random } from "./random.ts";
@@ -63,7 +64,7 @@ function intrude(address: string, bytes: Uint8Array): Promise<string> {
   });
 }
 
-test("garbage on the port", async () => {
+slow.test("garbage on the port", async () => {
   console.log(`FUZZ_SEED=${seed} FUZZ_ROUNDS=${rounds}`);
   const random = new Random(seed);
   let heard = 0;

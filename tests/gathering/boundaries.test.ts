@@ -8,6 +8,7 @@ import * as copies from "../../services/backup/copies.ts";
 import { packed } from "../edge/protocols/facades/deno/kit.ts";
 import type { Cluster } from "../harness/cluster.ts";
 import { startRegional } from "../harness/regional_cluster.ts";
+import { slow } from "../harness/slow.ts";
 import { until } from "../harness/until.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
 import { state } from "../services/revert/kit.ts";
@@ -47,7 +48,7 @@ const adders = {
   },
 };
 
-test.each(Object.entries(adders))("add works after a split at one of its keys: %s", async (_, add) => {
+slow.test.each(Object.entries(adders))("add works after a split at one of its keys: %s", async (_, add) => {
   await using cluster = await started();
   const [eu, us] = [cluster.node("eu1"), cluster.node("us1")];
   const first = await add(eu, "1", { idempotencyKey: "first" });
@@ -64,7 +65,7 @@ test.each(Object.entries(adders))("add works after a split at one of its keys: %
   expect(Object.values(await state(eu.kv, "eu/o/"))).toEqual(["1", "2", "3", "3"]);
 });
 
-test.each(Object.entries(adders))("add follows the time across a boundary: %s", async (_, add) => {
+slow.test.each(Object.entries(adders))("add follows the time across a boundary: %s", async (_, add) => {
   await using cluster = await started();
   const [eu, us] = [cluster.node("eu1"), cluster.node("us1")];
   const boundary = await keyIn(eu, "eu/o/", 6);
@@ -87,7 +88,7 @@ test.each(Object.entries(adders))("add follows the time across a boundary: %s", 
   expect(await state(eu.kv, "eu/o/")).toEqual({ [early.key]: "early", [late.key]: "delayed" });
 });
 
-test("a retried add is found across a boundary after its group has received other keys of the prefix", async () => {
+slow.test("a retried add is found across a boundary after its group has received other keys of the prefix", async () => {
   await using cluster = await startRegional({ regions: { eu: 1, us: 1, ap: 1 } });
   const us = cluster.node("us1");
   const boundary = await keyIn(us, "eu/o/", 8);
@@ -100,7 +101,7 @@ test("a retried add is found across a boundary after its group has received othe
   expect(await adders.alone(us, "early", { idempotencyKey: "early" })).toMatchObject({ key: early.key });
 });
 
-test("a group refuses a generated key that is outside its part of the prefix", async () => {
+slow.test("a group refuses a generated key that is outside its part of the prefix", async () => {
   const probe = await started();
   const boundary = await keyIn(probe.node("eu1"), "eu/o/", 6);
   await probe[Symbol.asyncDispose]();
@@ -135,7 +136,7 @@ test("a lock keeps its holder and its order when its keys are split", async () =
   expect(await state(eu.kv, "eu/l")).toEqual({});
 });
 
-test("calls on a range see both sides of its boundaries", async () => {
+slow.test("calls on a range see both sides of its boundaries", async () => {
   await using cluster = await started();
   const [eu, us] = [cluster.node("eu1"), cluster.node("us1")];
   const prefix = "eu/t/";

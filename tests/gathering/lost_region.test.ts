@@ -1,8 +1,9 @@
 /** Forwarded calls to a region that stops responding without closing its connections. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
+import { slow } from "../harness/slow.ts";
 import { nodesOf, prefixOf, startRegions } from "../harness/virtual_regions.ts";
 
-test("a read right after its region froze is refused within three seconds", async () => {
+slow.test("a read right after its region froze is refused within three seconds", async () => {
   await using cluster = await startRegions(3);
   const key = `${prefixOf(2)}key`;
   const callers = [...nodesOf(0), ...nodesOf(1)].map((node) => cluster.at(node).kv);

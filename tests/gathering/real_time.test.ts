@@ -16,6 +16,7 @@ import { freesSpace } from "../../services/summary.ts";
 import type { Services } from "../../services/services.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { sample } from "../harness/exhaustive.ts";
+import { slow } from "../harness/slow.ts";
 
 const roundTripMs = 40;
 const ab = { end: "c" };
@@ -93,7 +94,7 @@ const reads: Record<string, (services: Services) => Promise<number>> = {
 
 for (const replicas of sample(1, ["home", "all"] as const)) {
   for (const [name, read] of Object.entries(reads)) {
-    test(`a ${name} shows no write without one that had completed at another node (${replicas})`, () =>
+    slow.test(`a ${name} shows no write without one that had completed at another node (${replicas})`, () =>
       inRegions(replicas, async (cluster) => {
         const stop = writeBoth(cluster);
         for (const node of cluster.ids) {
@@ -104,7 +105,7 @@ for (const replicas of sample(1, ["home", "all"] as const)) {
       }));
   }
 
-  test(`a count is one that the range has had (${replicas})`, () =>
+  slow.test(`a count is one that the range has had (${replicas})`, () =>
     inRegions(replicas, async (cluster) => {
       await Promise.all(Array.from({ length: 200 }, (_, index) => cluster.at(1).kv.put(`a${index + 1}`, "")));
       const stop = repeat(cluster, async (count) => {
@@ -118,7 +119,7 @@ for (const replicas of sample(1, ["home", "all"] as const)) {
       await stop();
     }));
 
-  test(`a scan delays writers only if it shows several groups that are being written (${replicas})`, () =>
+  slow.test(`a scan delays writers only if it shows several groups that are being written (${replicas})`, () =>
     inRegions(replicas, async (cluster) => {
       // Half a round trip is rounded down, whatever the resolution of the timers adds to it.
       const roundTrips = async (options = {}): Promise<number> =>
@@ -148,7 +149,7 @@ for (const replicas of sample(1, ["home", "all"] as const)) {
       );
     }));
 
-  test(`the read locks of concurrent scans do not queue up (${replicas})`, () =>
+  slow.test(`the read locks of concurrent scans do not queue up (${replicas})`, () =>
     inRegions(replicas, async (cluster) => {
       const calls = Array.from({ length: 100 }, async (_, index) => {
         await cluster.sleep(5 * index);
@@ -158,7 +159,7 @@ for (const replicas of sample(1, ["home", "all"] as const)) {
       expect(Math.max(...await Promise.all(calls))).toBeLessThan(5 * roundTripMs);
     }));
 
-  test(`a region that is lost during a scan does not block the writes of another (${replicas})`, () =>
+  slow.test(`a region that is lost during a scan does not block the writes of another (${replicas})`, () =>
     inRegions(replicas, async (cluster) => {
       const stop = writeBoth(cluster);
       const scan = cluster.at(3).kv.scan({ ...ab, timeoutMs: 20_000 }).catch((error) => error);
@@ -176,7 +177,7 @@ async function whenLocked(cluster: Cluster): Promise<void> {
   for await (const { kind } of cluster.at(1).commands(["a"])) if (kind === "txn") return;
 }
 
-test("a scan does not rely on a read lock that a group has given up", () =>
+slow.test("a scan does not rely on a read lock that a group has given up", () =>
   inRegions("home", async (cluster) => {
     const stop = writeBoth(cluster);
     // Both groups grant the lock, but neither learns that the other has. The reader's votes are late.
@@ -189,7 +190,7 @@ test("a scan does not rely on a read lock that a group has given up", () =>
     expect((await scan).entries[0]!.version).toBe((await cluster.at(1).kv.get("a"))!.version);
   }));
 
-test("a read lock behind a blocked transaction does not block the rest of its range", () =>
+slow.test("a read lock behind a blocked transaction does not block the rest of its range", () =>
   inRegions("home", async (cluster) => {
     const stop = writeBoth(cluster);
     await cluster.at(1).txn().put("a-held", "").put("c", "").commit();
@@ -255,13 +256,13 @@ async function overtake(cluster: Cluster, a: string, read: (node: number) => Pro
 }
 
 for (const [name, read] of Object.entries(ofTwo)) {
-  test(`a ${name} shows no transaction without a write that has overtaken it`, () =>
+  slow.test(`a ${name} shows no transaction without a write that has overtaken it`, () =>
     inRegions("home", (cluster) => overtake(cluster, "a-", (node) => read(cluster.at(node))), {
       farMs: 300,
     }));
 }
 
-test("an etcd Txn shows no transaction without a write that has overtaken it", () =>
+slow.test("an etcd Txn shows no transaction without a write that has overtaken it", () =>
   inRegions("home", (cluster) =>
     overtake(cluster, "etcd/keys/", async (self) => {
       const service = cluster.at(self);
@@ -304,7 +305,7 @@ async function transact(cluster: Cluster): Promise<() => Promise<unknown>> {
 }
 
 for (const replicas of sample(1, ["home", "all"] as const)) {
-  test(`steady transactions neither starve the reads of their range, nor slow others (${replicas})`, () =>
+  slow.test(`steady transactions neither starve the reads of their range, nor slow others (${replicas})`, () =>
     inRegions(replicas, async (cluster) => {
       const stop = await transact(cluster);
       const writer = repeat(cluster, () => cluster.at(1).kv.put("a-write", ""));
@@ -319,7 +320,7 @@ for (const replicas of sample(1, ["home", "all"] as const)) {
       await stop();
     }));
 
-  test(`a contended scan completes while disks are full (${replicas})`, () =>
+  slow.test(`a contended scan completes while disks are full (${replicas})`, () =>
     inRegions(replicas, async (cluster) => {
       const stop = writeBoth(cluster);
       for (const node of cluster.ids) await cluster.at(node).kv.scan({ end: "c" });
@@ -335,7 +336,7 @@ for (const replicas of sample(1, ["home", "all"] as const)) {
     }));
 }
 
-test("the read lock of one group expires if a transaction ahead of it is blocked", () =>
+slow.test("the read lock of one group expires if a transaction ahead of it is blocked", () =>
   inRegions("home", async (cluster) => {
     const stop = await transact(cluster);
     const writer = repeat(cluster, () => cluster.at(1).kv.put("a-write", ""));
@@ -352,7 +353,7 @@ test("the read lock of one group expires if a transaction ahead of it is blocked
     await stop();
   }));
 
-test("a node that lags in one group reads both under contention", () =>
+slow.test("a node that lags in one group reads both under contention", () =>
   inRegions("all", async (cluster) => {
     const link = cluster.running(1).link!;
     const send = link.send.bind(link);
@@ -370,7 +371,7 @@ test("a node that lags in one group reads both under contention", () =>
     expect(await stop()).toBeLessThan(4 * roundTripMs);
   }));
 
-test("a scan of one group is validated if a move splits its range meanwhile", () =>
+slow.test("a scan of one group is validated if a move splits its range meanwhile", () =>
   inRegions("home", async (cluster) => {
     const held = Promise.withResolvers<void>();
     const restore = cluster.interceptPeerCalls(3, (send) =>
@@ -396,7 +397,7 @@ test("a scan of one group is validated if a move splits its range meanwhile", ()
     await stop();
   }));
 
-test("writes through one node get increasing positions, whichever node is ahead", () =>
+slow.test("writes through one node get increasing positions, whichever node is ahead", () =>
   inRegions("home", async (cluster) => {
     const put = async (node: number, key: string): Promise<string> =>
       (await cluster.at(node).kv.put(key, "") as { version: string }).version;

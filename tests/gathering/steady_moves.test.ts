@@ -1,5 +1,5 @@
 /** Reads and watches of all tenants finish while their moves overlap without a pause, and the moves continue. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { withMeta } from "../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../edge/cluster/regions/input.ts";
 import { pauseMsMax, PauseRequest } from "../../services/call/move_pause.ts";
@@ -7,6 +7,7 @@ import { nodesIn } from "../edge/cluster/regional.ts";
 import { tenant } from "../edge/cluster/tenants.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { reaching } from "../harness/marks.ts";
+import { slow } from "../harness/slow.ts";
 import { until } from "../harness/until.ts";
 
 const homes = ["fra", "iad", "sin"];
@@ -54,7 +55,7 @@ async function startMoving() {
   return { cluster, kv: nodes[1]!.kv, written, movesContinue, stop, [Symbol.asyncDispose]: close };
 }
 
-test(
+slow.test(
   "a count and a first page of all tenants finish while moves overlap",
   reaching(["move: a reader asks for a pause", "move: waits for a reader"], async () => {
     await using moving = await startMoving();
@@ -65,7 +66,7 @@ test(
   }),
 );
 
-test("a watch of all tenants keeps up while moves overlap, and has every change once", async () => {
+slow.test("a watch of all tenants keeps up while moves overlap, and has every change once", async () => {
   await using moving = await startMoving();
   const { kv, written } = moving;
   const after = written.slice(0, tenants).toSorted().at(-1)!;
@@ -98,7 +99,7 @@ test("a watch of all tenants keeps up while moves overlap, and has every change 
   await Promise.all([resumed.ended, fresh.ended]);
 });
 
-test("a reader that never finishes delays a move only once", async () => {
+slow.test("a reader that never finishes delays a move only once", async () => {
   await using cluster = await Cluster.start(topology, { delayMs: () => 40 });
   await cluster.settled();
   const [name] = cluster.names as [string];

@@ -2,11 +2,11 @@
 import { test } from "bun:test";
 import { isExhaustive } from "./exhaustive.ts";
 
-type Slow = ((...args: Parameters<typeof test>) => void) & Pick<typeof test, "each">;
+type Test = ((...args: Parameters<typeof test>) => void) & Pick<typeof test, "each">;
 
-const omit = (): void => {};
+const omitted = Object.assign(() => {}, { each: () => () => {} }) as unknown as Test;
 
-/** A replacement for `test`, for one that takes more than about a tenth of a second. `npm test` leaves it out. */
-export const slow: Slow = process.env["TEST_OMIT_SLOW"] === "1" && !isExhaustive
-  ? Object.assign(omit, { each: (() => omit) as unknown as Slow["each"] })
-  : test;
+/** `slow.test` replaces `test` for one that takes more than about a tenth of a second. `npm test` leaves it out. */
+export const slow: { readonly test: Test } = {
+  test: process.env["TEST_OMIT_SLOW"] === "1" && !isExhaustive ? omitted : test,
+};

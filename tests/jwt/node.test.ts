@@ -3,6 +3,7 @@ import { afterAll, expect, test } from "bun:test";
 import { open } from "../../mod.ts";
 import { failure } from "../harness/failure.ts";
 import { claims, forged, newSigner, nowSeconds, ownKeys, serveKeys } from "../harness/provider.ts";
+import { slow } from "../harness/slow.ts";
 import { until } from "../harness/until.ts";
 
 const signer = await newSigner("one");
@@ -98,7 +99,7 @@ test("a node without tokens ignores a JWT in the URL, as it does one in the head
   expect((await plain.fetch(new Request(url))).status).toBe(200);
 });
 
-test("revoking a subject ends its streams and earlier JWTs, also after its issuer is replaced", async () => {
+slow.test("revoking a subject ends its streams and earlier JWTs, also after its issuer is replaced", async () => {
   const [carol, dave] = [
     await signer.sign({ sub: "carol", iat: nowSeconds() + 29 }),
     await signer.sign({ sub: "dave" }),
@@ -119,7 +120,7 @@ test("revoking a subject ends its streams and earlier JWTs, also after its issue
   expect([await statusOf(carol), await statusOf(dave)]).toEqual([401, 200]);
 });
 
-test("a stream ends at exp, and the cached JWT is refused from then on", async () => {
+slow.test("a stream ends at exp, and the cached JWT is refused from then on", async () => {
   // On a busy machine, a JWT may expire before its stream has begun.
   for (let seconds = 0.2;; seconds *= 2) {
     const exp = Date.now() / 1_000 + seconds;

@@ -5,6 +5,7 @@ import { withMeta } from "../../edge/cluster/document/document.ts";
 import { open } from "../../mod.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { failure } from "../harness/failure.ts";
+import { slow } from "../harness/slow.ts";
 
 async function start(): Promise<Cluster> {
   const learners = ["n1", "n2", "n3", "n4"];
@@ -25,7 +26,7 @@ async function start(): Promise<Cluster> {
 
 const session = { consistency: "session" } as const;
 
-test("a client that fails over reads its own write, without passing a position", async () => {
+slow.test("a client that fails over reads its own write, without passing a position", async () => {
   await using cluster = await start();
   await using client = await open([cluster.url(2), cluster.url(3)], { nearest: false });
   await client.kv.put("a", "new");
@@ -34,7 +35,7 @@ test("a client that fails over reads its own write, without passing a position",
   expect((await client.kv.get("a", session))?.text()).toBe("new");
 });
 
-test("a token carries every kind of write to every kind of read elsewhere", async () => {
+slow.test("a token carries every kind of write to every kind of read elsewhere", async () => {
   await using cluster = await start();
   await cluster.node(1).log("audit").create({ group: "eu" });
   for (const far of [cluster.node(3), await cluster.client(3)]) {
@@ -58,7 +59,7 @@ test("a token carries every kind of write to every kind of read elsewhere", asyn
   }
 });
 
-test("a session does not go back behind a deletion that it has read", async () => {
+slow.test("a session does not go back behind a deletion that it has read", async () => {
   await using cluster = await start();
   const user = cluster.node(1).session();
   await cluster.node(1).kv.delete("a");
@@ -66,7 +67,7 @@ test("a session does not go back behind a deletion that it has read", async () =
   expect(await cluster.node(3).session(user.sessionToken()).kv.get("a")).toBeNull();
 });
 
-test("linearizable reads of several keys are part of the session", async () => {
+slow.test("linearizable reads of several keys are part of the session", async () => {
   await using cluster = await start();
   const current = { consistency: "linearizable" } as const;
   for (const handle of [await cluster.client(1), cluster.node(1).session()]) {
@@ -85,7 +86,7 @@ test("linearizable reads of several keys are part of the session", async () => {
   }
 });
 
-test("a session sees its transaction while that is still parked at the replica", async () => {
+slow.test("a session sees its transaction while that is still parked at the replica", async () => {
   await using cluster = await start();
   const user = cluster.node(3).session();
   for (const text of ["1", "2", "3"]) {
@@ -96,7 +97,7 @@ test("a session sees its transaction while that is still parked at the replica",
   }
 });
 
-test("a read is local once the replica has the session, and other sessions do not hold it up", async () => {
+slow.test("a read is local once the replica has the session, and other sessions do not hold it up", async () => {
   await using cluster = await start();
   const [far, user] = [cluster.node(3), cluster.node(1).session()];
   await user.kv.put("a", "new");
@@ -112,7 +113,7 @@ test("a read is local once the replica has the session, and other sessions do no
   expect((await failure(resumed.kv.get("a", { maxStalenessMs: 1_000 }))).code).toBe("no-quorum");
 });
 
-test("a read does not wait for the group of the position, which is down and had a fast clock", async () => {
+slow.test("a read does not wait for the group of the position, which is down and had a fast clock", async () => {
   await using cluster = await start();
   cluster.machine(2).clock.step(800);
   const user = cluster.node(2).session();
@@ -123,7 +124,7 @@ test("a read does not wait for the group of the position, which is down and had 
   expect(await cluster.time(() => Promise.all([kv.get("a"), kv.scan({ end: "m" })]))).toBe(0);
 });
 
-test("a forged token costs a quorum read, and moves no clock", async () => {
+slow.test("a forged token costs a quorum read, and moves no clock", async () => {
   await using cluster = await start();
   const forged = "0fffffffffffff000100";
   for (const node of [cluster.node(3), await cluster.client(3)]) {
@@ -135,7 +136,7 @@ test("a forged token costs a quorum read, and moves no clock", async () => {
   }
 });
 
-test("plain HTTP keeps a session by sending back one header", async () => {
+slow.test("plain HTTP keeps a session by sending back one header", async () => {
   await using cluster = await start();
   let token = "new";
   const send = async (node: number, key: string, init: RequestInit = {}): Promise<string> => {
@@ -156,7 +157,7 @@ test("plain HTTP keeps a session by sending back one header", async () => {
   expect(await send(1, "z")).toBe("400");
 });
 
-test("an embedded node's own session includes that it has found a key absent", async () => {
+slow.test("an embedded node's own session includes that it has found a key absent", async () => {
   await using cluster = await start();
   const node = cluster.node(2);
   const { kv } = node;
@@ -171,7 +172,7 @@ test("an embedded node's own session includes that it has found a key absent", a
   }
 });
 
-test("a strict read sees an acknowledged write, whatever else would let it be stale", async () => {
+slow.test("a strict read sees an acknowledged write, whatever else would let it be stale", async () => {
   await using cluster = await start();
   const [near, far] = [cluster.node(1), cluster.node(3)];
   await near.log("audit").create({ group: "eu" });

@@ -12,6 +12,7 @@ import type { Carillon, Entry, Transaction, Txn } from "../../mod.ts";
 import { root } from "../edge/security/credentials/callers.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { failure } from "../harness/failure.ts";
+import { slow } from "../harness/slow.ts";
 import { started } from "../services/revert/kit.ts";
 
 async function start(): Promise<Cluster> {
@@ -56,7 +57,7 @@ describe.each(["embedded", "HTTP"])("%s", (kind) => {
     return runs;
   }
 
-  test("concurrent transactions all commit, each once", async () => {
+  slow.test("concurrent transactions all commit, each once", async () => {
     await using cluster = await start();
     const handles = [await handleOf(cluster, 1), await handleOf(cluster, 2)];
     const seen = await Promise.all(
@@ -66,7 +67,7 @@ describe.each(["embedded", "HTTP"])("%s", (kind) => {
     expect((await handles[0]!.kv.getMany(["a", "z"])).map(numberOf)).toEqual([38, 62]);
   });
 
-  test("an absent key, and a range up to its limit, are checked", async () => {
+  slow.test("an absent key, and a range up to its limit, are checked", async () => {
     await using cluster = await start();
     const carillon = await handleOf(cluster);
     const put = (key: string) => () => carillon.kv.put(key, "1");
@@ -80,7 +81,7 @@ describe.each(["embedded", "HTTP"])("%s", (kind) => {
     expect(numberOf(await carillon.kv.get("commits"))).toBe(6);
   });
 
-  test("a scan of several pages returns and checks them all", async () => {
+  slow.test("a scan of several pages returns and checks them all", async () => {
     await using cluster = await start();
     const carillon = await handleOf(cluster);
     for (const prefix of ["k/a", "k/b"]) {
@@ -92,7 +93,7 @@ describe.each(["embedded", "HTTP"])("%s", (kind) => {
     expect(await runsOf(carillon, count, () => carillon.kv.delete("k/b99"))).toEqual([1_200, 1_199]);
   });
 
-  test("a function that only reads, or throws, runs again if it saw parts of two states", async () => {
+  slow.test("a function that only reads, or throws, runs again if it saw parts of two states", async () => {
     await using cluster = await start();
     const carillon = await handleOf(cluster);
     const sums: number[] = [];
@@ -115,7 +116,7 @@ describe.each(["embedded", "HTTP"])("%s", (kind) => {
     ]);
   });
 
-  test("endless conflicts end at the timeout or the signal, with nothing written", async () => {
+  slow.test("endless conflicts end at the timeout or the signal, with nothing written", async () => {
     await using cluster = await start();
     const carillon = await handleOf(cluster);
     const stop = new AbortController();
@@ -138,7 +139,7 @@ describe.each(["embedded", "HTTP"])("%s", (kind) => {
     expect(await carillon.kv.get("b")).toBeNull();
   });
 
-  test("a function that returns before its work has ended commits nothing", async () => {
+  slow.test("a function that returns before its work has ended commits nothing", async () => {
     await using cluster = await start();
     const carillon = await handleOf(cluster);
     const debit = async (tx: Transaction, key: string): Promise<void> => {
@@ -185,7 +186,7 @@ describe.each(["embedded", "HTTP"])("%s", (kind) => {
     expect(warn).toHaveBeenCalledWith(expect.stringContaining("a read is pending"));
   });
 
-  test("code that misses the commit learns what has become of the rest", async () => {
+  slow.test("code that misses the commit learns what has become of the rest", async () => {
     await using cluster = await start();
     const carillon = await handleOf(cluster);
     const late: Promise<string>[] = [];
@@ -271,7 +272,7 @@ describe.each(["embedded", "HTTP"])("%s", (kind) => {
     expect(await cluster.time(() => carillon.transact(body, { timeoutMs: 1_000 }))).toBeLessThan(200);
   });
 
-  test("a nested call is warned of, and the outer error does not deny its writes", async () => {
+  slow.test("a nested call is warned of, and the outer error does not deny its writes", async () => {
     await using cluster = await start();
     const carillon = await handleOf(cluster);
     using warn = spyOn(warnings, "warnOnce");
@@ -294,7 +295,7 @@ describe.each(["embedded", "HTTP"])("%s", (kind) => {
     expect(warn).toHaveBeenCalledWith(expect.stringContaining("nested"));
   });
 
-  test.each(["login", "session"])(
+  slow.test.each(["login", "session"])(
     "a renewal of %s conflicts if the function has used the expiry time",
     async (key) => {
       await using cluster = await start();

@@ -7,6 +7,7 @@ import type { Cluster } from "../harness/cluster.ts";
 import { isExhaustive } from "../harness/exhaustive.ts";
 import { failure } from "../harness/failure.ts";
 import { testSeed } from "../harness/seed.ts";
+import { slow } from "../harness/slow.ts";
 import { started } from "../services/revert/kit.ts";
 
 function start(): Promise<Cluster> {
@@ -82,7 +83,7 @@ function inTransaction(tx: Transaction, step: Step): unknown {
   tx.put(step.key, { json: step.tenths / 10 }, { ...ttl, keepTtl: step.keepTtl });
 }
 
-test.each([["embedded", 50], ["HTTP", 10]])("%s functions act like a map", async (kind, numRuns) => {
+slow.test.each([["embedded", 50], ["HTTP", 10]])("%s functions act like a map", async (kind, numRuns) => {
   await using cluster = await start();
   const carillon: Carillon = kind === "HTTP" ? await cluster.client(1) : checked(cluster.node(1));
   const stored = fc.uniqueArray(fc.record({ key, tenths, hours }), {

@@ -2,6 +2,7 @@
 import { expect, test } from "bun:test";
 import { join } from "node:path";
 import { fetchHandler } from "../../edge/mount.ts";
+import { slow } from "../harness/slow.ts";
 
 /** In a process of its own, since a process warns once. */
 function run(code: string): string[] {
@@ -15,7 +16,7 @@ function run(code: string): string[] {
   return [stdout.toString(), stderr.toString()];
 }
 
-test("without it every name is served, with one warning", () => {
+slow.test("without it every name is served, with one warning", () => {
   const [out, warnings] = run(
     "nodeHandler(api); fetchHandler(api); await ask(fetchHandler(api, { path: '/' }));",
   );
@@ -23,7 +24,7 @@ test("without it every name is served, with one warning", () => {
   expect(warnings!.match(/DNS rebinding; pass \{ hosts/g)).toHaveLength(1);
 });
 
-test("with a star every name is served, without a warning", () => {
+slow.test("with a star every name is served, without a warning", () => {
   expect(run("nodeHandler(api, { hosts: [] }); await ask(fetchHandler(api, { hosts: ['*'] }));")).toEqual([
     "served\n",
     "",

@@ -3,10 +3,11 @@ import { expect, test } from "bun:test";
 import { createServer } from "node:net";
 import { join } from "node:path";
 import { runProgram } from "../harness/program.ts";
+import { slow } from "../harness/slow.ts";
 
 const command = [process.execPath, join(import.meta.dir, "../../tools/start.ts")];
 
-test("without arguments it is carillon dev", async () => {
+slow.test("without arguments it is carillon dev", async () => {
   // Holds the port on which the node would listen, so that the command fails and names it. If another process
   // holds it already, the result is the same.
   const holder = createServer();

@@ -8,6 +8,7 @@ import { settingsByKey } from "../../edge/config/settings.ts";
 import { readDelays, readGlobal, readGroups, readNodes, readRegions } from "../../edge/config/tables.ts";
 import { readTokens } from "../../edge/config/tokens.ts";
 import { parseToml } from "../../edge/config/toml.ts";
+import { slow } from "../harness/slow.ts";
 
 const root = join(import.meta.dir, "../..");
 // The CLI reference is generated from the table of commands, and has synopses instead of command lines.
@@ -123,7 +124,7 @@ function settingErrorsIn(page: string): string[] {
 const inAllPages = (errorsIn: (page: string) => string[]): string[] =>
   pages.flatMap(({ path, text }) => errorsIn(text).map((error) => `${path}: ${error}`));
 
-test("every command line in the manual parses", () => {
+slow.test("every command line in the manual parses", () => {
   expect(pages.flatMap(({ text }) => commandLinesIn(text)).length).toBeGreaterThan(300);
   expect(inAllPages(commandErrorsIn)).toEqual([]);
 });

@@ -3,6 +3,7 @@ import { afterAll, describe, expect, test } from "bun:test";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { slow } from "../harness/slow.ts";
 import { pathWith } from "./commands.ts";
 import { blocksOf, examplesOf, Reader, runInShell } from "./console.ts";
 import { expectReadmeOutput, readme } from "./demo.ts";
@@ -22,7 +23,7 @@ exhaustiveTest(
 describe("the README's program", () => {
   const program = blocksOf(readme, "ts").find((block) => block.includes("@carillon/carillon"));
 
-  test("prints what its comments show", async () => {
+  slow.test("prints what its comments show", async () => {
     if (program === undefined) throw new Error("Cannot find the embedded example in README.md");
     const file = join(folder, "example.ts");
     writeFileSync(file, program.replace('"@carillon/carillon"', JSON.stringify(join(root, "mod.ts"))));

@@ -8,6 +8,7 @@ import { cliReference, referencePath } from "../../tools/cli_reference.ts";
 import { entryFiles } from "../../tools/entries.ts";
 import { libraryReference } from "../../tools/library_reference.ts";
 import { schemaTypes } from "../../tools/schema_types.ts";
+import { slow } from "../harness/slow.ts";
 
 const root = join(import.meta.dir, "../..");
 
@@ -51,7 +52,7 @@ test("the interfaces in edge/admin/types are what `npm run reference` writes fro
   for (const [path, text] of files) expect(readFileSync(join(root, path), "utf8"), path).toBe(text);
 }, 60_000);
 
-test(
+slow.test(
   "the library reference is what `npm run reference` writes, and has every export with its fields",
   async () => {
     const pages = await libraryReference();

@@ -1,5 +1,5 @@
 /** The programs and commands of the guides about tenants run against three regions, and print what the pages show. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { exportSPKI } from "jose";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -12,10 +12,11 @@ import { nodesIn } from "../edge/cluster/regional.ts";
 import { hurried } from "../edge/storage/checkpoints/erasure_kit.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { newSigner } from "../harness/provider.ts";
+import { slow } from "../harness/slow.ts";
 import { examplesOf, Reader } from "./console.ts";
 import { guideOf, sourceOf } from "./guides.ts";
 
-test.each(["docs/building/tenants.md", "docs/building/erasure.md"])(
+slow.test.each(["docs/building/tenants.md", "docs/building/erasure.md"])(
   "%s prints what it shows",
   async (path) => {
     const page = readFileSync(join(import.meta.dir, "../..", path), "utf8");

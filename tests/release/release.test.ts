@@ -4,10 +4,11 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { compilerFlags, isAheadOfTime } from "../../tools/compiler.ts";
 import { runProgram } from "../harness/program.ts";
+import { slow } from "../harness/slow.ts";
 
 const root = join(import.meta.dir, "../..");
 
-test("an unknown platform is refused", async () => {
+slow.test("an unknown platform is refused", async () => {
   const { code, stderr } = await runProgram(["--only", "amiga"], {
     command: [process.execPath, join(root, "tools/release.ts")],
   });
@@ -25,7 +26,7 @@ test("the notices are for this Bun, and name every library that its documentatio
   expect([`bun ${Bun.version}`, ...listed].filter((name) => !notices.includes(name))).toEqual([]);
 });
 
-test("machine code is hardened, and other builds do not get the flag, which needs --aot", () => {
+slow.test("machine code is hardened, and other builds do not get the flag, which needs --aot", () => {
   expect(compilerFlags().includes("--aot-harden=bounds-checks")).toBe(isAheadOfTime());
   expect(compilerFlags({ jit: true }).join()).not.toContain("--aot");
 });

@@ -4,6 +4,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { reaching } from "../harness/marks.ts";
+import { slow } from "../harness/slow.ts";
 import { contentHash } from "./content.ts";
 import type { Finding } from "./finding.ts";
 import { scripted } from "./scripted.ts";
@@ -37,7 +38,7 @@ const finding: Finding = {
   },
 };
 
-test.each([
+slow.test.each([
   ["nothing is wrong", "", "", []],
   ["every seed loses a write, also from source", lostWrite, lostWrite, ["world finds no violation"]],
   ["the last seed loses a write", `if (seed === 4) ${lostWrite}`, "", ["world finds no violation"]],
@@ -93,7 +94,7 @@ test("seeds that hang fail, and a search that stops has run a prefix of its seed
   expect(taken.sort()).toEqual(["1 hang", "2 hang"]);
 });
 
-test("a seed that only waits for a core does not hang", async () => {
+slow.test("a seed that only waits for a core does not hang", async () => {
   const slow = scripted("return setTimeout(() => process.send(result), 200)");
   const failures: unknown[] = [];
   // All of its time counts as waiting.

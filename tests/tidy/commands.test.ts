@@ -47,7 +47,7 @@ function run(parts: readonly string[], instead: Readonly<Record<string, string>>
 }
 
 describe.if(process.platform === "linux")("CI", () => {
-  slow("and the release command run every suite, and every test program that the manual cites", () => {
+  slow.test("and the release command run every suite, and every test program that the manual cites", () => {
     const { scripts } = JSON.parse(read("package.json"));
     const ofRelease = stepsOf(new Checkout(root)).map(({ command }) => command.join(" "));
     const commands = [...run([]).commands, ...ofRelease]
@@ -65,7 +65,7 @@ describe.if(process.platform === "linux")("CI", () => {
     );
   });
 
-  test("ends with the slowest files, the duration of each part, and the sum of all counts", () => {
+  slow.test("ends with the slowest files, the duration of each part, and the sum of all counts", () => {
     const { code, output } = run([], {
       "npm test": `printf ' 100 pass\n 0 fail\n(slow)    9.0 s  seed %s\n' "$TEST_SEED"`,
       "bun tools/test.ts long": "printf ' 1000 pass\n 0 fail\n(slow)   10.0 s  long\n'",
@@ -81,7 +81,7 @@ describe.if(process.platform === "linux")("CI", () => {
     expect(output).toEndWith(" passed, 1 failed\n");
   });
 
-  test("counts every kind of failure, and goes on", () => {
+  slow.test("counts every kind of failure, and goes on", () => {
     const { code, output } = run([], {
       "npm run gate": "echo '5 passed, 10 failed'",
       "bun --print": "exit 1",
@@ -115,7 +115,7 @@ describe.if(process.platform === "linux")("CI", () => {
     });
   });
 
-  slow("runs every check in exactly one of the workflow's three jobs", () => {
+  slow.test("runs every check in exactly one of the workflow's three jobs", () => {
     const { jobs } = Bun.YAML.parse(read(".github/workflows/ci.yml")) as {
       jobs: { run: { strategy: { matrix: { parts: string[] } } } };
     };

@@ -8,6 +8,7 @@ import { currentLevel } from "../../services/call/command_levels.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { heldAtLevel, holdFile } from "../harness/held.ts";
 import { reaching } from "../harness/marks.ts";
+import { slow } from "../harness/slow.ts";
 import { until } from "../harness/until.ts";
 import { useLevel4 } from "./level_4_calls.ts";
 import { useLevel5 } from "./level_5_calls.ts";
@@ -32,7 +33,7 @@ async function expectLevels(cluster: Cluster, wanted: readonly unknown[]): Promi
   }
 }
 
-test(
+slow.test(
   "the hold of one node outlasts restarts and the loss of every disk",
   reaching(["upgrade: hold taken from a peer"], async () => {
     await using cluster = await held(["n1", "n2", "n3"]);
@@ -65,7 +66,7 @@ test(
   }),
 );
 
-test("an upgrade is not finished while a node is down, unless that node is lost", async () => {
+slow.test("an upgrade is not finished while a node is down, unless that node is lost", async () => {
   await using cluster = await held(["n1", "n2", "n3"]);
   await expectLevels(cluster, [3, 3, true]);
   await cluster.stop("n3");

@@ -6,6 +6,7 @@ import { expect, test } from "bun:test";
 import written from "../data/etcd_3731bca9.json";
 import { bytes, Client, eventsOf, openWithEtcd, span, text } from "../edge/protocols/facades/etcd/kit.ts";
 import { Scratch } from "../edge/protocols/facades/etcd/programs.ts";
+import { slow } from "../harness/slow.ts";
 import { unpack } from "./unpack.ts";
 
 test("an emptied store does not start over", async () => {
@@ -17,7 +18,7 @@ test("an emptied store does not start over", async () => {
   expect(await etcd.put("k", "")).toBeGreaterThan(written.revision);
 });
 
-test("keys keep their revisions and leases, and counting continues above them", async () => {
+slow.test("keys keep their revisions and leases, and counting continues above them", async () => {
   using scratch = new Scratch();
   await unpack(written.files, scratch.path);
   await using node = await openWithEtcd({ data: scratch.path });

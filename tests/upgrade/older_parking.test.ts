@@ -4,7 +4,7 @@
  * were made before that checkpoint ("early") and after it ("late"); then both were killed. Each file is stored without its
  * trailing zeros, deflated.
  */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { mkdirSync, truncateSync, writeFileSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -15,13 +15,14 @@ import written from "../data/commands_2.json";
 import { newKeyRing } from "../harness/node_keys.ts";
 import { freePorts } from "../harness/real_cluster.ts";
 import { runProgram } from "../harness/program.ts";
+import { slow } from "../harness/slow.ts";
 import { until } from "../harness/until.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
 
 // Idempotency keys, TTLs and delays expire, so the directories are opened a minute after they were written.
 onVirtualTime({ unixMs: Date.parse(written.writtenAt) + 60_000 });
 
-test("parked commands, votes, delayed records and the moved catalog are as they were", async () => {
+slow.test("parked commands, votes, delayed records and the moved catalog are as they were", async () => {
   const parent = await mkdtemp(join(tmpdir(), "carillon-parking-"));
   await using _removed = { [Symbol.asyncDispose]: () => rm(parent, { recursive: true, force: true }) };
   for (const [node, files] of Object.entries(written.directories)) {

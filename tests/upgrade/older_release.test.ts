@@ -13,6 +13,7 @@ import { type Carillon, open } from "../../mod.ts";
 import { currentLevel } from "../../services/call/command_levels.ts";
 import written from "../data/c2bd5cb.json";
 import { runProgram } from "../harness/program.ts";
+import { slow } from "../harness/slow.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
 
 // Idempotency keys are kept for a day, so the directory is opened a minute after it was written.
@@ -51,7 +52,7 @@ async function expectEverything(node: Carillon): Promise<void> {
   expect(Bun.deepEquals(texts, expected), Object.keys(texts).join()).toBeTrue();
 }
 
-test("a data directory of c2bd5cb opens whole, and is in the newest format afterwards", async () => {
+slow.test("a data directory of c2bd5cb opens whole, and is in the newest format afterwards", async () => {
   for (const [name, file] of Object.entries(written.directories.alone)) unpack(name, file);
   expect(await runProgram(["journal", "adopt", data, "--moved"])).toMatchObject({ code: 0, stderr: "" });
   {

@@ -12,6 +12,7 @@ import { callNamed } from "../../services/call/peers/operations.ts";
 import { replicaShortage } from "../../services/call/replica_room.ts";
 import stored from "../data/peer_calls_4.json" with { type: "json" };
 import { Balanced, tenant } from "../edge/cluster/balanced.ts";
+import { slow } from "../harness/slow.ts";
 import { elapse } from "../harness/until.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
 
@@ -94,7 +95,7 @@ test("a reader begins and ends a pause of moves as before", async () => {
   await elapse(1, "the second call follows the first");
 });
 
-test("a node serves the stored calls, with results of the stored form", async () => {
+slow.test("a node serves the stored calls, with results of the stored form", async () => {
   await using region = await Balanced.start({ fra: 6, iad: 1 }, { balance: { quickPollMs: 250 } });
   await region.write(4, 1);
   await region.set({ shards: 2 });
@@ -120,7 +121,7 @@ test("a node serves the stored calls, with results of the stored form", async ()
   expect(wait()).toBeNull();
 });
 
-test("a backup restores a region's shards, with their policy, keys and logs", async () => {
+slow.test("a backup restores a region's shards, with their policy, keys and logs", async () => {
   await using region = await Balanced.start({ fra: 6, iad: 1 });
   const file = join(import.meta.dir, "../data/backup-shards.carillon");
   const { code, stderr } = await region.cluster.carillon(1, ["backup", "restore", file, "--layout", "exact"]);

@@ -1,10 +1,11 @@
 /** Durations under wrong clocks, on whole nodes in virtual time. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import type { Millis, NodeId } from "../../core/ids.ts";
 import { defaultLimits } from "../../core/limits.ts";
 import { parseTopology } from "../../core/topology.ts";
 import { unixMillis } from "../../edge/runtime.ts";
 import type { Services } from "../../services/services.ts";
+import { slow } from "../harness/slow.ts";
 import { wallStart } from "../sim/clocks.ts";
 import { addressOf } from "./network.ts";
 import { drawPlan } from "./plan.ts";
@@ -21,7 +22,7 @@ function story(
   tell: (cluster: Cluster) => Promise<void>,
   isSparseUdp = false,
 ): void {
-  test(name, async () => {
+  slow.test(name, async () => {
     const cluster = new Cluster(layout, isSparseUdp);
     const { loop } = cluster.world;
     let isDone = false;

@@ -5,6 +5,7 @@ import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { open } from "../../../mod.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
+import { slow } from "../../harness/slow.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 
 onVirtualTime();
@@ -15,7 +16,7 @@ const topology = withMeta(parseTopology({
   groups: [{ name: "main", acceptors: ["replica"], learners: ["replica"], keys: [{ from: "" }] }],
 }));
 
-test.each(["replica", "other"])("through node %s", async (entry) => {
+slow.test.each(["replica", "other"])("through node %s", async (entry) => {
   await using cluster = await Cluster.start(topology, { options: () => ({ token: root }) });
   await cluster.settled();
   const node = cluster.node("replica");

@@ -6,6 +6,7 @@ import { Admission } from "../../../edge/access/admission.ts";
 import type { NodeOptions } from "../../../mod.ts";
 import { runtime } from "#runtime";
 import { Cluster } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { root, tokenFor } from "../security/credentials/callers.ts";
@@ -86,7 +87,7 @@ async function expectToKeep(cluster: Cluster, crowd: () => void, token?: string)
 }
 
 for (const [where, input] of Object.entries({ "its node": alone, "a node without the replica": remote })) {
-  test(`renewals at ${where} have room when nothing else has`, async () => {
+  slow.test(`renewals at ${where} have room when nothing else has`, async () => {
     await using cluster = await start(input, { watches: 10 });
     await expectToKeep(cluster, () => cluster.names.forEach((name) => fill(admissionOf(cluster, name))));
     expect((await fetch(`${cluster.url("n1")}/v1/kv/a`)).status).toBe(429);
@@ -100,7 +101,7 @@ test("renewals are ordered while other writes wait for the disk", async () => {
   await expect(cluster.node("n1").txn().put("a", "1").commit()).rejects.toMatchObject({ code: "overloaded" });
 });
 
-test("a client that uses up the rate of a shared credential leaves the renewals theirs", async () => {
+slow.test("a client that uses up the rate of a shared credential leaves the renewals theirs", async () => {
   await using cluster = await start(alone, { token: root });
   const grants = ["keys *=write", "keys etcd/leases/*=write", "logs jobs=append,consume,manage"];
   const token = await tokenFor(cluster.node("n1"), "app", grants, { rate: 20 });
@@ -134,7 +135,7 @@ test("a flood of renewals stops neither a keep-alive nor the expiry of another l
   expect((await etcd(cluster, "lease/keepalive", { ID: dropped.ID })).result.TTL).toBeUndefined();
 });
 
-test("a keep-alive waits through an outage, unless its client asks for a leader", async () => {
+slow.test("a keep-alive waits through an outage, unless its client asks for a leader", async () => {
   await using cluster = await start({ nodes: [{ name: "n1" }, { name: "n2" }, { name: "n3" }] });
   const { ID } = await etcd(cluster, "lease/grant", { TTL: 60 });
   const heal = cluster.isolate(cluster.names);

@@ -7,6 +7,7 @@ import { writeEntries } from "../../../edge/backups/restore/write_entries.ts";
 import { ownedText } from "../../../edge/cluster/regions/text.ts";
 import { kvOperations } from "../../../services/operations/kv.ts";
 import { startRegional } from "../../harness/regional_cluster.ts";
+import { slow } from "../../harness/slow.ts";
 
 const done = Promise.resolve({ ok: true });
 const everything = [{ from: "", to: null, group: "main", size: null }];
@@ -122,7 +123,7 @@ test("the CLI adds up the clients of all nodes, and names a node that it cannot 
   expect(partial.stderr).toContain("The clients of node us1 are not counted: Cannot");
 });
 
-test("a wait for a transaction of several groups counts as a conflict", async () => {
+slow.test("a wait for a transaction of several groups counts as a conflict", async () => {
   await using cluster = await startRegional({ delayMs: () => 50 });
   const client = await cluster.client("eu1");
   const commit = () => cluster.at("eu1").txn().put("eu/a", "1").put("us/a", "1").commit();
@@ -139,7 +140,7 @@ test("a wait for a transaction of several groups counts as a conflict", async ()
   ]);
 });
 
-test("large ranges of one group are estimated, and add up to its size", async () => {
+slow.test("large ranges of one group are estimated, and add up to its size", async () => {
   const keys = [{ to: "az" }, { from: "b", to: "bz" }, { from: "c" }];
   await using cluster = await startRegional({ regions: { eu: 1 }, groups: ([eu]) => [{ ...eu!, keys }] });
   const { kv, admin } = cluster.node("eu1");

@@ -4,6 +4,7 @@ import { existsSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { nextDueMs, soonMs } from "../../../edge/backups/schedule/due.ts";
+import { slow } from "../../harness/slow.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { metric, start } from "./scheduled.ts";
 
@@ -11,7 +12,7 @@ onVirtualTime();
 const root = mkdtempSync(join(tmpdir(), "carillon-after-restore-"));
 afterAll(() => rmSync(root, { recursive: true, force: true }));
 
-test("all regions make one backup once restored data is open", async () => {
+slow.test("all regions make one backup once restored data is open", async () => {
   const to = join(root, "backups");
   const stored = () => existsSync(to) ? readdirSync(to) : [];
   // No regular backup may fall into the test.

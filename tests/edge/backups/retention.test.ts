@@ -9,6 +9,7 @@ import { formatName, type Manifest, parseName } from "../../../edge/backups/stor
 import type { DataLoss } from "../../../services/api.ts";
 import { reaching } from "../../harness/marks.ts";
 import { startRegional } from "../../harness/regional_cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { credentials, s3Error, startBucket } from "./bucket.ts";
@@ -26,7 +27,7 @@ import {
 
 onVirtualTime();
 
-test(
+slow.test(
   "a given-up region's last backups outlast retention, and doctor fails until its data is back",
   reaching(["backup: retention spares one from before a loss"], async () => {
     await using bucket = await startBucket();
@@ -61,7 +62,7 @@ test(
   }),
 );
 
-test(
+slow.test(
   "the old machines of a rebuilt region leave their successors' parts alone",
   reaching(["backup: a successor stores this part"], async () => {
     await using bucket = await startBucket();
@@ -88,7 +89,7 @@ test(
   }),
 );
 
-test("a region that was given up while it was only cut off does not spoil the later backups", async () => {
+slow.test("a region that was given up while it was only cut off does not spoil the later backups", async () => {
   await using bucket = await startBucket();
   await using cluster = await start(inBucket(bucket), { ap: 1, eu: 1, us: 1 });
   await nextBackup(cluster, "eu1");
@@ -102,7 +103,7 @@ test("a region that was given up while it was only cut off does not spoil the la
   expect(code, stderr).toBe(0);
 });
 
-test("the backup from before a recovery stays, even while that is unfinished", async () => {
+slow.test("the backup from before a recovery stays, even while that is unfinished", async () => {
   await using bucket = await startBucket();
   await using cluster = await start({ ...inBucket(bucket), keep: 1 }, { eu: 3 });
   await nextBackup(cluster, "eu1");
@@ -122,7 +123,7 @@ test("the backup from before a recovery stays, even while that is unfinished", a
   ]);
 });
 
-test("no backup is complete while a group is closed, but the other groups are saved", async () => {
+slow.test("no backup is complete while a group is closed, but the other groups are saved", async () => {
   await using bucket = await startBucket();
   await using cluster = await start({ ...inBucket(bucket), keep: 1 }, { eu: 1, us: 1 });
   await nextBackup(cluster, "eu1");
@@ -138,7 +139,7 @@ test("no backup is complete while a group is closed, but the other groups are sa
   await nextBackup(cluster, "eu1");
 });
 
-test("a backup is not complete without a group that was added after its parts were planned", async () => {
+slow.test("a backup is not complete without a group that was added after its parts were planned", async () => {
   await using bucket = await startBucket();
   await using cluster = await start({ ...inBucket(bucket), keep: 1 }, { eu: 1, us: 1 });
   await nextBackup(cluster, "eu1");

@@ -13,6 +13,7 @@ import { Cluster } from "../../harness/cluster.ts";
 import { type Ended, runProgram } from "../../harness/program.ts";
 import { startRegional } from "../../harness/regional_cluster.ts";
 import { silence } from "../../harness/server.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { awsVariables, credentials, s3Error, startBucket } from "./bucket.ts";
@@ -32,14 +33,14 @@ onVirtualTime();
 const root = mkdtempSync(join(tmpdir(), "carillon-scheduled-"));
 afterAll(() => rmSync(root, { recursive: true, force: true }));
 
-test("the wait for the time of a backup is not reported as a stall", async () => {
+slow.test("the wait for the time of a backup is not reported as a stall", async () => {
   await using cluster = await start({ to: join(root, "idle") }, { eu: 1, us: 1 });
   await nextBackup(cluster, "eu1");
   await nextBackup(cluster, "eu1");
   expect(cluster.events.filter(({ kind }) => kind === "stalled")).toEqual([]);
 });
 
-test("each region stores only its own data in its own directory, and the parts restore as one snapshot", async () => {
+slow.test("each region stores only its own data in its own directory, and the parts restore as one snapshot", async () => {
   const to = join(root, "regions", "at-{region}");
   {
     await using cluster = await start({ to }, { eu: 1, us: 1 });
@@ -84,7 +85,7 @@ test("each region stores only its own data in its own directory, and the parts r
   });
 });
 
-test("one node of a region stores its part, and another takes over the same backup if that one dies", async () => {
+slow.test("one node of a region stores its part, and another takes over the same backup if that one dies", async () => {
   await using bucket = await startBucket();
   await using cluster = await start(inBucket(bucket), { eu: 3, us: 1 });
   const data = (): string[] => [...bucket.objects.keys()].filter((key) => /\/eu\/.*\.carillon$/.test(key));
@@ -111,7 +112,7 @@ test("one node of a region stores its part, and another takes over the same back
   expect(await keysOf(target)).toEqual({ "eu/a": "before" });
 });
 
-test("while a region is down, the others store their parts, and no complete backup expires", async () => {
+slow.test("while a region is down, the others store their parts, and no complete backup expires", async () => {
   await using bucket = await startBucket();
   await using cluster = await start(
     { ...inBucket(bucket, "s3://b/{region}"), keep: 2 },
@@ -153,7 +154,7 @@ test("while a region is down, the others store their parts, and no complete back
   expect([...bucket.objects.keys()].filter((key) => key.includes(complete[1]!))).toEqual([]);
 });
 
-test("a cluster that is started after a disaster neither expires nor hides the backups of the lost one", async () => {
+slow.test("a cluster that is started after a disaster neither expires nor hides the backups of the lost one", async () => {
   await using bucket = await startBucket();
   const settings = { ...inBucket(bucket), keep: 1 };
   {
@@ -182,7 +183,7 @@ test("a cluster that is started after a disaster neither expires nor hides the b
   expect(await command(cluster, bucket, ...again, "--backup", good)).toMatchObject({ code: 0 });
 });
 
-test.each([
+slow.test.each([
   ["full", () => s3Error(507, "XMinioStorageFull"), "the destination is full"],
   [
     "refusing",
@@ -214,7 +215,7 @@ test.each([
   await until("it has recovered", async () => await metric(cluster, "eu1", "failing") === 0);
 });
 
-test("an encrypted backup needs its key, and a damaged one is refused before anything is written", async () => {
+slow.test("an encrypted backup needs its key, and a damaged one is refused before anything is written", async () => {
   await using bucket = await startBucket();
   const [key, other] = [join(root, "backup.key"), join(root, "other.key")];
   for (const path of [key, other]) writeFileSync(path, await newIdentityFile());
@@ -259,7 +260,7 @@ test("an encrypted backup needs its key, and a damaged one is refused before any
   expect(Object.keys(await keysOf(target))).toEqual(["a"]);
 });
 
-test("a group in several regions is a part of its own, which outlasts the loss of any one region", async () => {
+slow.test("a group in several regions is a part of its own, which outlasts the loss of any one region", async () => {
   await using bucket = await startBucket();
   const all = ["ap1", "eu1", "us1"];
   await using cluster = await start(inBucket(bucket), { ap: 1, eu: 1, us: 1 }, {
@@ -280,7 +281,7 @@ test("a group in several regions is a part of its own, which outlasts the loss o
   );
 });
 
-test("with the merge rr, one node stores the whole cluster", async () => {
+slow.test("with the merge rr, one node stores the whole cluster", async () => {
   await using bucket = await startBucket();
   await using cluster = await start(inBucket(bucket), { eu: 1, us: 1 }, { topology: { merge: "rr" } });
   await cluster.node("eu1").kv.put("us/a", "1");
@@ -300,7 +301,7 @@ test("a node stops promptly in the middle of an upload, and leaves no backup", a
   expect(cluster.events.filter(({ kind }) => kind.startsWith("backup"))).toEqual([]);
 });
 
-test("save stores a backup beside the scheduled ones, which retention leaves alone", async () => {
+slow.test("save stores a backup beside the scheduled ones, which retention leaves alone", async () => {
   await using bucket = await startBucket();
   await using cluster = await start({ ...inBucket(bucket), keep: 1 }, { eu: 1 });
   await cluster.node("eu1").kv.put("a", "1");
@@ -358,7 +359,7 @@ test("a suggested command names the same backup, and a failure points to the des
   expect(await next()).toStartWith(ls);
 });
 
-test("a backup of regions with policies restores their placement and the global data", async () => {
+slow.test("a backup of regions with policies restores their placement and the global data", async () => {
   await using bucket = await startBucket();
   const names = ["fra", "iad", "sin"];
   const nodes = names.map((region) => ({ name: region, region }));
@@ -398,7 +399,7 @@ test("a backup of regions with policies restores their placement and the global 
   expect(config.regions?.[0]?.policy?.survive).toBe("region");
 });
 
-test.each([[{ eu: 1 }], [{ eu: 1, us: 1 }]])(
+slow.test.each([[{ eu: 1 }], [{ eu: 1, us: 1 }]])(
   "after all clocks of %j were ahead, new backups are made, kept and restored",
   async (regions) => {
     await using bucket = await startBucket();

@@ -8,6 +8,7 @@ import type { Config } from "../../../edge/config.ts";
 import { backupPlanOf } from "../../../edge/config/backup_values.ts";
 import { open } from "../../../mod.ts";
 import { type Ended, runProgram } from "../../harness/program.ts";
+import { slow } from "../../harness/slow.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { filesIn, newFolder } from "../cli/deploy/kit.ts";
 import { awsVariables, credentials } from "./bucket.ts";
@@ -170,7 +171,7 @@ test("deploy gives the nodes a session token, and never pairs it with another ac
   expect(filesIn(cwd)).toEqual(before);
 });
 
-test.each([
+slow.test.each([
   ["systemd", "/var/tmp/b", "PrivateTmp", "carillon@.service", "BindPaths=/mnt/b:/var/tmp/b"],
   ["systemd", "/home/b", "ProtectHome", "carillon@.service", "ProtectHome=no\r\nReadWritePaths=/srv /home"],
   [

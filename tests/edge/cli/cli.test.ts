@@ -6,6 +6,7 @@ import { join } from "node:path";
 import { commands } from "../../../edge/cli/commands.ts";
 import { version } from "../../../edge/version.ts";
 import { type Ended, Running, runProgram, Started } from "../../harness/program.ts";
+import { slow } from "../../harness/slow.ts";
 import { elapse, until } from "../../harness/until.ts";
 import { inRealTime, onVirtualTimeUnlessBinary } from "../../harness/virtual_time.ts";
 
@@ -455,7 +456,7 @@ describe("errors", () => {
 });
 
 describe("shutdown", () => {
-  test(
+  slow.test(
     "SIGTERM ends a node cleanly with 0, Ctrl-C with 130, and what was written is there again",
     inRealTime(async () => {
       const data = join(directory, "kept");
@@ -468,7 +469,7 @@ describe("shutdown", () => {
     }),
   );
 
-  test(
+  slow.test(
     "kill -9 loses nothing that was acknowledged",
     inRealTime(async () => {
       const data = join(directory, "killed");

@@ -13,6 +13,7 @@ import {
 } from "../../../edge/cluster/recovery/diagnosis.ts";
 import { nothingMissing } from "../../../edge/cluster/recovery/evidence.ts";
 import { Cluster, wipe } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 
 onVirtualTime({ stepMs: 5 });
@@ -64,7 +65,7 @@ test("the manual's table has a row for each kind, in order", () => {
   expect(Array.from(section.matchAll(/^\| `([^`]+)` \|/gm), ([, kind]) => kind)).toEqual([...lossKinds]);
 });
 
-test("nodes die one by one", async () => {
+slow.test("nodes die one by one", async () => {
   await using cluster = await start();
   const { admin } = cluster.node(1);
   await expectRow(cluster, "none", 2);
@@ -83,7 +84,7 @@ test("nodes die one by one", async () => {
   await expectRow(cluster, "no-response", 5);
 });
 
-test("a group is cut off, lost and given up", async () => {
+slow.test("a group is cut off, lost and given up", async () => {
   await using cluster = await start();
   cluster.isolate([4]);
   expect((await expectRow(cluster, "partition", 2, ["n4"])).next).not.toContain("--lose");
@@ -92,7 +93,7 @@ test("a group is cut off, lost and given up", async () => {
   expect((await expectRow(cluster, "unrestored", 2)).next).toContain("backup restore monday --group far");
 });
 
-test("a node has the id of another cluster, and then all lack their volumes", async () => {
+slow.test("a node has the id of another cluster, and then all lack their volumes", async () => {
   const settings: { clusterId?: string } = {};
   await using cluster = await start(settings);
   settings.clusterId = "ab".repeat(16);
@@ -105,7 +106,7 @@ test("a node has the id of another cluster, and then all lack their volumes", as
   );
 });
 
-test("an election, a refused release and a finding of the check are no loss", async () => {
+slow.test("an election, a refused release and a finding of the check are no loss", async () => {
   await using cluster = await start();
   const status = await cluster.node(1).status();
   const config = await cluster.node(1).admin.config();
@@ -121,7 +122,7 @@ test("an election, a refused release and a finding of the check are no loss", as
   expect(kindOf({}, [{ group: "main", message: "", command: "" }])).toBe("damaged");
 });
 
-test("empty nodes that do not connect to the survivor are no partition", async () => {
+slow.test("empty nodes that do not connect to the survivor are no partition", async () => {
   const settings: { clusterId?: string } = {};
   await using cluster = await start(settings);
   settings.clusterId = (await cluster.node(1).status()).clusterId!;
@@ -130,7 +131,7 @@ test("empty nodes that do not connect to the survivor are no partition", async (
   expect((await expectRow(cluster, "no-data", 2, ["n2", "n3", "n4"])).text).toEndWith("that have it: n1");
 });
 
-test("a node that a recovery has removed does not take the cluster for cut off", async () => {
+slow.test("a node that a recovery has removed does not take the cluster for cut off", async () => {
   await using cluster = await start();
   cluster.kill(1, 2);
   await cluster.sleep(4_000);
@@ -142,7 +143,7 @@ test("a node that a recovery has removed does not take the cluster for cut off",
   expect((await expectRow(cluster, "removed-node", 2, ["n1"])).text).toContain("may have the only copy");
 });
 
-test("an empty node that is cut off neither calls for a restore nor hides a partition", async () => {
+slow.test("an empty node that is cut off neither calls for a restore nor hides a partition", async () => {
   await using cluster = await start();
   cluster.isolate([3]);
   await cluster.restart([3], wipe);

@@ -11,6 +11,7 @@ import { Mtu } from "../../../edge/network/link/udp/mtu.ts";
 import { RealCluster } from "../../harness/real_cluster.ts";
 import { runProgram } from "../../harness/program.ts";
 import { Simulation } from "../../harness/simulation/simulation.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 
@@ -286,7 +287,7 @@ test(
   60_000,
 );
 
-test(
+slow.test(
   "a firewall that blocks UDP is detected, reported and explained, and so is its removal",
   async () => {
     await using cluster = await RealCluster.start({ durability: "memory" });

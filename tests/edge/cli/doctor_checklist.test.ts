@@ -6,12 +6,13 @@ import type { Finding, Report } from "../../../edge/cli/doctor/findings.ts";
 import { setupIn } from "../../../edge/cli/doctor/setup.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { sharded } from "./sharded.ts";
 
 const warnings = (findings: readonly Finding[]): string[] =>
   findings.filter(({ what, level }) => what === "checklist" && level !== "fine").map(({ text }) => text);
 
-test("a careless setup gets a warning for each mistake, which its remedy ends, and exits with 0", async () => {
+slow.test("a careless setup gets a warning for each mistake, which its remedy ends, and exits with 0", async () => {
   let space = { freeBytes: 1e10, totalBytes: 1e11, isVolatile: true };
   await using cluster = await Cluster.start(withMeta(parseTopology({ nodes: [{ name: "n1" }] })), {
     durability: "async",

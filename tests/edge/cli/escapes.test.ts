@@ -7,6 +7,7 @@ import { tokenEntry } from "../../../edge/config/tokens.ts";
 import { valueHeaders } from "../../../edge/protocols/http/routes/value_headers.ts";
 import { printable, shellWord } from "../../../edge/util/escape.ts";
 import { open } from "../../../mod.ts";
+import { slow } from "../../harness/slow.ts";
 
 const main = join(import.meta.dirname, "../../../edge/main.ts");
 const odd = "a\x1b]0;title\x07\x1b[31m\r\x7f\u009b2J\u202e'\\$(x)!é";
@@ -33,7 +34,7 @@ async function onTerminal(...words: string[]): Promise<string> {
   return Buffer.concat(chunks).toString();
 }
 
-test("a terminal gets no control characters of keys and values, and a pipe gets all", async () => {
+slow.test("a terminal gets no control characters of keys and values, and a pipe gets all", async () => {
   await using node = await open({ http: { host: "127.0.0.1", port: 0 } });
   await node.kv.put(odd, odd);
   const url = `--url=${node.url}`;
@@ -65,7 +66,7 @@ test("an exported grant has no character that TOML forbids", () => {
   expect(tokenEntry({ name: "app", hash: "x", grants })).toMatch(/^[ -~é\n]+$/);
 });
 
-test("deploy refuses text that would become an instruction", async () => {
+slow.test("deploy refuses text that would become an instruction", async () => {
   const [, ofImage] = await piped("deploy", "docker", "--print", "--image", "base\nRUN true");
   expect(ofImage).toContain("Cannot use the image");
   writeFileSync(

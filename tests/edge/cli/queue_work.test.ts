@@ -6,6 +6,7 @@ import { open } from "../../../mod.ts";
 import type { ConsumerInfo, Log } from "../../../services/api.ts";
 import { serve, type Served } from "../../backup/served.ts";
 import { failure } from "../../harness/failure.ts";
+import { slow } from "../../harness/slow.ts";
 import { testedBinary } from "../../harness/tested_binary.ts";
 import { fromSource } from "../../harness/program.ts";
 import { until } from "../../harness/until.ts";
@@ -48,7 +49,7 @@ async function pidIn(file: string): Promise<number> {
   return Number(readFileSync(path, "utf8"));
 }
 
-test("queue create, and PUT with consumers, register the consumers before the limits apply", async () => {
+slow.test("queue create, and PUT with consumers, register the consumers before the limits apply", async () => {
   const created = await served.carillon([
     "queue",
     "create",
@@ -75,7 +76,7 @@ test("queue create, and PUT with consumers, register the consumers before the li
   expect((await served.carillon(["queue", "create", "nameless"])).stderr).toContain("--as NAME");
 });
 
-test("a command that cannot be started costs no attempt, however often a supervisor tries", async () => {
+slow.test("a command that cannot be started costs no attempt, however often a supervisor tries", async () => {
   const log = await queue("typo", 3);
   await Bun.write(join(served.directory, "text"), "no program");
   const work = ["queue", "work", "typo", "--as", "c", "--max-tries", "1", "--parallel", "2", "--"];
@@ -85,7 +86,7 @@ test("a command that cannot be started costs no attempt, however often a supervi
   expect((await log.consumer("c").take({ limit: 3 })).jobs.map(({ tries }) => tries)).toEqual([1, 1, 1]);
 });
 
-test.each([["SIGINT", 130], ["SIGTERM", 0], ["SIGHUP", 129]] as const)(
+slow.test.each([["SIGINT", 130], ["SIGTERM", 0], ["SIGHUP", 129]] as const)(
   "%s ends the command with its children, and costs no attempt",
   async (signal, code) => {
     const log = await queue(signal, 1);
@@ -97,7 +98,7 @@ test.each([["SIGINT", 130], ["SIGTERM", 0], ["SIGHUP", 129]] as const)(
   },
 );
 
-test("after a seek the worker stops the command that lost its lease, and continues", async () => {
+slow.test("after a seek the worker stops the command that lost its lease, and continues", async () => {
   const log = await queue("moved", 2);
   const script = 'test "$CARILLON_OFFSET" = 1 || { sleep 100 & echo $! >moved; wait; }';
   using child = worker("moved", ["--lease", "1500ms", "-n", "2"], script);
@@ -108,7 +109,7 @@ test("after a seek the worker stops the command that lost its lease, and continu
   expect(await log.consumer("c").info()).toMatchObject({ done: 1, waiting: 0, leased: 0 });
 });
 
-test("--count is exact with parallel commands, and --retry-after is not cut short", async () => {
+slow.test("--count is exact with parallel commands, and --retry-after is not cut short", async () => {
   const log = await queue("counted", 20);
   const ended = await served.carillon([
     ...["queue", "work", "counted", "--as", "c", "--parallel", "4", "--count", "6", "--retry-after", "1h"],
@@ -176,7 +177,7 @@ test("delays of appends and of retries survive a restart", async () => {
   expect(await consumer.info()).toMatchObject({ waiting: 2, delayed: 2 });
 });
 
-test("delays of appends and of retries survive a backup and its restore", async () => {
+slow.test("delays of appends and of retries survive a backup and its restore", async () => {
   await using from = await serve();
   await using to = await serve();
   await from.carillon(["log", "append", "jobs", "--create", "--delay", "1h", "skipped"]);

@@ -5,6 +5,7 @@ import { parseTopology } from "../../../core/topology.ts";
 import { ClusterControl } from "../../../edge/cluster/control.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster, wipe } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 
 /** Each node has the only copy of a group of its name, and `sin` is dead. */
 async function start(): Promise<Cluster> {
@@ -33,7 +34,7 @@ async function start(): Promise<Cluster> {
 const giveUp = (cluster: Cluster, name: string, backup: string) =>
   cluster.carillon("fra", ["recover", "--lose", name, "--give-up", name, "--restoring", backup, "--json"]);
 
-test("a second give-up prints the restore of both groups, each with its backup", async () => {
+slow.test("a second give-up prints the restore of both groups, each with its backup", async () => {
   await using cluster = await start();
   await giveUp(cluster, "sin", "monday.carillon");
   cluster.kill("iad");
@@ -62,7 +63,7 @@ test("a failure after the give-up says that it was applied, and how to restore",
   expect(stderr).toContain("carillon backup restore monday --group sin");
 });
 
-test("a repeated finishRecovery does not deny the first, even after a restart", async () => {
+slow.test("a repeated finishRecovery does not deny the first, even after a restart", async () => {
   await using cluster = await start();
   wipe(cluster.directory("sin"));
   await cluster.open("sin");
@@ -76,7 +77,7 @@ test("a repeated finishRecovery does not deny the first, even after a restart", 
   expect(message).not.toContain("Nothing was changed");
 });
 
-test("a give-up that waits for a quorum whose loss is reported late names the next command", async () => {
+slow.test("a give-up that waits for a quorum whose loss is reported late names the next command", async () => {
   const topology = withMeta(parseTopology({
     nodes: ["fra", "iad", "sin"].map((name) => ({ name })),
     groups: [

@@ -1,6 +1,7 @@
 /** `recover` while nodes disagree about which of them are up. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { Cluster } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { nodesOf, regionalTopology } from "../../harness/virtual_regions.ts";
 
 const [survivor, cut, dead] = nodesOf(1);
@@ -12,7 +13,7 @@ async function partition(cluster: Cluster): Promise<void> {
   await cluster.sleep(4_000);
 }
 
-test("recover neither advises nor accepts the loss of a node that only the others of its group cannot reach", async () => {
+slow.test("recover neither advises nor accepts the loss of a node that only the others of its group cannot reach", async () => {
   await using cluster = await Cluster.start(regionalTopology(3));
   await partition(cluster);
   const { stderr } = await cluster.carillon(1, ["recover"]);
@@ -26,7 +27,7 @@ test("recover neither advises nor accepts the loss of a node that only the other
   expect((await cluster.carillon(1, ["recover"])).stderr).toContain("recover --lose n5,n6");
 });
 
-test("recover at the survivor refuses to lose a node that the rest of the cluster reaches", async () => {
+slow.test("recover at the survivor refuses to lose a node that the rest of the cluster reaches", async () => {
   await using cluster = await Cluster.start(regionalTopology(3));
   await partition(cluster);
   for (const lose of [[], ["--lose", "n5,n6"]]) {
@@ -39,7 +40,7 @@ test("recover at the survivor refuses to lose a node that the rest of the cluste
   expect((await cluster.carillon(survivor!, ["recover"])).stderr).toContain("recover --lose n5,n6");
 });
 
-test("recover does not take a running node's failure to respond for a lost connection", async () => {
+slow.test("recover does not take a running node's failure to respond for a lost connection", async () => {
   await using cluster = await Cluster.start(regionalTopology(3));
   await partition(cluster);
   const recovering = cluster.carillon(survivor!, ["recover"]);

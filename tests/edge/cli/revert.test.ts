@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { run } from "../../../edge/cli/run.ts";
 import { ownSystem } from "../../../edge/cli/system.ts";
 import type { Cluster } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { inRealTime, onVirtualTime } from "../../harness/virtual_time.ts";
 import { fill, now, started, state } from "../../services/revert/kit.ts";
@@ -85,7 +86,7 @@ To apply it:
   expect(await state(node.kv)).toEqual(mistaken);
 });
 
-test("of thousands of keys, a terminal gets a few of each action, and a pipe gets all", async () => {
+slow.test("of thousands of keys, a terminal gets a few of each action, and a pipe gets all", async () => {
   await using cluster = await started(1);
   const node = cluster.node("n1");
   const to = await fill(node, "t/", 2_500, () => "v");

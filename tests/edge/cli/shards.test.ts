@@ -9,6 +9,7 @@ import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import type { RegionalTopology } from "../../../edge/cluster/document/policy.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { settled } from "../../harness/regional_cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { nodesIn } from "../cluster/regional.ts";
 import { sharded } from "./sharded.ts";
@@ -90,7 +91,7 @@ test("a terminal gets only the columns that some node has", () => {
   expect(placementColumns(config, () => false)[0]![1](nodes[6]!)).toBe("none (unreachable)");
 });
 
-test("a node that has died and was replaced is no spare until it returns", async () => {
+slow.test("a node that has died and was replaced is no spare until it returns", async () => {
   const regions = [{ name: "fra", shards: "auto", replaceAfter: "8s" } as const];
   const topology = withMeta(parseCluster({ nodes: nodesIn({ fra: 4 }), regions }));
   await using cluster = await Cluster.start(topology, { durability: "sync" });

@@ -10,6 +10,7 @@ import { Nodes } from "../../../edge/client/nodes.ts";
 import { Throttle } from "../../../edge/client/throttle.ts";
 import { problemReply } from "../../../edge/protocols/http/reply.ts";
 import { sendBy } from "../../../edge/requests/send.ts";
+import { slow } from "../../harness/slow.ts";
 import { elapse, until } from "../../harness/until.ts";
 
 const position = "0".repeat(20);
@@ -121,7 +122,7 @@ test("the nearest healthy node is preferred, and the choice is revised", async (
   expect(await orderAfter(0)).toBe("mid far near nearer");
 });
 
-test("a client starts at its first URL and moves to a nearer one; with one URL it measures nothing", async () => {
+slow.test("a client starts at its first URL and moves to a nearer one; with one URL it measures nothing", async () => {
   const sent: string[] = [];
   const pass = async (url: string): Promise<Response> => {
     sent.push(url);

@@ -4,6 +4,7 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { connect } from "../../../edge/client.ts";
 import { type Pass, sendBy } from "../../../edge/requests/send.ts";
 import { type Carillon, type LocalCarillon, open } from "../../../mod.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 
 const user = new AsyncLocalStorage<string>();
@@ -52,7 +53,7 @@ test("a custom send runs in the caller's context", async () => {
   await useAsTwoUsers(await open(node.url!, { send: sendBy(asUser) }));
 });
 
-test("so does a token function", async () => {
+slow.test("so does a token function", async () => {
   await useAsTwoUsers(await open(node.url!, { token: () => Promise.resolve(token()) }));
 });
 
@@ -63,7 +64,7 @@ test("so does a wrapper of fetch, installed before or after the client was made"
   await useAsTwoUsers(connect(node.url!));
 });
 
-test("a token is trimmed, and one that cannot be sent or obtained fails with outcome none", async () => {
+slow.test("a token is trimmed, and one that cannot be sent or obtained fails with outcome none", async () => {
   await using client = await open(node.url!, { token: "\ufeffroot\r\n" });
   expect((await client.kv.put("k", "v")).ok).toBeTrue();
   await expect(open(node.url!, { token: "ro\not" })).rejects.toMatchObject({ code: "config" });

@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { createServer, type Server, type Socket } from "node:net";
 import { type Carillon, CarillonError, open } from "../../../mod.ts";
 import type { LogsOptions } from "../../../services/api.ts";
+import { slow } from "../../harness/slow.ts";
 
 interface Raw extends AsyncDisposable {
   readonly url: string;
@@ -69,7 +70,7 @@ test("a connection that breaks after a write was sent leaves it unknown, and no 
   expect(other.requests).toBe(0);
 });
 
-test("the same break is no harm to a read: the next node is asked", async () => {
+slow.test("the same break is no harm to a read: the next node is asked", async () => {
   await using breaks = await raw((socket) => socket.destroy());
   await using other = await raw((socket) =>
     socket.write(
@@ -188,7 +189,7 @@ test("a stream resumes after the last event when its connection breaks, at the s
   expect([seen, asked]).toEqual([[7, 8, 9], ["from=7", "from=8&consistency=session"]]);
 });
 
-test("a value that begins with a byte-order mark is all there", async () => {
+slow.test("a value that begins with a byte-order mark is all there", async () => {
   await using node = await open({ durability: "memory", http: { host: "127.0.0.1", port: 0 } });
   await using client = await open(node.url!);
   await client.kv.put("csv", "\ufeffid\n");
@@ -207,7 +208,7 @@ test("a value that begins with a byte-order mark is all there", async () => {
   }
 });
 
-test("logs come in pages", async () => {
+slow.test("logs come in pages", async () => {
   await using node = await open({ durability: "memory", http: { host: "127.0.0.1", port: 0 } });
   await using client = await open(node.url!);
   for (const name of ["a", "b", "c"]) await client.log(name).create();

@@ -3,12 +3,13 @@ import { expect, spyOn, test } from "bun:test";
 import { errorFrom } from "../../../core/reasons.ts";
 import { erasedPerCommand } from "../../../services/machines/kv/machine.ts";
 import { startRegional } from "../../harness/regional_cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 
 onVirtualTime();
 const range = { prefix: "eu/" };
 
-test("a page ends early, a timeout says how far it got, and the command finishes", async () => {
+slow.test("a page ends early, a timeout says how far it got, and the command finishes", async () => {
   await using cluster = await startRegional({ regions: { eu: 2 }, delayMs: () => 20 });
   const total = 12 * erasedPerCommand + 1_000;
   for (let from = 0; from < total; from += 1_000) {

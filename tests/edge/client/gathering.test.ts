@@ -4,6 +4,7 @@ import { CborReader } from "../../../edge/codec/cbor_reader.ts";
 import { globalPlatform } from "../../../edge/requests/platform.ts";
 import type { Send } from "../../../edge/requests/send.ts";
 import { failure } from "../../harness/failure.ts";
+import { slow } from "../../harness/slow.ts";
 import { elapse } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { high, low, recordedClient, twoShards } from "./shards.ts";
@@ -68,7 +69,7 @@ async function start(leastMs = 0) {
   };
 }
 
-test("the batches of independent callers stay large at two busy shards", async () => {
+slow.test("the batches of independent callers stay large at two busy shards", async () => {
   await using site = await start();
   const { state, requests, kv } = site;
   let [draws, next] = [0, 0];
@@ -80,7 +81,7 @@ test("the batches of independent callers stay large at two busy shards", async (
   expect(2_000 / requests.length).toBeGreaterThan(24);
 });
 
-test("calls of several ticks leave together and in order when a busy node responds", async () => {
+slow.test("calls of several ticks leave together and in order when a busy node responds", async () => {
   await using site = await start();
   const { cluster, requests, kv } = site;
   await site.slowDown(100);
@@ -98,7 +99,7 @@ test("calls of several ticks leave together and in order when a busy node respon
 });
 
 for (const when of ["it is alone", "its nodes are distant but idle", "all calls go to one node"]) {
-  test(`a call does not wait if ${when}`, async () => {
+  slow.test(`a call does not wait if ${when}`, async () => {
     await using site = await start(when.includes("distant") ? 100 : 0);
     const prefixes = when.includes("one node") ? ["z"] : ["a", "z"];
     await site.burst("z");
@@ -112,7 +113,7 @@ for (const when of ["it is alone", "its nodes are distant but idle", "all calls 
   });
 }
 
-test("a call that may concern the same data does not overtake a write that waits", async () => {
+slow.test("a call that may concern the same data does not overtake a write that waits", async () => {
   await using site = await start();
   const { cluster, client, requests, kv } = site;
   const others = [
@@ -133,7 +134,7 @@ test("a call that may concern the same data does not overtake a write that waits
   }
 });
 
-test("blocked calls delay later ones by at most twice the queueing time, and only until a response", async () => {
+slow.test("blocked calls delay later ones by at most twice the queueing time, and only until a response", async () => {
   await using site = await start();
   const { cluster, state, requests, kv } = site;
   await site.slowDown(100);
@@ -168,7 +169,7 @@ test("a call that waits can be cancelled, and a short timeout shortens its wait"
   await Promise.all([hurried, ended]);
 });
 
-test("writes that wait for a node that dies are applied at another", async () => {
+slow.test("writes that wait for a node that dies are applied at another", async () => {
   await using site = await start();
   const { cluster, kv } = site;
   const [node] = await site.nodesOf(() => kv.get("z/"));
@@ -182,7 +183,7 @@ test("writes that wait for a node that dies are applied at another", async () =>
   expect((await kv.get("z/n"))!.json()).toBe(5);
 });
 
-test("a write that waits follows an earlier one to its key, although the client moves to another node", async () => {
+slow.test("a write that waits follows an earlier one to its key, although the client moves to another node", async () => {
   await using site = await start();
   const { cluster, client, state, kv, nodesOf } = site;
   const [current] = await nodesOf(() => client.logs());

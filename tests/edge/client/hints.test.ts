@@ -6,6 +6,7 @@ import { RangeCache } from "../../../edge/client/range_cache.ts";
 import { Routes } from "../../../edge/client/routes.ts";
 import { groupFields, hintsBytesMax, parseHints, rangeField } from "../../../edge/formats/hints.ts";
 import { testSeed } from "../../harness/seed.ts";
+import { slow } from "../../harness/slow.ts";
 import { elapse } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { Prng } from "../../sim/prng.ts";
@@ -16,7 +17,7 @@ onVirtualTime();
 const root = "a-root-token-for-this-test";
 const tenant = (at: number): string => `t/${String(at).padStart(5, "0")}/`;
 
-test("a hint covers only what its caller has a grant on, and is sent only on request", async () => {
+slow.test("a hint covers only what its caller has a grant on, and is sent only on request", async () => {
   await using cluster = await twoShards({}, {
     options: () => ({ token: root, origins: ["https://app.example"] }),
   });
@@ -47,7 +48,7 @@ test("a hint covers only what its caller has a grant on, and is sent only on req
   expect(plain.headers.get("access-control-expose-headers")).toMatch(/Carillon-Region.*Carillon-Hints/);
 });
 
-test("the coordinator is named only after eight to twelve commands of one loop, and with a grant", async () => {
+slow.test("the coordinator is named only after eight to twelve commands of one loop, and with a grant", async () => {
   await using cluster = await twoShards({}, { options: () => ({ token: root }) });
   const client = await cluster.client("a2", root);
   await client.log("jobs").create({ group: "low" });
@@ -74,7 +75,7 @@ test("the coordinator is named only after eight to twelve commands of one loop, 
   expect(await after(0, "2")).toBe("a1");
 });
 
-test("the hints of a batch name each range once, and fit into a proxy's buffer", async () => {
+slow.test("the hints of a batch name each range once, and fit into a proxy's buffer", async () => {
   const keys = (odd: number) =>
     Array.from({ length: 100 }, (_, at) => ({ from: tenant(2 * at + odd), to: tenant(2 * at + odd + 1) }));
   await using cluster = await twoShards({
@@ -99,7 +100,7 @@ test("the hints of a batch name each range once, and fit into a proxy's buffer",
   expect(parseHints(many)[0]!.ranges.length).toBeGreaterThan(50);
 });
 
-test("a client remembers 50 000 tenants, and ignores late and malformed hints", async () => {
+slow.test("a client remembers 50 000 tenants, and ignores late and malformed hints", async () => {
   const routes = new Routes({ nodes: new Nodes(runtime, ["http://a"]), wantsUrls: false, onUnusable() {} });
   const learn = (group: string, version: number, at: number) =>
     routes.learn({

@@ -1,8 +1,9 @@
 /** Names that mean something else in a URL. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { open } from "../../../edge/open.ts";
+import { slow } from "../../harness/slow.ts";
 
-test("keys that are dot segments are keys over HTTP too, and logs of such names are refused", async () => {
+slow.test("keys that are dot segments are keys over HTTP too, and logs of such names are refused", async () => {
   await using node = await open({ http: { host: "127.0.0.1", port: 0 } });
   await using remote = await open(node.url!);
   const keys = [".", "..", "../x", "a/../b", "a\\b", "a/", "//", "%2e%2e", "?a=b#c"];

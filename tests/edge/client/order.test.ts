@@ -6,6 +6,7 @@ import type { Session } from "../../../mod.ts";
 import type { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
 import { reaching } from "../../harness/marks.ts";
+import { slow } from "../../harness/slow.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { high, low, recordedClient, twoShards } from "./shards.ts";
 
@@ -33,7 +34,7 @@ function putAt(cluster: Cluster, node: string, key: string, headers: Record<stri
   return fetch(`${cluster.url(node)}/v1/kv/${key}`, { method: "PUT", body: "", headers });
 }
 
-test(
+slow.test(
   "successive writes to two shards keep their order under clock skew",
   reaching(["order: a write waits for its client's position"], async () => {
     await using cluster = await skewed(10);
@@ -60,7 +61,7 @@ test(
   }),
 );
 
-test("a write follows what its client has read or watched, and needs nothing of the other group", async () => {
+slow.test("a write follows what its client has read or watched, and needs nothing of the other group", async () => {
   await using cluster = await skewed(200);
   await using recorded = recordedClient(cluster, cluster.names);
   const { client, warm } = recorded;
@@ -81,7 +82,7 @@ test("a write follows what its client has read or watched, and needs nothing of 
   expect(await put(watcher.client, "a") > watched).toBe(true);
 });
 
-test("a session keeps its order in another process: by HTTP, through a forward, and embedded", async () => {
+slow.test("a session keeps its order in another process: by HTTP, through a forward, and embedded", async () => {
   await using cluster = await skewed(200);
   cluster.partition(high);
   const seconds: Record<string, (token: string) => Promise<string>> = {
@@ -98,7 +99,7 @@ test("a session keeps its order in another process: by HTTP, through a forward, 
   }
 });
 
-test("the position holds when the node forwards the write to a group whose clocks are behind", async () => {
+slow.test("the position holds when the node forwards the write to a group whose clocks are behind", async () => {
   await using cluster = await skewed(200);
   // A position that only the clocks of `high` have reached.
   const position = later(await put(cluster.node("a1"), "a"), 150);
@@ -107,7 +108,7 @@ test("the position holds when the node forwards the write to a group whose clock
   expect(response.headers.get("carillon-position")! > position).toBe(true);
 });
 
-test("a node waits at most a second, and never takes over a client's timestamp", async () => {
+slow.test("a node waits at most a second, and never takes over a client's timestamp", async () => {
   await using cluster = await twoShards();
   const began = await put(cluster.node("a1"), "a");
   const send = (ms: number) => putAt(cluster, "a1", "b", { "carillon-after": later(began, ms) });
@@ -129,7 +130,7 @@ test("a node waits at most a second, and never takes over a client's timestamp",
   expect((await putAt(cluster, "a1", "b", { "carillon-after": "soon" })).status).toBe(400);
 });
 
-test("a write that has no time to wait goes to a node that need not, with a known outcome", async () => {
+slow.test("a write that has no time to wait goes to a node that need not, with a known outcome", async () => {
   await using cluster = await twoShards();
   const began = await put(cluster.node("a1"), "a");
   // As if only a2 had seen a position of a clock that is ahead.
@@ -164,7 +165,7 @@ test("a write that waits defers only those that may be later writes of its clien
   expect(follow(500)).toBeUndefined();
 });
 
-test("a position from the far future blocks neither a client nor a session", async () => {
+slow.test("a position from the far future blocks neither a client nor a session", async () => {
   await using cluster = await twoShards();
   let aheadMs = 0;
   // As if the response came from the cluster that this one has replaced.
@@ -196,7 +197,7 @@ test("a position from the far future blocks neither a client nor a session", asy
   );
 });
 
-test("a group's lead delays no write, and under the merge rr no position does", async () => {
+slow.test("a group's lead delays no write, and under the merge rr no position does", async () => {
   const groups = [
     { name: "low", acceptors: low, learners: low, keys: [{ from: "", to: "m" }] },
     { name: "high", acceptors: high, learners: high, keys: [{ from: "m" }], leadMs: 500 },

@@ -11,6 +11,7 @@ import type { Pass } from "../../../edge/requests/send.ts";
 import * as locks from "../../../services/kv/lock.ts";
 import * as workers from "../../../services/queue/worker.ts";
 import { failure } from "../../harness/failure.ts";
+import { slow } from "../../harness/slow.ts";
 import { elapse, until } from "../../harness/until.ts";
 
 const user = new AsyncLocalStorage<string>();
@@ -78,7 +79,7 @@ for (const [name, call] of Object.entries(calls)) {
   });
 }
 
-test("a download that stalls times out", async () => {
+slow.test("a download that stalls times out", async () => {
   await using client = page().client;
   expect(await failure(client.admin.config({ timeoutMs: 1 }))).toMatchObject({
     code: "timeout",

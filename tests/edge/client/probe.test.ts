@@ -1,8 +1,9 @@
 /** How a client uses the response to its liveness probe. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { open } from "../../../mod.ts";
+import { slow } from "../../harness/slow.ts";
 
-test("a write without a key is not sent to a node that reports that it is stopping", async () => {
+slow.test("a write without a key is not sent to a node that reports that it is stopping", async () => {
   await using staying = await open({ http: { host: "127.0.0.1", port: 0 } });
   const stopping = await open({ http: false });
   const closed = stopping.close();

@@ -11,6 +11,7 @@ import type { Send } from "../../../edge/requests/send.ts";
 import { open } from "../../../mod.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
+import { slow } from "../../harness/slow.ts";
 import { elapse, until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { high, low, recordedClient, twoShards } from "./shards.ts";
@@ -21,7 +22,7 @@ const times = <T>(count: number, make: (at: number) => T): T[] =>
   Array.from({ length: count }, (_, at) => make(at));
 const oneOf = (nodes: readonly string[]) => [expect.stringMatching(`^(${nodes.join("|")})$`)];
 
-test("calls on keys, logs and queues go to one replica of their shard, alone and in batches", async () => {
+slow.test("calls on keys, logs and queues go to one replica of their shard, alone and in batches", async () => {
   await using cluster = await twoShards();
   await using recorded = recordedClient(cluster, cluster.names);
   const { client, nodesOf, warm, sent } = recorded;
@@ -53,7 +54,7 @@ test("calls on keys, logs and queues go to one replica of their shard, alone and
   expect((await client.txn().put("a", "1").put("z", "1").commit()).ok).toBe(true);
 });
 
-test("clients spread over the nodes of the first region in their list, unless they are told to stay", async () => {
+slow.test("clients spread over the nodes of the first region in their list, unless they are told to stay", async () => {
   const names = [...low, ...high];
   await using cluster = await twoShards({
     nodes: names.map((name) => ({ name, region: low.includes(name) ? "fra" : "ams" })),
@@ -71,7 +72,7 @@ test("clients spread over the nodes of the first region in their list, unless th
   expect(await usedBy(false)).toEqual(["a1"]);
 });
 
-test("a hint that a move has outdated is corrected by the next response", async () => {
+slow.test("a hint that a move has outdated is corrected by the next response", async () => {
   await using cluster = await twoShards();
   await using recorded = recordedClient(cluster, cluster.names);
   const { client, nodesOf, warm } = recorded;
@@ -89,7 +90,7 @@ test("a hint that a move has outdated is corrected by the next response", async 
   }
 });
 
-test("when the chosen replica stops or dies, calls continue at another of its shard, and are applied once", async () => {
+slow.test("when the chosen replica stops or dies, calls continue at another of its shard, and are applied once", async () => {
   await using cluster = await twoShards();
   await using recorded = recordedClient(cluster, cluster.names);
   const { client, nodesOf, warm } = recorded;
@@ -108,7 +109,7 @@ test("when the chosen replica stops or dies, calls continue at another of its sh
   }
 });
 
-test("a client finds the replicas that were not running when it began", async () => {
+slow.test("a client finds the replicas that were not running when it began", async () => {
   await using cluster = await twoShards({}, { durability: "sync", hasPageCache: true });
   cluster.kill(...high.slice(1));
   await using recorded = recordedClient(cluster, ["a1", "b2", "b3"]);
@@ -122,7 +123,7 @@ test("a client finds the replicas that were not running when it began", async ()
 });
 
 for (const batch of [true, false]) {
-  test(`writes to one key that are not awaited keep their order when a hint arrives (batch: ${batch})`, async () => {
+  slow.test(`writes to one key that are not awaited keep their order when a hint arrives (batch: ${batch})`, async () => {
     await using cluster = await twoShards();
     let isFirst = true;
     const slow = (send: Send): Send => async (url, outgoing) => {
@@ -149,7 +150,7 @@ for (const batch of [true, false]) {
   });
 }
 
-test("a write does not overtake one that has just stopped waiting for the old route", async () => {
+slow.test("a write does not overtake one that has just stopped waiting for the old route", async () => {
   await using cluster = await twoShards();
   const bodies: string[] = [];
   const slow = (send: Send): Send => async (url, outgoing) => {
@@ -177,7 +178,7 @@ test("a write does not overtake one that has just stopped waiting for the old ro
   expect(bodies).toEqual(["1", "2", "3"]);
 });
 
-test("a client stays with a node on its own machine", async () => {
+slow.test("a client stays with a node on its own machine", async () => {
   await using cluster = await twoShards();
   const urls = new Map(
     low.map((node, at) => [at === 0 ? "http://localhost:1" : `http://${node}.test`, node]),
@@ -214,7 +215,7 @@ test("a client does not spread over standalone nodes, whose data is separate", a
   expect([(await first.kv.count()).count, (await second.kv.count()).count]).toEqual([30, 0]);
 });
 
-test("a client does not spread to another cluster whose nodes and region have the same names", async () => {
+slow.test("a client does not spread to another cluster whose nodes and region have the same names", async () => {
   const topology = withMeta(parseTopology({ nodes: low.map((name) => ({ name, region: "fra" })) }));
   await using own = await Cluster.start(topology);
   await using other = await Cluster.start(topology);
@@ -262,7 +263,7 @@ test("the URLs of a large region do not divide a timeout into ever smaller share
   expect(sharesOf([...times(12, () => "fra"), "iad"])).toBe(6);
 });
 
-test("a discovered URL is dropped when another program responds there", async () => {
+slow.test("a discovered URL is dropped when another program responds there", async () => {
   await using cluster = await twoShards();
   let isReused = false;
   const reused = (send: Send): Send => async (url, outgoing) => {
@@ -294,7 +295,7 @@ test("only a client with `discover` uses URLs that it was not given", async () =
   );
 });
 
-test("an advertised URL at which another node responds gets no call and no token", async () => {
+slow.test("an advertised URL at which another node responds gets no call and no token", async () => {
   await using cluster = await twoShards();
   const translated = (send: Send): Send => (url, outgoing) =>
     send(high.reduce((url, node) => url.replace(cluster.url(node), cluster.url("a2")), url), outgoing);

@@ -5,6 +5,7 @@ import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { mirror } from "../../../mirror.ts";
 import { type Entry, open } from "../../../mod.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 
@@ -20,7 +21,7 @@ async function start() {
 const connect = (cluster: Cluster) =>
   open(["n3", "n2", "n1"].map((node) => cluster.url(node)), { nearest: false });
 
-test("an idle watch and a tail continue at another node, without a gap", async () => {
+slow.test("an idle watch and a tail continue at another node, without a gap", async () => {
   await using cluster = await start();
   await using client = await connect(cluster);
   await client.log("events").create();
@@ -54,7 +55,7 @@ test("a mirror that confirms its position is live again within seconds", async (
   expect(copy.status.state).toBe("live");
 });
 
-test("a watch stays where it is while no node is ready", async () => {
+slow.test("a watch stays where it is while no node is ready", async () => {
   await using cluster = await start();
   await using client = await connect(cluster);
   const reasons: string[] = [];

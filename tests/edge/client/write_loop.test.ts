@@ -5,6 +5,7 @@ import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { globalPlatform } from "../../../edge/requests/platform.ts";
 import type { Send } from "../../../edge/requests/send.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { recordedClient } from "./shards.ts";
 
@@ -37,7 +38,7 @@ async function clientAt(cluster: Cluster, home: string, around?: (send: Send) =>
   return { ...recorded, kv, loop, slowly };
 }
 
-test("a loop of writes moves to the coordinator, stays across probes, and returns when it ends", async () => {
+slow.test("a loop of writes moves to the coordinator, stays across probes, and returns when it ends", async () => {
   await using cluster = await start();
   await using one = await clientAt(cluster, "n2");
   await cluster.sleep(28_000);
@@ -52,7 +53,7 @@ test("a loop of writes moves to the coordinator, stays across probes, and return
   expect(await one.loop(25, one.slowly(100, burst))).toEqual(["n1", "n2"]);
 });
 
-test("readers, and paced, distant or several writers, stay spread", async () => {
+slow.test("readers, and paced, distant or several writers, stay spread", async () => {
   await using cluster = await start();
   await using one = await clientAt(cluster, "n2");
   await using other = await clientAt(cluster, "n3");
@@ -69,7 +70,7 @@ test("readers, and paced, distant or several writers, stay spread", async () => 
   expect(await other.nodesOf(async () => expect(await one.loop(40, both)).toEqual(["n2"]))).toEqual(["n3"]);
 });
 
-test("a client with local reads keeps its node while it writes", async () => {
+slow.test("a client with local reads keeps its node while it writes", async () => {
   await using cluster = await start();
   const local = { consistency: "local" } as const;
   for (const isScan of [false, true]) {
@@ -82,7 +83,7 @@ test("a client with local reads keeps its node while it writes", async () => {
   }
 });
 
-test("a client stays with its stream, and with a local read directly after the hint", async () => {
+slow.test("a client stays with its stream, and with a local read directly after the hint", async () => {
   await using cluster = await start();
   await using reader = await clientAt(cluster, "n2");
   await reader.loop(16);

@@ -5,6 +5,7 @@ import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { abandonRecovery } from "../../../edge/cluster/recovery/abandon.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { movesEnded } from "./lagging.ts";
 
@@ -54,7 +55,7 @@ function withCopies(cluster: Cluster): string[] {
   return all.filter((node) => readdirSync(cluster.directory(node)).some((name) => name.startsWith("aside-")));
 }
 
-test.each([0, 3])(
+slow.test.each([0, 3])(
   "the survivor stops until the recovery is abandoned (%d changes of its own)",
   async (changes) => {
     const crashes: string[] = [];
@@ -88,7 +89,7 @@ test.each([0, 3])(
   },
 );
 
-test("a recovery can be abandoned in advance, which does not void the next", async () => {
+slow.test("a recovery can be abandoned in advance, which does not void the next", async () => {
   const crashes: string[] = [];
   await using cluster = await forced(crashes);
   cluster.kill("n3");
@@ -102,7 +103,7 @@ test("a recovery can be abandoned in advance, which does not void the next", asy
   expect(crashes).toEqual([]);
 });
 
-test("a contested recovery can still be finished", async () => {
+slow.test("a contested recovery can still be finished", async () => {
   await using cluster = await forced();
   await continueWithout(cluster);
   await open(cluster, "n3");
@@ -121,7 +122,7 @@ test("a recovery is not abandoned at its survivor, with other flags, or below le
   expect(() => abandonRecovery(topology, cluster.running("n3").view(), 4)).toThrow("needs command level 5");
 });
 
-test.each(["abandoned", "finished"])(
+slow.test.each(["abandoned", "finished"])(
   "a move into a forced group waits until the recovery is %s",
   async (end) => {
     const others = ["n4", "n5", "n6"];

@@ -1,12 +1,13 @@
 /** A group changes its acceptors while one that keeps its vote is down. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 
 const named = (ids: readonly number[]): string[] => ids.map((id) => `n${id}`);
 
-test.each([
+slow.test.each([
   ["replaces one of two dead acceptors", [4, 5], [1, 2, 3, 6, 5], true],
   ["replaces a healthy acceptor beside a dead one", [5], [1, 2, 3, 6, 5], true],
   ["does not give up its last spare vote", [5], [1, 2, 3, 5], false],

@@ -4,6 +4,7 @@ import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { beginSync, durably } from "../../../services/call/synced.ts";
 import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { reaching } from "../../harness/marks.ts";
 
@@ -71,7 +72,7 @@ async function expectWhole(cluster: Cluster, keysIn: number, logIn: number): Pro
 
 const range = { from: "a", to: "b" };
 
-test.each([
+slow.test.each([
   ["move: the target has opened the range", target],
   ["move: about to hand over", source],
   ["move: committed", target],
@@ -82,7 +83,7 @@ test.each([
   await expectWhole(cluster, target, source);
 });
 
-test.each([
+slow.test.each([
   ["log move: the target has opened the batch", target],
   ["log move: about to hand over", source],
   ["log move: committed", target],
@@ -94,7 +95,7 @@ test.each([
   await expectWhole(cluster, source, target);
 });
 
-test("a driver with sync waits for a target with async", async () => {
+slow.test("a driver with sync waits for a target with async", async () => {
   const options: ClusterOptions["options"] = (name) => name === "n2" ? {} : { durability: "sync" };
   await using cluster = await start(apart, { options });
   const { admin } = cluster.node(other);
@@ -102,7 +103,7 @@ test("a driver with sync waits for a target with async", async () => {
   await expectWhole(cluster, target, source);
 });
 
-test("a write that the source loses has not been copied", async () => {
+slow.test("a write that the source loses has not been copied", async () => {
   await using cluster = await start();
   const copied = cluster.pauseAt("move: the entries are copied");
   await cluster.node(other).admin.moveKeys("g2", range);
@@ -114,7 +115,7 @@ test("a write that the source loses has not been copied", async () => {
   await expectWhole(cluster, target, source);
 });
 
-test("a cancelled move ends only when the source has synced that it serves the keys again", async () => {
+slow.test("a cancelled move ends only when the source has synced that it serves the keys again", async () => {
   await using cluster = await start();
   const { admin } = cluster.node(other);
   const [{ resume }] = await Promise.all([
@@ -174,7 +175,7 @@ test("a sync needs the disks of a quorum, and no more", async () => {
   }
 });
 
-test.each([[[1, 2]], [[2, 3]]])(
+slow.test.each([[[1, 2]], [[2, 3]]])(
   "the configuration group waits for the disks of %j, and other writes pass it",
   async (stalled) => {
     await using cluster = await start(together);
@@ -186,7 +187,7 @@ test.each([[[1, 2]], [[2, 3]]])(
   },
 );
 
-test.each([["old", source], ["new", target]])(
+slow.test.each([["old", source], ["new", target]])(
   "a change of voters waits for the disks of the %s ones",
   async (_, node) => {
     await using cluster = await start();
@@ -203,7 +204,7 @@ test.each([["old", source], ["new", target]])(
   },
 );
 
-test("a job stays in its queue until another group has synced its dead letter", async () => {
+slow.test("a job stays in its queue until another group has synced its dead letter", async () => {
   await using cluster = await start();
   const node = cluster.node(source);
   await node.log("failed").create({ group: "g1" });
@@ -226,7 +227,7 @@ test("the catalog lists a log until its group has synced the deletion", async ()
   expect((await cluster.node(source).admin.check()).findings).toEqual([]);
 });
 
-test("restored data opens only when it is synced", async () => {
+slow.test("restored data opens only when it is synced", async () => {
   await using cluster = await start();
   const { admin } = cluster.node(other);
   stall(cluster, target);
@@ -236,7 +237,7 @@ test("restored data opens only when it is synced", async () => {
   expect(await Promise.race([admin.finishRestore(), cluster.sleep(3_000)])).toBeUndefined();
 });
 
-test("a group remembers a transaction until the other one has synced the decision", async () => {
+slow.test("a group remembers a transaction until the other one has synced the decision", async () => {
   await using cluster = await start(apart, { serviceLimits: { commitsKept: 1 } });
   const { commits } = cluster.at(source).context.replicas.kv(source).replica.parking;
   const commit = async (count: number): Promise<void> => {
@@ -252,7 +253,7 @@ test("a group remembers a transaction until the other one has synced the decisio
   expect(commits.size).toBeGreaterThanOrEqual(10);
 });
 
-test.each([["group", { groups: ["g2"] }], ["cluster", {}]])(
+slow.test.each([["group", { groups: ["g2"] }], ["cluster", {}]])(
   "a closed %s acknowledges only the restored data that it has synced",
   async (_, closed) => {
     await using cluster = await start();
@@ -271,7 +272,7 @@ test.each([["group", { groups: ["g2"] }], ["cluster", {}]])(
   },
 );
 
-test("a new group that cannot begin does not hold up the removal of another", async () => {
+slow.test("a new group that cannot begin does not hold up the removal of another", async () => {
   await using cluster = await start(together);
   const { admin } = cluster.node(1);
   await admin.addGroup("empty", { acceptors: ["n1"] });

@@ -15,6 +15,7 @@ import {
 import { mayCut } from "../../../edge/cluster/regions/together.ts";
 import { selects } from "../../../services/log/selection.ts";
 import { KeyIndex } from "../../../services/machines/store/key_index.ts";
+import { slow } from "../../harness/slow.ts";
 
 const tenants = 300;
 const keyOf = (at: number) => `fra/t${String(at).padStart(3, "0")}/k`;
@@ -289,7 +290,7 @@ describe("in the second half of a day", () => {
   const zipf = scaled(ranks.map((rank) => 1 / ranks.filter((other) => other <= rank).length), 2.2);
   const plus = (base: readonly number[], at: number, cores: number) => base.with(at, base[at]! + cores);
 
-  test.each([
+  slow.test.each([
     ["uniform load", even(2.2), even(0.8), 1.25],
     ["Zipf", zipf, even(0.8), 1.35],
     ["a hot tenth", scaled(each((at) => at < 30 ? 40 : 1), 2.2), even(0.8), 1.25],
@@ -306,7 +307,7 @@ describe("in the second half of a day", () => {
     expect(lateMoves).toBeLessThanOrEqual(1);
   });
 
-  test.each([
+  slow.test.each([
     ["bursts", () => plus(even(1.8), random.below(tenants), 0.4), 3],
     ["ascending keys", (window: number) => plus(even(1.2), Math.floor(window * tenants / 96), 0.6), 12],
   ])("%s cause few moves", (_, demandIn, movesMax) => {

@@ -1,5 +1,6 @@
 /** Programs that know nothing of shards keep working while the balancer divides their keys and logs. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
+import { slow } from "../../harness/slow.ts";
 import { Balanced, tenant } from "./balanced.ts";
 
 const fast = { balance: { pollMs: 250, quickPollMs: 250, windowMs: 500 } };
@@ -12,7 +13,7 @@ async function halved(): Promise<Balanced> {
   return region;
 }
 
-test("a job fails into a dead-letter log that was created in another shard", async () => {
+slow.test("a job fails into a dead-letter log that was created in another shard", async () => {
   await using region = await halved();
   const client = await region.cluster.client("fra-2");
   const [queue, dead] = [client.log(`${tenant(1)}jobs`), client.log(`${tenant(19)}dead`)];
@@ -24,7 +25,7 @@ test("a job fails into a dead-letter log that was created in another shard", asy
   expect([await worker.info(), await dead.info()]).toMatchObject([{ failed: 1, leased: 0 }, { next: 1 }]);
 });
 
-test("creating a log in the region's group finds it in any shard", async () => {
+slow.test("creating a log in the region's group finds it in any shard", async () => {
   await using region = await halved();
   const name = `${tenant(19)}events`;
   await region.node.log(name).create();
@@ -34,7 +35,7 @@ test("creating a log in the region's group finds it in any shard", async () => {
   }
 });
 
-test("a worker, a lock and a watch continue through a fill", async () => {
+slow.test("a worker, a lock and a watch continue through a fill", async () => {
   await using region = await Balanced.start({ fra: 6 }, fast);
   const client = await region.cluster.client("fra-2");
   await region.write(20, 10);
@@ -81,7 +82,7 @@ test("a worker, a lock and a watch continue through a fill", async () => {
   await readers;
 });
 
-test("binary keys are cut at a boundary that is text", async () => {
+slow.test("binary keys are cut at a boundary that is text", async () => {
   await using region = await Balanced.start({ fra: 6 }, fast);
   const keys = Array.from(
     { length: 64 },

@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import type { Grant } from "../../../edge/admin/api.ts";
 import type { Carillon } from "../../../services/api.ts";
 import { onMark, reaching } from "../../harness/marks.ts";
+import { slow } from "../../harness/slow.ts";
 import { Balanced, tenant } from "./balanced.ts";
 
 const fast = { balance: { pollMs: 250, quickPollMs: 250, windowMs: 500, retryMs: 4_000 } };
@@ -30,7 +31,7 @@ async function load(
   }
 }
 
-test(
+slow.test(
   "a new shard gets half of the keys within seconds, cut between tenants, and their logs follow",
   reaching(["balance: fills a shard", "balance: logs follow their keys"], async () => {
     await using region = await Balanced.start({ fra: 6 });
@@ -68,7 +69,7 @@ test(
   }),
 );
 
-test("a new shard is filled while an upgrade is held at level 4", async () => {
+slow.test("a new shard is filled while an upgrade is held at level 4", async () => {
   await using region = await Balanced.start({ fra: 6 }, fast, 4);
   await region.write(100, 2);
   await region.set({ shards: "auto" });
@@ -76,7 +77,7 @@ test("a new shard is filled while an upgrade is held at level 4", async () => {
   expect(await region.node.status()).toMatchObject({ commandLevel: 4, heldLevel: 4 });
 });
 
-test.each([[[3]], [[2, 3]]])("shards that are added in the steps %j end up even", async (steps) => {
+slow.test.each([[[3]], [[2, 3]]])("shards that are added in the steps %j end up even", async (steps) => {
   await using region = await Balanced.start({ fra: 9 }, fast);
   const keys = await region.write(100, 5);
   for (const shards of steps) {
@@ -86,7 +87,7 @@ test.each([[[3]], [[2, 3]]])("shards that are added in the steps %j end up even"
   expectEven(region.shares(keys), 3, 0.1);
 });
 
-test("a fill follows the latest calls of clients", async () => {
+slow.test("a fill follows the latest calls of clients", async () => {
   await using region = await Balanced.start({ fra: 6 }, fast);
   await region.write(100, 2);
   const hot = Array.from({ length: 20 }, (_, at) => `${tenant(at)}0`);
@@ -99,7 +100,7 @@ test("a fill follows the latest calls of clients", async () => {
   expectEven(region.shares(hot), 2, 0.45);
 });
 
-test("the next coordinator lets the logs follow the keys that its predecessor has moved", async () => {
+slow.test("the next coordinator lets the logs follow the keys that its predecessor has moved", async () => {
   await using region = await Balanced.start({ fra: 6 }, fast);
   const { cluster } = region;
   await region.write(20, 2);
@@ -114,7 +115,7 @@ test("the next coordinator lets the logs follow the keys that its predecessor ha
   expect(region.moves).toBe(1);
 });
 
-test("a new shard is filled while the first one's only voter at home has a full disk", async () => {
+slow.test("a new shard is filled while the first one's only voter at home has a full disk", async () => {
   await using region = await Balanced.start({ fra: 6, iad: 1, sin: 1 }, { ...fast, durability: "sync" });
   const { cluster } = region;
   await region.write(20, 2);
@@ -148,7 +149,7 @@ test("the report needs the right to observe", async () => {
     .toMatchObject({ code: "forbidden" });
 });
 
-test("a region without data is cut once it has some, but never inside a tenant", async () => {
+slow.test("a region without data is cut once it has some, but never inside a tenant", async () => {
   await using region = await Balanced.start({ fra: 6 }, fast);
   const says = (description: string) =>
     region.until(description, async () => (await region.report()).description === description);
@@ -161,7 +162,7 @@ test("a region without data is cut once it has some, but never inside a tenant",
   expect(region.shares(keys)).toEqual({ fra: 50, "fra.2": 50 });
 });
 
-test("a shard that was filled when the region was small is filled again", async () => {
+slow.test("a shard that was filled when the region was small is filled again", async () => {
   await using region = await Balanced.start({ fra: 6 }, { balance: { ...fast.balance, refillKeysMin: 100 } });
   await Promise.all(["fra/a", "fra/b"].map((key) => region.node.kv.put(key, "")));
   await region.set({ shards: 2 });
@@ -171,7 +172,7 @@ test("a shard that was filled when the region was small is filled again", async 
   expectEven(region.shares(keys), 2, 0.1);
 });
 
-test("keys that ascend and expire are not passed on for ever", async () => {
+slow.test("keys that ascend and expire are not passed on for ever", async () => {
   await using region = await Balanced.start({ fra: 6 }, { balance: { ...fast.balance, refillKeysMin: 50 } });
   const { kv } = region.node;
   const write = (round: number) =>
@@ -186,7 +187,7 @@ test("keys that ascend and expire are not passed on for ever", async () => {
   expect(region.moves).toBe(1);
 });
 
-test("a pause in the load does not undo a relief", async () => {
+slow.test("a pause in the load does not undo a relief", async () => {
   await using region = await Balanced.start({ fra: 6 }, { balance: { ...fast.balance, refillKeysMin: 50 } });
   const keys = await region.write(100, 2);
   await region.set({ shards: 2 });
@@ -198,7 +199,7 @@ test("a pause in the load does not undo a relief", async () => {
   expect([region.moves, region.shares(keys)]).toEqual(relieved);
 });
 
-test("the calls of a program that embeds a node count too", async () => {
+slow.test("the calls of a program that embeds a node count too", async () => {
   await using region = await Balanced.start({ fra: 6 }, fast);
   await region.write(100, 2);
   await region.set({ shards: 2 });
@@ -208,7 +209,7 @@ test("the calls of a program that embeds a node count too", async () => {
   expectEven(region.shares(Array.from({ length: 20 }, (_, at) => hot(at))), 2, 0.2);
 });
 
-test(
+slow.test(
   "logs that need several batches follow with one listing of the catalog",
   reaching(["balance: lists the logs to move"], async () => {
     await using region = await Balanced.start({ fra: 6 }, { balance: { quickPollMs: 250 } });
@@ -229,7 +230,7 @@ test(
   }),
 );
 
-test(
+slow.test(
   "a busy shard is relieved after six windows, and then moves end",
   reaching(["balance: relieves a busy shard"], async () => {
     await using region = await Balanced.start({ fra: 6 }, fast);
@@ -249,7 +250,7 @@ test(
   }),
 );
 
-test("one hot key moves nothing, and an observer learns why without its name", async () => {
+slow.test("one hot key moves nothing, and an observer learns why without its name", async () => {
   await using region = await Balanced.start({ fra: 6 }, fast);
   await region.write(100, 2);
   await region.set({ shards: 2 });
@@ -264,7 +265,7 @@ test("one hot key moves nothing, and an observer learns why without its name", a
   expect(JSON.stringify(report)).not.toContain("fra/");
 });
 
-test("appends count as load of their log's name", async () => {
+slow.test("appends count as load of their log's name", async () => {
   await using region = await Balanced.start({ fra: 6 }, fast);
   const { node, cluster } = region;
   await region.write(100, 2);
@@ -280,7 +281,7 @@ test("appends count as load of their log's name", async () => {
   expect((await node.logs()).map(({ group }) => group).sort()).toEqual(["fra", "fra.2"]);
 });
 
-test("nothing moves while balancing is off, or a node is drained or silent", async () => {
+slow.test("nothing moves while balancing is off, or a node is drained or silent", async () => {
   await using region = await Balanced.start({ fra: 7 }, fast);
   const { node: { admin }, cluster } = region;
   const rests = async (state: string, description: string) => {
@@ -304,7 +305,7 @@ test("nothing moves while balancing is off, or a node is drained or silent", asy
   await region.filled(2);
 });
 
-test(
+slow.test(
   "a cancelled fill is repeated only after a pause",
   reaching(["balance: pauses after a cancelled move"], async () => {
     await using region = await Balanced.start({ fra: 6 }, fast);
@@ -325,7 +326,7 @@ test(
   }),
 );
 
-test("a tenant that arrives during a fill does not make it look cancelled", async () => {
+slow.test("a tenant that arrives during a fill does not make it look cancelled", async () => {
   await using region = await Balanced.start({ fra: 6, iad: 1 }, fast);
   const { node, cluster } = region;
   await region.write(20, 2);
@@ -348,7 +349,7 @@ function holdMoves({ cluster }: Balanced, name: string): () => void {
   return resolve;
 }
 
-test(
+slow.test(
   "a plan is dropped if the policy has changed since it was made",
   reaching(["balance: drops a stale plan"], async () => {
     await using region = await Balanced.start({ fra: 6 }, fast);
@@ -367,7 +368,7 @@ test(
   }),
 );
 
-test("usage stays in the region, and a region with one shard asks for none", async () => {
+slow.test("usage stays in the region, and a region with one shard asks for none", async () => {
   await using region = await Balanced.start({ fra: 6, iad: 3 }, fast);
   const { cluster } = region;
   const asked = () =>

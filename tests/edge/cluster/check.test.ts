@@ -6,6 +6,7 @@ import { keyOwnership } from "../../../edge/cluster/check/key_ownership.ts";
 import { KeyIndex } from "../../../services/machines/store/key_index.ts";
 import { Cluster, wipe } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
+import { slow } from "../../harness/slow.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import {
   expectFine,
@@ -35,7 +36,7 @@ async function withMissedMove(): Promise<Cluster> {
   return cluster;
 }
 
-test("doctor finds what a recovery without a repair has left, and its command repairs it", async () => {
+slow.test("doctor finds what a recovery without a repair has left, and its command repairs it", async () => {
   await using cluster = await withMissedMove();
   await recoverWithoutRepair(cluster);
   const doctor = async (): Promise<string[][]> =>
@@ -53,7 +54,7 @@ test("doctor finds what a recovery without a repair has left, and its command re
   expect(await doctor()).toEqual([["✓", "groups", agree]]);
 });
 
-test("recover lists its repairs, and a backup then has only current values", async () => {
+slow.test("recover lists its repairs, and a backup then has only current values", async () => {
   await using cluster = await withMissedMove();
   await loseSin(cluster);
   expect(await cluster.carillon("fra", ["recover", "--lose", "sin"])).toMatchObject({
@@ -64,7 +65,7 @@ test("recover lists its repairs, and a backup then has only current values", asy
   expect([backup.includes("current"), backup.includes("before the move")]).toEqual([true, false]);
 });
 
-test("lost nodes are not removed before their groups have been forced", async () => {
+slow.test("lost nodes are not removed before their groups have been forced", async () => {
   await using cluster = await withMissedMove();
   await loseSin(cluster);
   expect(await failure(cluster.node("fra").admin.finishRecovery(["sin"])))
@@ -72,7 +73,7 @@ test("lost nodes are not removed before their groups have been forced", async ()
   expect((await cluster.carillon("fra", ["recover", "--lose", "sin"])).code).toBe(0);
 });
 
-test("the recovery of a wiped node can be finished at a node that has not seen it empty", async () => {
+slow.test("the recovery of a wiped node can be finished at a node that has not seen it empty", async () => {
   const nodes = ["n1", "n2", "n3"].map((name) => ({ name }));
   const groups = [{ name: "main", keys: [{ to: "m" }] }, {
     name: "g",
@@ -100,7 +101,7 @@ test("the recovery of a wiped node can be finished at a node that has not seen i
   expect((await cluster.node("n1").kv.get("m"))?.text()).toBe("kept");
 });
 
-test("a recovery fails if a finding remains", async () => {
+slow.test("a recovery fails if a finding remains", async () => {
   await using cluster = await withMissedMove();
   using _ = spyOn(keyOwnership, "repair").mockImplementation(async function* () {});
   expect(await failure(recover(cluster))).toMatchObject({
@@ -122,7 +123,7 @@ test("an unreachable group is unchecked, and so are all without the configuratio
   expect(await unchecked()).toEqual(["fra", "sin", "syd", "iad", "+cluster"]);
 });
 
-test("the check visits as many entries, and sends as many bytes, with a hundred times the keys", async () => {
+slow.test("the check visits as many entries, and sends as many bytes, with a hundred times the keys", async () => {
   await using cluster = await startLagging();
   const costWith = async (keys: number) => {
     await Promise.all(Array.from({ length: keys }, (_, at) => cluster.at("sin").kv.put(`sin/${at}`, "")));
@@ -152,7 +153,7 @@ test("the check visits as many entries, and sends as many bytes, with a hundred 
   expect(await costWith(2_000)).toEqual(few);
 });
 
-test("the check finds nothing beside moves, and logs that come and go", async () => {
+slow.test("the check finds nothing beside moves, and logs that come and go", async () => {
   await using cluster = await startLagging();
   const node = cluster.node("fra");
   await node.kv.put("a/k", "");
@@ -174,7 +175,7 @@ test("the check finds nothing beside moves, and logs that come and go", async ()
   await others;
 });
 
-test.each(["recovery", "repair"])(
+slow.test.each(["recovery", "repair"])(
   "a %s continues from the newest configuration that a node has saved",
   async (how) => {
     await using cluster = await startLagging();
@@ -192,7 +193,7 @@ test.each(["recovery", "repair"])(
   },
 );
 
-test("a repair gives a forced group no lost acceptors, and names the command that removes them", async () => {
+slow.test("a repair gives a forced group no lost acceptors, and names the command that removes them", async () => {
   await using cluster = await withMissedMove();
   await loseSin(cluster);
   await cluster.control("iad").recover(["sin"]);

@@ -7,6 +7,7 @@ import { kvService } from "../../../services/machines/command.ts";
 import { opOwn } from "../../../services/machines/kv/moves.ts";
 import { catalogMoved } from "../../harness/catalog.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { before, expectFine, move } from "./lagging.ts";
@@ -46,7 +47,7 @@ async function start(learners: readonly string[]): Promise<Cluster> {
   return cluster;
 }
 
-test.each([
+slow.test.each([
   ["is current", ["fra", "iad"], [metaId], []],
   ["lags too", ["fra", "iad"], [metaId, 1], []],
   ["is given up", ["fra"], [metaId], ["--give-up", "fra"]],
@@ -106,7 +107,7 @@ test("the copies of an unfinished move are kept if its source is given up", asyn
   expect((await cluster.node("iad").kv.get("a/key"))?.text()).toBe("old");
 });
 
-test("a job reuses no numbers of lost moves, and every key keeps its latest value", async () => {
+slow.test("a job reuses no numbers of lost moves, and every key keeps its latest value", async () => {
   await using cluster = await start(["fra", "iad"]);
   const [fra, iad] = [cluster.node("fra"), cluster.node("iad")];
   const prefixes = Array.from({ length: 24 }, (_, at) => `j/${10 + at}/`);

@@ -14,6 +14,7 @@ import {
 import type { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
 import { reaching } from "../../harness/marks.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import {
   before,
@@ -57,7 +58,7 @@ async function values(cluster: Cluster, prefix: string): Promise<(string | undef
   return (await kv.getMany([`${prefix}a`, `${prefix}b`])).map((entry) => entry?.text());
 }
 
-test("a copy that missed a move out deletes the keys, even if the owner has none left", async () => {
+slow.test("a copy that missed a move out deletes the keys, even if the owner has none left", async () => {
   await using cluster = await startLagging();
   await fill(cluster, "sin/é/", "sin/gone/", "sin/stays/");
   await stopCopies(cluster);
@@ -74,7 +75,7 @@ test("a copy that missed a move out deletes the keys, even if the owner has none
   expect(await values(cluster, "sin/é/")).toEqual(["new", undefined]);
 });
 
-test("a copy that missed a clean-up, a move in and a move back reports the lost keys, and serves their ranges", async () => {
+slow.test("a copy that missed a clean-up, a move in and a move back reports the lost keys, and serves their ranges", async () => {
   await using cluster = await startLagging();
   await fill(cluster, "in/", "sin/back/", "sin/out/");
   await move(cluster, "fra", "sin/back/");
@@ -89,7 +90,7 @@ test("a copy that missed a clean-up, a move in and a move back reports the lost 
   expect(stored(cluster, sin)).toEqual([]);
 });
 
-test("a copy that missed the end of a move in keeps the part that has not moved on", async () => {
+slow.test("a copy that missed the end of a move in keeps the part that has not moved on", async () => {
   await using cluster = await startLagging();
   await fill(cluster, "in/", "in/on/");
   await moveMissing(cluster, "sin", "in/", kvService, opOwn);
@@ -101,7 +102,7 @@ test("a copy that missed the end of a move in keeps the part that has not moved 
   expect(await values(cluster, "in/on/")).toEqual(["new", undefined]);
 });
 
-test("copies that missed a cancel take the keys back, and discard theirs", async () => {
+slow.test("copies that missed a cancel take the keys back, and discard theirs", async () => {
   await using cluster = await startLagging();
   const { admin } = cluster.node("fra");
   await fill(cluster, "sin/t/");
@@ -125,7 +126,7 @@ test("copies that missed a cancel take the keys back, and discard theirs", async
   expect(stored(cluster, syd)).toEqual([]);
 });
 
-test("if both groups missed a move, the only copy goes to the owner, whose newer writes stay", async () => {
+slow.test("if both groups missed a move, the only copy goes to the owner, whose newer writes stay", async () => {
   await using cluster = await startLagging();
   const { kv } = cluster.node("fra");
   await fill(cluster, "sin/t/");
@@ -146,7 +147,7 @@ test("if both groups missed a move, the only copy goes to the owner, whose newer
   expect([stored(cluster, sin).length, stored(cluster, syd).length]).toEqual([0, clearedPerCommand + 2]);
 });
 
-test("a move ends whose source is lost before its clean-up, and has missed the hand-over", async () => {
+slow.test("a move ends whose source is lost before its clean-up, and has missed the hand-over", async () => {
   await using cluster = await startLagging();
   await fill(cluster, "sin/t/");
   const clear = before(cluster, kvService, opClear);
@@ -159,7 +160,7 @@ test("a move ends whose source is lost before its clean-up, and has missed the h
   expect(await values(cluster, "sin/t/")).toEqual(["new", undefined]);
 });
 
-test.each(["source", "target"])("a committed move ends after the recovery of its %s", async (side) => {
+slow.test.each(["source", "target"])("a committed move ends after the recovery of its %s", async (side) => {
   await using cluster = await startLagging();
   const [prefix, target] = side === "source" ? ["sin/t/", "fra"] : ["in/", "sin"];
   await fill(cluster, prefix);
@@ -172,7 +173,7 @@ test.each(["source", "target"])("a committed move ends after the recovery of its
   expect(await values(cluster, prefix)).toEqual(["new", "old"]);
 });
 
-test("a source that missed a move which its target has just completed needs no repair", async () => {
+slow.test("a source that missed a move which its target has just completed needs no repair", async () => {
   await using cluster = await startLagging();
   await fill(cluster, "sin/t/");
   const own = before(cluster, kvService, opOwn);
@@ -183,7 +184,7 @@ test("a source that missed a move which its target has just completed needs no r
   expect(stored(cluster, sin)).toEqual([]);
 });
 
-test("a target that is lost before the source's clean-up gets the keys again", async () => {
+slow.test("a target that is lost before the source's clean-up gets the keys again", async () => {
   await using cluster = await startLagging();
   await fill(cluster, "in/");
   const clear = before(cluster, kvService, opClear);
@@ -195,7 +196,7 @@ test("a target that is lost before the source's clean-up gets the keys again", a
   expect(stored(cluster, fra)).toEqual([]);
 });
 
-test("if the configuration lost a move, the newer copy returns to the configured owner", async () => {
+slow.test("if the configuration lost a move, the newer copy returns to the configured owner", async () => {
   await using cluster = await startLagging();
   await fill(cluster, "in/");
   const goBack = await rememberConfiguration(cluster);
@@ -210,7 +211,7 @@ test("if the configuration lost a move, the newer copy returns to the configured
   expect(await values(cluster, "in/")).toEqual(["new", undefined]);
 });
 
-test("if the configuration and the source lost a move, the target's newer values are kept", async () => {
+slow.test("if the configuration and the source lost a move, the target's newer values are kept", async () => {
   await using cluster = await startLagging();
   await fill(cluster, "in/");
   await move(cluster, "sin", "in/");
@@ -223,7 +224,7 @@ test("if the configuration and the source lost a move, the target's newer values
   expect(await values(cluster, "in/")).toEqual(["new", "old"]);
 });
 
-test("a move whose commit the configuration has lost is completed", async () => {
+slow.test("a move whose commit the configuration has lost is completed", async () => {
   await using cluster = await startLagging();
   await fill(cluster, "in/");
   await cluster.node("fra").admin.moveKeys("sin", { from: "in/", to: "in0" });
@@ -238,7 +239,7 @@ test("a move whose commit the configuration has lost is completed", async () => 
   expect(await values(cluster, "in/")).toEqual(["new", undefined]);
 });
 
-test.each([["stayed", "syd", "other/"], ["moved on", "fra", "sin/t/"]])(
+slow.test.each([["stayed", "syd", "other/"], ["moved on", "fra", "sin/t/"]])(
   "the only copy is kept after later moves of an owner that never got it (the range has %s)",
   async (_, group, prefix) => {
     await using cluster = await startLagging();
@@ -253,7 +254,7 @@ test.each([["stayed", "syd", "other/"], ["moved on", "fra", "sin/t/"]])(
   },
 );
 
-test("deleted keys do not return from a copy that missed several moves", async () => {
+slow.test("deleted keys do not return from a copy that missed several moves", async () => {
   await using cluster = await startLagging();
   await fill(cluster, "sin/lost/", "sin/known/");
   await stopCopies(cluster);
@@ -270,7 +271,7 @@ test("deleted keys do not return from a copy that missed several moves", async (
   }
 });
 
-test("a former owner's later writes are kept, but not its outdated entries", async () => {
+slow.test("a former owner's later writes are kept, but not its outdated entries", async () => {
   await using cluster = await startLagging();
   await fill(cluster, "sin/t/");
   const goBack = await rememberConfiguration(cluster, "keys");
@@ -286,7 +287,7 @@ test("a former owner's later writes are kept, but not its outdated entries", asy
   expect(await values(cluster, "sin/t/")).toEqual(["newest", undefined]);
 });
 
-test.each(["fra", "sin"])("a move to %s that begins during a merge loses nothing", async (target) => {
+slow.test.each(["fra", "sin"])("a move to %s that begins during a merge loses nothing", async (target) => {
   await using cluster = await startLagging();
   const { admin, kv } = cluster.node("fra");
   await fill(cluster, "sin/t/");
@@ -306,7 +307,7 @@ test.each(["fra", "sin"])("a move to %s that begins during a merge loses nothing
   expect(await values(cluster, "sin/t/")).toEqual(["new", "old"]);
 });
 
-test("a missed move in is still reported after another move to that group", async () => {
+slow.test("a missed move in is still reported after another move to that group", async () => {
   await using cluster = await startLagging();
   await fill(cluster, "in/");
   await stopCopies(cluster);
@@ -352,7 +353,7 @@ test(
   }),
 );
 
-test.each([undefined, "lost"] as const)(
+slow.test.each([undefined, "lost"] as const)(
   "a watch of a recovered source's old entries ends when its move resumes (last step: %s)",
   async (fate) => {
     await using cluster = await startLagging();

@@ -13,6 +13,7 @@ import {
 } from "../../../services/machines/log/move_command.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
 import type { Cluster } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import {
   before,
   expectFine,
@@ -59,7 +60,7 @@ function heldBySin(cluster: Cluster): { records: number; retentions: number } {
   };
 }
 
-test("a copy that missed moves out and deletions drops these logs with their retention", async () => {
+slow.test("a copy that missed moves out and deletions drops these logs with their retention", async () => {
   await using cluster = await startLagging();
   const node = cluster.node("fra");
   await create(cluster, "sin", "out/a", "deleted", "again");
@@ -84,7 +85,7 @@ test("a copy that missed moves out and deletions drops these logs with their ret
   expect(await records(cluster, "out/a")).toEqual(["old", "new"]);
 });
 
-test("a copy that missed a move in, its end, or a move back serves what it has", async () => {
+slow.test("a copy that missed a move in, its end, or a move back serves what it has", async () => {
   await using cluster = await startLagging();
   await create(cluster, "fra", "in/new", "copied");
   await create(cluster, "sin", "in/back");
@@ -108,7 +109,7 @@ test("a copy that missed a move in, its end, or a move back serves what it has",
   for (const name of ["in/back", "in/new"]) expect(await records(cluster, name)).toEqual([]);
 });
 
-test("copies that missed a cancel take the log back, and can move it again", async () => {
+slow.test("copies that missed a cancel take the log back, and can move it again", async () => {
   await using cluster = await startLagging();
   const { admin } = cluster.node("fra");
   await create(cluster, "sin", "a");
@@ -129,7 +130,7 @@ test("copies that missed a cancel take the log back, and can move it again", asy
   expect(await records(cluster, "a")).toEqual(["old"]);
 });
 
-test("if both groups missed a move, the only copy is served, or set aside if the log has new records", async () => {
+slow.test("if both groups missed a move, the only copy is served, or set aside if the log has new records", async () => {
   await using cluster = await startLagging();
   await create(cluster, "sin", "idle", "used");
   await stopCopies(cluster);
@@ -146,7 +147,7 @@ test("if both groups missed a move, the only copy is served, or set aside if the
   expect(await records(cluster, "used.recovered-1")).toEqual(["old"]);
 });
 
-test("a log whose target is lost before the source's clean-up keeps its records", async () => {
+slow.test("a log whose target is lost before the source's clean-up keeps its records", async () => {
   await using cluster = await startLagging();
   await create(cluster, "fra", "a");
   const clear = before(cluster, logMoveService, opClear);
@@ -157,7 +158,7 @@ test("a log whose target is lost before the source's clean-up keeps its records"
   expect(await records(cluster, "a")).toEqual(["old"]);
 });
 
-test.each(["lost", undefined] as const)(
+slow.test.each(["lost", undefined] as const)(
   "a committed move ends after the recovery of its source (own: %p)",
   async (fate) => {
     await using cluster = await startLagging();
@@ -173,7 +174,7 @@ test.each(["lost", undefined] as const)(
   },
 );
 
-test("a catalog that went back lists the logs that were created, recreated and moved since", async () => {
+slow.test("a catalog that went back lists the logs that were created, recreated and moved since", async () => {
   await using cluster = await startLagging();
   const node = cluster.node("fra");
   await create(cluster, "fra", "moved", "again");
@@ -206,7 +207,7 @@ test("a catalog that went back lists the logs that were created, recreated and m
   for (const name of ["again", "created"]) expect(await records(cluster, name)).toEqual(["old"]);
 });
 
-test("the only copy is set aside although the log has moved on without it", async () => {
+slow.test("the only copy is set aside although the log has moved on without it", async () => {
   await using cluster = await startLagging();
   await create(cluster, "sin", "a");
   await stopCopies(cluster);
@@ -218,7 +219,7 @@ test("the only copy is set aside although the log has moved on without it", asyn
   expect([await records(cluster, "a"), await records(cluster, "a.recovered-1")]).toEqual([["new"], ["old"]]);
 });
 
-test("after a sweep, older logs still move, and a copy that missed a deletion is set aside", async () => {
+slow.test("after a sweep, older logs still move, and a copy that missed a deletion is set aside", async () => {
   await using cluster = await startLagging();
   const node = cluster.node("fra");
   await create(cluster, "sin", "moved", "missed");

@@ -6,13 +6,14 @@ import type { Load, Shard } from "../../../edge/cluster/regions/balance/planner.
 import { patternsMax, placedIn, withPlacedPrefix } from "../../../edge/cluster/regions/placed.ts";
 import { mayCut } from "../../../edge/cluster/regions/together.ts";
 import { reaching } from "../../harness/marks.ts";
+import { slow } from "../../harness/slow.ts";
 import { Balanced, tenant } from "./balanced.ts";
 import { sharded } from "./documents.ts";
 import { withFields } from "./regional.ts";
 
 const fast = { balance: { pollMs: 250, quickPollMs: 250, windowMs: 500 } };
 
-test(
+slow.test(
   "a cut tenant is reported, and joined once `together` names it",
   reaching(["balance: joins a tenant"], async () => {
     await using region = await Balanced.start({ fra: 6 }, fast);
@@ -37,7 +38,7 @@ test(
   }),
 );
 
-test("an empty shard is not filled with a part of a placed prefix", async () => {
+slow.test("an empty shard is not filled with a part of a placed prefix", async () => {
   await using region = await Balanced.start({ fra: 6 }, fast);
   await region.set({ shards: 2 });
   await region.node.place(tenant(0), "fra");

@@ -12,6 +12,7 @@ import { Upgraded } from "../../../services/call/upgraded.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
 import { freePorts } from "../../harness/ports.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { nodesIn } from "./regional.ts";
 
@@ -44,7 +45,7 @@ async function withDeadNode(level: number, policy?: object): Promise<Cluster> {
   return cluster;
 }
 
-test.each([2, 3, 4, currentLevel])(
+slow.test.each([2, 3, 4, currentLevel])(
   "a machine that has died at command level %d is replaced",
   async (level) => {
     await using cluster = await withDeadNode(level);
@@ -70,7 +71,7 @@ test.each([2, 3, 4, currentLevel])(
   },
 );
 
-test("if the file's shards wait for a dead node's upgrade, the refusal names the way out", async () => {
+slow.test("if the file's shards wait for a dead node's upgrade, the refusal names the way out", async () => {
   await using cluster = await withDeadNode(3, { shards: "auto" });
   const { next } = reasonOf(await failure(cluster.node(1).admin.removeNode("fra-3")))!;
   expect(await cluster.carillon(1, next!.split(" ").slice(1))).toMatchObject({ code: 0 });
@@ -78,7 +79,7 @@ test("if the file's shards wait for a dead node's upgrade, the refusal names the
   expect(await cluster.carillon(1, ["nodes", "remove", "fra-3"])).toMatchObject({ code: 0 });
 });
 
-test("a new group on a node that has yet to start can be asked for again", async () => {
+slow.test("a new group on a node that has yet to start can be asked for again", async () => {
   await using cluster = await withDeadNode(currentLevel);
   expect(await failure(cluster.node(1).admin.addGroup("side", { acceptors: ["fra-3"] }))).toMatchObject({
     code: "joining",
@@ -102,7 +103,7 @@ test("a change in the first moments waits for the command level", async () => {
   expect((await changes)[0].groups).toHaveLength(2);
 });
 
-test("a coordinator that cannot save the configuration creates a shard", async () => {
+slow.test("a coordinator that cannot save the configuration creates a shard", async () => {
   await using cluster = await start({ shards: 1 }, 6);
   await cluster.settled();
   await cluster.sleep(6_000);
@@ -113,7 +114,7 @@ test("a coordinator that cannot save the configuration creates a shard", async (
   await until("the shard exists", () => cluster.control(1).config().groups.length === 2);
 });
 
-test("a command warns if it takes out a healthy node instead of the dead one", async () => {
+slow.test("a command warns if it takes out a healthy node instead of the dead one", async () => {
   await using cluster = await withDeadNode(currentLevel);
   const warns = async (command: string) =>
     (await cluster.carillon(1, `nodes ${command} --dry-run`.split(" "))).stderr.includes(

@@ -4,6 +4,7 @@ import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster, wipe } from "../../harness/cluster.ts";
 import { reaching } from "../../harness/marks.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 
 async function giveUpAfter(
@@ -52,7 +53,7 @@ async function giveUpAfter(
   expect((await cluster.node("n2").kv.put("z", "new")).ok).toBe(true);
 }
 
-test(
+slow.test(
   "the trimmed log of a former replica is no copy of a wiped group",
   reaching(
     ["recovery: only a former replica has some of the log"],
@@ -68,7 +69,7 @@ test(
   ),
 );
 
-test(
+slow.test(
   "nor if the former replica was among the first acceptors, which is all that a wiped node's log knows",
   reaching(
     ["recovery: only a former replica has some of the log"],

@@ -37,6 +37,7 @@ import { type ClusterInput, parseCluster } from "../../../edge/cluster/regions/i
 import { withLeaseHolders } from "../../../edge/cluster/changes/regions/leases.ts";
 import { loadAsNode } from "../../../edge/cli/deploy/cluster.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { founded, nodesIn } from "./regional.ts";
 import { judged } from "./documents.ts";
@@ -195,7 +196,7 @@ describe("global data", () => {
     expect(holders(apply(spread, removeNode("fra-1")))).toBe("iad-1 sin-1");
   });
 
-  test("survives any region and is read locally in all, whichever nodes come and go", () => {
+  slow.test("survives any region and is read locally in all, whichever nodes come and go", () => {
     const places = ["fra", "iad", "sin", "syd", "nowhere"];
     const steps = fc.array(fc.tuple(fc.nat(2), fc.nat(99)), { maxLength: 25 });
     fc.assert(
@@ -245,7 +246,7 @@ describe("a running cluster", () => {
     return { cluster, run, [Symbol.asyncDispose]: () => cluster[Symbol.asyncDispose]() };
   }
 
-  test("one command makes keys and logs global, and one undoes it", async () => {
+  slow.test("one command makes keys and logs global, and one undoes it", async () => {
     await using started = await start({ fra: 1, iad: 1, sin: 1 }, { regions });
     const { cluster, run } = started;
     const sin = cluster.node("sin-1");
@@ -295,7 +296,7 @@ describe("a running cluster", () => {
     expect((await sin.logs()).map(({ name, group }) => [name, group])).toEqual([["flags/audit", "fra"]]);
   });
 
-  test("global remove without a prefix applies to all, but an empty or starred one is refused", async () => {
+  slow.test("global remove without a prefix applies to all, but an empty or starred one is refused", async () => {
     const global = { prefixes: ["flags/", "users/"] };
     await using started = await start({ fra: 1, iad: 1, sin: 1 }, { regions, global });
     const { cluster, run } = started;
@@ -314,7 +315,7 @@ describe("a running cluster", () => {
     expect((await admin.config()).groups.map(({ name }) => name)).toEqual(["fra", "iad", "sin"]);
   });
 
-  test.each(["global", "world"])(
+  slow.test.each(["global", "world"])(
     "a log without a prefix stays in its region, even if group %s is older",
     async (group) => {
       const later = regions.map((region, index) => ({ ...region, id: index === 0 ? 1 : index + 2 }));
@@ -330,7 +331,7 @@ describe("a running cluster", () => {
     },
   );
 
-  test("a configuration that was stored before the upgrade was complete gets its holders", async () => {
+  slow.test("a configuration that was stored before the upgrade was complete gets its holders", async () => {
     const input = { regions, global: {} };
     await using started = await start({ fra: 1, iad: 1, sin: 1 }, input);
     const { cluster } = started;

@@ -1,15 +1,16 @@
 /** Global data in a running cluster whose regions come and go, with the commands that an operator would type. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { open } from "../../../mod.ts";
 import { currentLevel } from "../../../services/call/command_levels.ts";
 import { carillon, newMachine, paste, put, succeed } from "../../harness/operator.ts";
 import { RealCluster, type RealNode } from "../../harness/real_cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 
 onVirtualTime();
 
-test("a third region makes global data survive, and another takes the place of a lost one", async () => {
+slow.test("a third region makes global data survive, and another takes the place of a lost one", async () => {
   await using cluster = await RealCluster.start({ nodes: 2, regions: ["iad", "sin"] });
   const [iad] = cluster.nodes as [RealNode];
   await using client = await open(iad.url);

@@ -9,6 +9,7 @@ import type { Replica } from "../../../services/replica/replica.ts";
 import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
 import { heldAtLevel } from "../../harness/held.ts";
 import { reaching } from "../../harness/marks.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 
 const names = ["n1", "n2", "n3"];
@@ -27,7 +28,7 @@ function removed(cluster: Cluster, withinMs = 6_000): Promise<unknown> {
   return until(() => `the group is gone: ${config().pending}`, () => config().groups.length === 1, withinMs);
 }
 
-test.each([[names], [["n3", "n1"]]])(
+slow.test.each([[names], [["n3", "n1"]]])(
   "a group that votes at %j is removed while n3 is down",
   async (acceptors) => {
     await using cluster = await start({}, acceptors);
@@ -42,7 +43,7 @@ test.each([[names], [["n3", "n1"]]])(
   },
 );
 
-test("a group stays while the absent nodes alone could acknowledge messages to it", async () => {
+slow.test("a group stays while the absent nodes alone could acknowledge messages to it", async () => {
   await using cluster = await start({}, ["n3"]);
   const heal = cluster.partition(["n3"]);
   await cluster.node("n1").admin.removeGroup("side");
@@ -53,7 +54,7 @@ test("a group stays while the absent nodes alone could acknowledge messages to i
   await removed(cluster, 15_000);
 });
 
-test("a group is removed under unbroken load", async () => {
+slow.test("a group is removed under unbroken load", async () => {
   await using cluster = await start({ delayMs: () => 20 });
   let isOver = false;
   const writers = [0, 13].map(async (afterMs) => {
@@ -65,7 +66,7 @@ test("a group is removed under unbroken load", async () => {
   await Promise.all(writers);
 });
 
-test(
+slow.test(
   "a node whose checkpoints stall delays a removal only for a while",
   reaching(["group removal: continues without a node"], async () => {
     await using cluster = await start();
@@ -75,7 +76,7 @@ test(
   }),
 );
 
-test(
+slow.test(
   "a node that has missed a removal creates no log in the group",
   reaching(
     ["group removal: continues without a node", "group removal: the catalog refuses a late log"],
@@ -97,7 +98,7 @@ test(
   ),
 );
 
-test(
+slow.test(
   "a fence outlasts checkpoints and the move of the catalog, and yields to a later configuration",
   reaching([
     "group removal: the fence of a reopened group is lifted",
@@ -126,7 +127,7 @@ test(
   }),
 );
 
-test("until an upgrade is finished, a removal needs every node", async () => {
+slow.test("until an upgrade is finished, a removal needs every node", async () => {
   await using cluster = await start(heldAtLevel(4), names, 4);
   cluster.kill("n3");
   await cluster.node("n1").admin.removeGroup("side");

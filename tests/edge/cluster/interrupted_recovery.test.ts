@@ -6,6 +6,7 @@ import { parseTopology } from "../../../core/topology.ts";
 import { ClusterControl } from "../../../edge/cluster/control.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { expectFine } from "./lagging.ts";
 
@@ -66,7 +67,7 @@ function hasCopy(cluster: Cluster, node: string): boolean {
   return readdirSync(cluster.directory(node)).some((name) => name.startsWith("aside-"));
 }
 
-test.each([
+slow.test.each([
   ["a sole acceptor", ["sin"], ["sin"], 1],
   ["a sole acceptor that the copy had kept up with", ["sin"], ["sin"], 0],
   ["a sole acceptor that is far ahead", ["sin"], ["sin"], 300],
@@ -93,7 +94,7 @@ test.each([
   await cluster.node("sin").admin.moveKeys("g", { prefix: "fresh/" });
 });
 
-test("a node whose link has broken is not removed while its heartbeats arrive", async () => {
+slow.test("a node whose link has broken is not removed while its heartbeats arrive", async () => {
   await using cluster = await interrupted(["sin"], ["sin"]);
   await cluster.open("sin");
   await cluster.sleep(10_000);
@@ -107,7 +108,7 @@ test("a node whose link has broken is not removed while its heartbeats arrive", 
   expect(refusal.message).toContain("sin is reachable");
 });
 
-test("a lost acceptor follows a recovered group that has other acceptors by now", async () => {
+slow.test("a lost acceptor follows a recovered group that has other acceptors by now", async () => {
   await using cluster = await interrupted(["sin"], ["sin"], 1, ["iad"]);
   await cluster.node("iad").admin.setGroup("g", { acceptors: ["iad", "fra"] });
   await cluster.sleep(3_000);
@@ -116,7 +117,7 @@ test("a lost acceptor follows a recovered group that has other acceptors by now"
   await expectOneHistory(cluster);
 });
 
-test("a lost acceptor gives way although it has entered the next epoch on its old log", async () => {
+slow.test("a lost acceptor gives way although it has entered the next epoch on its old log", async () => {
   await using cluster = await interrupted(["sin"], ["sin"]);
   await cluster.node("iad").admin.moveKeys("iad", { prefix: "further-change/" });
   const heal = cluster.cut(["sin"], ["iad"]);
@@ -128,7 +129,7 @@ test("a lost acceptor gives way although it has entered the next epoch on its ol
   await expectOneHistory(cluster);
 });
 
-test("the check reports a split until the old side has rolled back, and a repair changes nothing meanwhile", async () => {
+slow.test("the check reports a split until the old side has rolled back, and a repair changes nothing meanwhile", async () => {
   await using cluster = await interrupted(["sin"], ["sin"]);
   const heal = cluster.cut(["sin"], ["iad"]);
   await cluster.open("sin");
@@ -177,7 +178,7 @@ test("recover and doctor print the command that finishes an interrupted recovery
   expect(await run(finish)).toMatchObject({ code: 0, stderr: expect.stringContaining("revoked") });
 });
 
-test("a recovery may name nodes that an earlier one has removed", async () => {
+slow.test("a recovery may name nodes that an earlier one has removed", async () => {
   await using cluster = await interrupted(["sin"], ["sin"]);
   expect(await cluster.carillon("iad", ["recover", "--lose", "sin"]))
     .toMatchObject({ code: 0, stderr: expect.not.stringContaining("revoked") });
@@ -188,7 +189,7 @@ test("a recovery may name nodes that an earlier one has removed", async () => {
     .toMatchObject({ code: 0 });
 });
 
-test("a refusal after a group was given up does not say that nothing was changed", async () => {
+slow.test("a refusal after a group was given up does not say that nothing was changed", async () => {
   await using cluster = await interrupted(["sin"], ["fra", "sin"]);
   using _ = spyOn(ClusterControl.prototype, "finishRecovery").mockImplementation(
     async function (this: ClusterControl, lost, giveUp) {

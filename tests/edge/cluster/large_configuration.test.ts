@@ -6,6 +6,7 @@ import { advanceMove, startMove, switchKeys } from "../../../edge/cluster/change
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import * as text from "../../../services/memory/text.ts";
 import { heldAtLevel } from "../../harness/held.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { fra, iad, move, twoSites } from "./two_sites.ts";
 
@@ -27,7 +28,7 @@ const serviceLimits = { valueBytesMax: 16 << 10 };
 const held = () => twoSites({ serviceLimits, ...heldAtLevel(3) }, undefined, 3);
 const tenant = (at: number): string => `t/${at}${"0".repeat(1_000)}/`;
 
-test("a move that would overfill the configuration is refused, and moving a tenant back makes room", async () => {
+slow.test("a move that would overfill the configuration is refused, and moving a tenant back makes room", async () => {
   await using cluster = await held();
   expect((await move(cluster, "iad", tenant(1))).code).toBe(0);
   expect((await move(cluster, "iad", tenant(2))).code).toBe(0);
@@ -39,7 +40,7 @@ test("a move that would overfill the configuration is refused, and moving a tena
   expect((await move(cluster, "iad", tenant(3))).code).toBe(0);
 });
 
-test("a move that an earlier release has begun in a full configuration ends, and nodes can still be replaced", async () => {
+slow.test("a move that an earlier release has begun in a full configuration ends, and nodes can still be replaced", async () => {
   await using cluster = await held();
   const { kv, admin } = cluster.node(fra);
   await kv.put(tenant(3), "kept");

@@ -1,10 +1,11 @@
 /** Multi-group commands after a group has been recovered from a copy that missed their decisions, or their parts. */
-import { expect, spyOn, test } from "bun:test";
+import { expect, spyOn } from "bun:test";
 import { CarillonError } from "../../../core/errors.ts";
 import { parked } from "../../../edge/cluster/check/parked.ts";
 import type { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
 import { startRegional } from "../../harness/regional_cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 
@@ -78,7 +79,7 @@ async function continued(cluster: Cluster): Promise<unknown> {
   );
 }
 
-test("a recovery aborts the commands whose decision is lost, and lists their data", async () => {
+slow.test("a recovery aborts the commands whose decision is lost, and lists their data", async () => {
   await using cluster = await start(1);
   await missDecisions(cluster);
   expect(await recover(cluster)).toContain(
@@ -87,7 +88,7 @@ test("a recovery aborts the commands whose decision is lost, and lists their dat
   expect(await continued(cluster)).toEqual([[2, 2], [1, 1]]);
 });
 
-test("the check finds them after a recovery without a repair, which aborts nothing while a participant is silent", async () => {
+slow.test("the check finds them after a recovery without a repair, which aborts nothing while a participant is silent", async () => {
   await using cluster = await start(1);
   await missDecisions(cluster);
   {
@@ -121,14 +122,14 @@ test("the check finds them after a recovery without a repair, which aborts nothi
   expect(await continued(cluster)).toEqual([[2, 2], [1, 1]]);
 });
 
-test("commands whose commit another group remembers are applied", async () => {
+slow.test("commands whose commit another group remembers are applied", async () => {
   await using cluster = await start(256);
   await missDecisions(cluster);
   expect(await recover(cluster)).not.toContain("may lack their writes");
   expect(await continued(cluster)).toEqual([[2, 2], [2, 2]]);
 });
 
-test("a group that waits for parts which the recovered copy never had aborts its own", async () => {
+slow.test("a group that waits for parts which the recovered copy never had aborts its own", async () => {
   await using cluster = await start(1);
   for (let round = 0; round < 4; round++) await send(cluster, "ap1", "b");
   await cluster.sleep(500);
@@ -141,7 +142,7 @@ test("a group that waits for parts which the recovered copy never had aborts its
   expect(await continued(cluster)).toEqual([[1, 1], [1, 1]]);
 });
 
-test("commands that are decided and dropped during a check are no finding", async () => {
+slow.test("commands that are decided and dropped during a check are no finding", async () => {
   await using cluster = await start(1);
   let isOver = false;
   const load = Promise.all(["a", "b"].map(async (name) => {
@@ -152,7 +153,7 @@ test("commands that are decided and dropped during a check are no finding", asyn
   await load;
 });
 
-test("an intact group follows another's commit, although the recovered group lacks the command", async () => {
+slow.test("an intact group follows another's commit, although the recovered group lacks the command", async () => {
   await using cluster = await start(256);
   const write = (value: string): Promise<unknown> =>
     cluster.at("ap1").txn().put("ap/k", value).put("eu/k", value).put("us/k", value).commit();

@@ -30,6 +30,7 @@ import stored from "../../data/lost_groups_2.json" with { type: "json" };
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
 import { reaching } from "../../harness/marks.ts";
+import { slow } from "../../harness/slow.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 
 onVirtualTime();
@@ -105,7 +106,7 @@ async function revisionOf(cluster: Cluster, call: "put" | "range"): Promise<numb
   return Number((await (await etcd(cluster, `kv/${call}`, { key: btoa("k") })).json()).header.revision);
 }
 
-test("after a give-up, open and resumed readers are told, also after a restart from a checkpoint", async () => {
+slow.test("after a give-up, open and resumed readers are told, also after a restart from a checkpoint", async () => {
   await using cluster = await start(["n3"], { checkpoints: { everyMs: 500, restMs: 0, lookMs: 100 } });
   const node = cluster.node("n1");
   await node.kv.put("z", "kept");
@@ -135,7 +136,7 @@ test("after a give-up, open and resumed readers are told, also after a restart f
   await expectLost(cluster.node("n1").kv, position);
 });
 
-test("after a recovery from a lagging copy, only the lost stretch is unreadable", async () => {
+slow.test("after a recovery from a lagging copy, only the lost stretch is unreadable", async () => {
   await using cluster = await start(["n3", "n2"]);
   const node = cluster.node("n1");
   await node.kv.put("a", "kept");
@@ -173,7 +174,7 @@ async function uncheckable(cluster: Cluster): Promise<string> {
   return formatPosition({ ...last, major: last.major + 1 });
 }
 
-test("a stream stops waiting for a group to check its position once that group is given up", async () => {
+slow.test("a stream stops waiting for a group to check its position once that group is given up", async () => {
   await using cluster = await start();
   const seen = follow(cluster.node("n1").kv.watch({ key: "z" }, { after: await uncheckable(cluster) }));
   await cluster.sleep(5_000);
@@ -183,7 +184,7 @@ test("a stream stops waiting for a group to check its position once that group i
   expect(seen).toMatchObject({ events: [], error: { code: "compacted" } });
 });
 
-test("a listener whose replica starts to lag does not escape the check of its position", async () => {
+slow.test("a listener whose replica starts to lag does not escape the check of its position", async () => {
   await using cluster = await start();
   const node = cluster.node("n1");
   follow(node.deliveries(["near"]));
@@ -198,7 +199,7 @@ test("a listener whose replica starts to lag does not escape the check of its po
   expect(seen).toMatchObject({ events: [], error: { code: "compacted" } });
 });
 
-test("idle streams at the surviving replica are told", async () => {
+slow.test("idle streams at the surviving replica are told", async () => {
   await using cluster = await start(["n3", "n2"]);
   const node = cluster.node("n2");
   await node.kv.put("a", "kept");
@@ -211,7 +212,7 @@ test("idle streams at the surviving replica are told", async () => {
   expect(open.map(({ error }) => error?.facts["lost"])).toEqual(["recovery", "recovery"]);
 });
 
-test("a tail does not continue at an offset that is used again, and a lost job settles no other", async () => {
+slow.test("a tail does not continue at an offset that is used again, and a lost job settles no other", async () => {
   await using cluster = await start(["n3", "n2"]);
   const log = cluster.node("n1").log("events");
   await log.create({ group: "far" });
@@ -228,7 +229,7 @@ test("a tail does not continue at an offset that is used again, and a lost job s
   expect(await log.consumer("c").settle({ done: [lost!.id] })).toMatchObject({ lost: [lost!.id] });
 });
 
-test.each(["copy", "give-up"] as const)(
+slow.test.each(["copy", "give-up"] as const)(
   "etcd's revisions rise above a lost import, and its watches end: %s",
   async (how) => {
     await using cluster = await start(how === "copy" ? ["n3", "n2"] : ["n3"]);
@@ -253,7 +254,7 @@ test.each(["copy", "give-up"] as const)(
   },
 );
 
-test.each(["copy", "give-up"] as const)(
+slow.test.each(["copy", "give-up"] as const)(
   "a loss before the upgrade is found and repaired after it: %s",
   async (how) => {
     await using cluster = await start(how === "copy" ? ["n3", "n2"] : ["n3"]);
@@ -279,7 +280,7 @@ test.each(["copy", "give-up"] as const)(
   },
 );
 
-test("etcd's next revision jumps if a parked command held its keys when the loss was announced", async () => {
+slow.test("etcd's next revision jumps if a parked command held its keys when the loss was announced", async () => {
   await using cluster = await start(["n3", "n2"]);
   await revisionOf(cluster, "put");
   await lag(cluster);
@@ -299,7 +300,7 @@ test("etcd's next revision jumps if a parked command held its keys when the loss
   expect(await revisionOf(cluster, "put")).toBe(next + 1);
 });
 
-test.each([false, true])(
+slow.test.each([false, true])(
   "a restore makes only the time before the first write unreadable (used: %p)",
   async (isUsed) => {
     await using cluster = await start();
@@ -319,7 +320,7 @@ test.each([false, true])(
   },
 );
 
-test(
+slow.test(
   "streams that a peer has served continue at the node's own replica",
   reaching(["watch: returns from a peer to the own replica"], async () => {
     await using cluster = await start();
@@ -343,7 +344,7 @@ test(
   }),
 );
 
-test(
+slow.test(
   "a held write whose group has gone may be retried",
   reaching(["give-up: a held write has lost its group"], async () => {
     await using cluster = await start();
@@ -362,7 +363,7 @@ test(
   }),
 );
 
-test(
+slow.test(
   "a waiting read ends when its group is given up",
   reaching(["give-up: a waiting read has lost its group"], async () => {
     await using cluster = await start();
@@ -405,7 +406,7 @@ test("etcd's first call succeeds although a loss is announced just after its cou
   expect(revisions.isPrepared).toBe(true);
 });
 
-test("calls may be retried while the catalog still lists a log of a group that was given up", async () => {
+slow.test("calls may be retried while the catalog still lists a log of a group that was given up", async () => {
   await using cluster = await start();
   await recover(cluster, "give-up");
   const listing = { bytes: encodeCreate("lost", 1, true), what: () => "list a log", options: undefined };
@@ -421,7 +422,7 @@ test("calls may be retried while the catalog still lists a log of a group that w
   );
 });
 
-test("a Deno KV watch shows that its key was given up", async () => {
+slow.test("a Deno KV watch shows that its key was given up", async () => {
   await using cluster = await start();
   const store = cluster.at("n1");
   const [prefix, key] = [Buffer.from("deno/"), Buffer.from("\x02k\0")];
@@ -434,7 +435,7 @@ test("a Deno KV watch shows that its key was given up", async () => {
   expect(events.map((frame) => Buffer.from(frame).includes("lost"))).toEqual([true, false]);
 });
 
-test.each(["copy", "give-up"] as const)(
+slow.test.each(["copy", "give-up"] as const)(
   "busy clients are never served before the announcement: %s",
   async (how) => {
     await using cluster = await start(how === "copy" ? ["n3", "n2"] : ["n3"]);
@@ -469,7 +470,7 @@ test.each(["copy", "give-up"] as const)(
   },
 );
 
-test("a group that replaces a lost one refuses its past without the announcement", async () => {
+slow.test("a group that replaces a lost one refuses its past without the announcement", async () => {
   await using cluster = await start();
   const { kv, admin } = cluster.node("n1");
   const time = now(cluster);
@@ -483,7 +484,7 @@ test("a group that replaces a lost one refuses its past without the announcement
   expect((await admin.check()).findings).toMatchObject([{ kind: "unannounced-loss" }]);
 });
 
-test.each(["copy", "give-up"] as const)(
+slow.test.each(["copy", "give-up"] as const)(
   "versions rise above those of a lost node with a fast clock: %s",
   async (how) => {
     await using cluster = await start(how === "copy" ? ["n3", "n2"] : ["n3"]);
@@ -509,7 +510,7 @@ async function listen(cluster: Cluster, id?: string): Promise<string> {
   return [...text.matchAll(/^id: (.*)|"code":"(.*?)"/gm)].map(([, id, code]) => id ?? code!).at(-1)!;
 }
 
-test("an EventSource does not continue at an offset that a recovery has used again", async () => {
+slow.test("an EventSource does not continue at an offset that a recovery has used again", async () => {
   await using cluster = await start(["n3", "n2"]);
   const log = cluster.node("n1").log("events");
   await log.create({ group: "far" });
@@ -535,14 +536,14 @@ test("a restore ends the log readers of the earlier cluster, and not this one's"
   expect(await listen(cluster, own)).toStartWith("1@0@");
 });
 
-test("a stored record of etcd's revision keeps its meaning", async () => {
+slow.test("a stored record of etcd's revision keeps its meaning", async () => {
   await using cluster = await start();
   await cluster.at("n1").cluster!.put(stored.revision.key, stored.revision.value);
   await recover(cluster, "give-up");
   expect(await revisionOf(cluster, "range")).toBe(5_101_000_000_000);
 });
 
-test("a reader of a log is told of reused offsets after the log has moved", async () => {
+slow.test("a reader of a log is told of reused offsets after the log has moved", async () => {
   await using cluster = await start(["n3", "n2"]);
   const log = cluster.node("n1").log("events");
   await log.create({ group: "far" });

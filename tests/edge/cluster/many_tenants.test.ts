@@ -7,6 +7,7 @@ import { prefixRange } from "../../../edge/cluster/document/prefixes.ts";
 import { abridged } from "../../../edge/protocols/http/abridged.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { isExhaustive } from "../../harness/exhaustive.ts";
+import { slow } from "../../harness/slow.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { tenant, withTenants } from "./tenants.ts";
 
@@ -24,7 +25,7 @@ async function onTerminal(cluster: Cluster, ...args: string[]): Promise<string> 
   return text;
 }
 
-test("a terminal gets summaries, a pipe gets every range, and a backup has them all", async () => {
+slow.test("a terminal gets summaries, a pipe gets every range, and a backup has them all", async () => {
   // Their ranges are more items than a CBOR value of a user may have.
   const count = isExhaustive ? 50_000 : 10_500;
   await using cluster = await Cluster.start(withTenants(count), { durability: "sync" });
@@ -53,7 +54,7 @@ test("a terminal gets summaries, a pipe gets every range, and a backup has them 
   expect(await cluster.carillon("fra", ["backup", "inspect", file])).toMatchObject({ code: 0 });
 });
 
-test("a restore places its tenants concurrently, and the next backup has each key once", async () => {
+slow.test("a restore places its tenants concurrently, and the next backup has each key once", async () => {
   const count = isExhaustive ? 2_000 : 140;
   const options = { durability: "sync", delayMs: () => 20 } as const;
   await using source = await Cluster.start(withTenants(count), options);

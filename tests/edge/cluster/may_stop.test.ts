@@ -13,6 +13,7 @@ import { open } from "../../../mod.ts";
 import { Peers } from "../../../services/call/peers/peers.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { fake } from "../../harness/fakes.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { founded } from "./regional.ts";
 
@@ -145,7 +146,7 @@ test("a standalone node stops only with a pause", async () => {
   expect([answer, reasons[0]!.text]).toEqual(["pause", expect.stringContaining("only in memory")]);
 });
 
-test("an operator and a rollout service hosts in turn, and remove one", async () => {
+slow.test("an operator and a rollout service hosts in turn, and remove one", async () => {
   await using cluster = await Cluster.start(topologyOf("a1 b1 c1 a2"), {
     durability: "sync",
     hasPageCache: true,
@@ -217,7 +218,7 @@ test("an operator and a rollout service hosts in turn, and remove one", async ()
   expect([(await run("nodes drain b --ask --wait 5s")).code, await rollout("b1")]).toEqual([4, null]);
 });
 
-test("a node that keeps freezing does not count while it is awake", async () => {
+slow.test("a node that keeps freezing does not count while it is awake", async () => {
   await using cluster = await Cluster.start(topologyOf("a1 b1 c1"));
   await cluster.settled();
   for (let round = 0; round < 3; round++) {

@@ -37,6 +37,7 @@ import { isGlobal } from "../../../edge/cluster/document/policy.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { sample } from "../../harness/exhaustive.ts";
 import { reaching } from "../../harness/marks.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { judged } from "./documents.ts";
 import { founded, nodesIn } from "./regional.ts";
@@ -262,7 +263,7 @@ const topology = withMeta(parseCluster({ nodes: nodesIn({ fra: 3, iad: 1, sin: 1
 for (
   const mark of sample(1, ["job: has listed its logs", "job: starts further moves", "job: has found logs"])
 ) {
-  test(`a job survives the loss of the node that is at "${mark}"`, async () => {
+  slow.test(`a job survives the loss of the node that is at "${mark}"`, async () => {
     await using cluster = await Cluster.start(topology, { durability: "sync", hasPageCache: true });
     await cluster.settled();
     const carillon = cluster.node("sin-1");
@@ -284,7 +285,7 @@ for (
   });
 }
 
-test("the command line shows the progress of a job, cancels it, and waits for all of its ranges", async () => {
+slow.test("the command line shows the progress of a job, cancels it, and waits for all of its ranges", async () => {
   await using cluster = await Cluster.start(
     withMeta(parseCluster({ nodes: nodesIn({ fra: 1, iad: 1, sin: 1 }), regions: regions(9) })),
   );

@@ -1,6 +1,7 @@
 /** A move takes along the idempotency records of its own data, and nothing of other tenants. */
 import { expect, spyOn, test } from "bun:test";
 import type { Cluster } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { fra, iad, move, twoSites } from "./two_sites.ts";
 
 /** All that a group has in its idempotency records. */
@@ -32,7 +33,7 @@ async function write(cluster: Cluster, tenant: string, amount: number): Promise<
 const replays = (results: readonly object[]): object[] =>
   results.map((result) => ({ ...result, replayed: true }));
 
-test("only the moving tenant's records leave, and they follow it back and forth", async () => {
+slow.test("only the moving tenant's records leave, and they follow it back and forth", async () => {
   await using cluster = await twoSites({ durability: "sync" });
   const writeAll = async (): Promise<object[]> => [
     ...await write(cluster, "stays", 7391846205),

@@ -10,6 +10,7 @@ import { Retentions } from "../../../services/machines/log/retentions.ts";
 import { QueueMachine } from "../../../services/machines/queue/machine.ts";
 import { DataFiles } from "../../../services/machines/store/data_files.ts";
 import { reaching } from "../../harness/marks.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { asia, eu, Moving, textsOf, us } from "../../services/log/moving.ts";
 import { fra, iad, move, twoSites } from "./two_sites.ts";
@@ -37,7 +38,7 @@ function during(nth: number, act: () => Promise<unknown>): Disposable {
   );
 }
 
-test(
+slow.test(
   "a key that is dropped or altered cancels the move, and the source keeps its keys and logs",
   reaching(["move: the copy differs from the source", "move: the source takes back its keys"], async () => {
     await using cluster = await twoSites();
@@ -72,7 +73,7 @@ test(
   }),
 );
 
-test("so does a record, a consumer, a delay or a retention limit", async () => {
+slow.test("so does a record, a consumer, a delay or a retention limit", async () => {
   await using cluster = await twoSites();
   const jobs = cluster.node(fra).log("jobs");
   await jobs.create({ group: "fra" });

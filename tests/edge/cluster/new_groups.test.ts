@@ -9,6 +9,7 @@ import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import { giveUpGroups } from "../../../edge/cluster/recovery/give_up.ts";
 import { Cluster, type Node, wipe } from "../../harness/cluster.ts";
 import { reaching } from "../../harness/marks.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { nodesIn } from "./regional.ts";
 
@@ -48,7 +49,7 @@ function groupsOf(cluster: Cluster): string[] {
   );
 }
 
-test(
+slow.test(
   "a group whose founders lose their disks is replaced, and its move completes",
   reaching(
     ["new group: one that cannot begin is replaced", "new group: a call waits for its beginning"],
@@ -74,7 +75,7 @@ test(
   ),
 );
 
-test("a group gets no data until the configuration records its beginning", async () => {
+slow.test("a group gets no data until the configuration records its beginning", async () => {
   await using cluster = await start(plain);
   const node = cluster.node(1);
   await node.kv.put("t/key", "1");
@@ -104,7 +105,7 @@ test("a group gets no data until the configuration records its beginning", async
   await completed(cluster);
 });
 
-test("a group that has begun is not replaced, even without keys", async () => {
+slow.test("a group that has begun is not replaced, even without keys", async () => {
   await using cluster = await start(plain);
   await cluster.node(1).admin.addGroup("side", { acceptors: founders });
   await cluster.sleep(50);
@@ -128,7 +129,7 @@ test("a group on named nodes waits for them, and begins once the operator names 
   await cluster.node(1).multicast(["side"], "x");
 });
 
-test(
+slow.test(
   "a shard on spares that have just died is added again on others",
   reaching(["new group: one that cannot begin is replaced"], async () => {
     const regions = [{ name: "fra", shards: 1, balance: false }];
@@ -147,7 +148,7 @@ test(
   }),
 );
 
-test(
+slow.test(
   "a region whose chosen nodes have just died begins on its others",
   reaching(["new group: one that cannot begin is replaced"], async () => {
     const groups = [{ name: "main", acceptors: ["iad-1"], keys: [{}] }];
@@ -159,19 +160,22 @@ test(
   }),
 );
 
-test.each(["iad-1", "sin-1"])("global data that is added while %s is away has three votes", async (away) => {
-  await using cluster = await start(parseTopology({ nodes: nodesIn({ fra: 1, iad: 1, sin: 1 }) }));
-  cluster.kill(away);
-  await cluster.sleep(3_000);
-  expect(await cluster.carillon(1, ["global", "add", "flags/"])).toMatchObject({ code: 0 });
-  expect(groupsOf(cluster)[1]).toBe("2 global: fra-1,iad-1,sin-1");
-  await cluster.node(1).kv.put("flags/a", "1");
-  cluster.kill(1);
-  await cluster.open(away);
-  await cluster.sleep(6_000);
-  expect((await cluster.node(away).kv.get("flags/a"))?.text()).toBe("1");
-  await cluster.node(away).kv.put("flags/a", "2");
-});
+slow.test.each(["iad-1", "sin-1"])(
+  "global data that is added while %s is away has three votes",
+  async (away) => {
+    await using cluster = await start(parseTopology({ nodes: nodesIn({ fra: 1, iad: 1, sin: 1 }) }));
+    cluster.kill(away);
+    await cluster.sleep(3_000);
+    expect(await cluster.carillon(1, ["global", "add", "flags/"])).toMatchObject({ code: 0 });
+    expect(groupsOf(cluster)[1]).toBe("2 global: fra-1,iad-1,sin-1");
+    await cluster.node(1).kv.put("flags/a", "1");
+    cluster.kill(1);
+    await cluster.open(away);
+    await cluster.sleep(6_000);
+    expect((await cluster.node(away).kv.get("flags/a"))?.text()).toBe("1");
+    await cluster.node(away).kv.put("flags/a", "2");
+  },
+);
 
 const founded = initialDocument(withMeta(plain), {});
 const running = (incarnation: number) => new Map([1, 2, 3].map((node) => [node, incarnation]));

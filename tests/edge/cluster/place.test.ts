@@ -9,6 +9,7 @@ import { Upgraded } from "../../../services/call/upgraded.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
 import { reaching } from "../../harness/marks.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { nodesIn } from "./regional.ts";
 
@@ -55,7 +56,7 @@ async function refusesBadArguments(carillon: CarillonWithAdmin & Placement): Pro
 for (const flavour of ["embedded", "client"]) {
   const handle = async (cluster: Cluster) => flavour === "client" ? await cluster.client(2) : cluster.node(2);
 
-  test(`${flavour}: place takes keys and logs along, is safe to repeat, and works right after a move`, async () => {
+  slow.test(`${flavour}: place takes keys and logs along, is safe to repeat, and works right after a move`, async () => {
     await using cluster = await start();
     const carillon = await handle(cluster);
     await carillon.kv.put("t/42/name", "Ada");
@@ -85,7 +86,7 @@ for (const flavour of ["embedded", "client"]) {
       .toEqual(["iad", "sin", "fra", "sin"].map((region) => `place t/42/ region=${region}`));
   });
 
-  test(`${flavour}: bad arguments are refused, a timeout says that the move continues, and a cancellation or failure ends the wait`, async () => {
+  slow.test(`${flavour}: bad arguments are refused, a timeout says that the move continues, and a cancellation or failure ends the wait`, async () => {
     await using cluster = await start();
     const carillon = await handle(cluster);
     await refusesBadArguments(carillon);
@@ -117,7 +118,7 @@ for (const flavour of ["embedded", "client"]) {
   });
 }
 
-test(
+slow.test(
   "calls for one prefix take turns, and the last one decides",
   reaching(["job: waits for an earlier one"], async () => {
     await using cluster = await start();
@@ -136,7 +137,7 @@ test(
   }),
 );
 
-test("a prefix that is cut moves as a whole, and its global part stays global", async () => {
+slow.test("a prefix that is cut moves as a whole, and its global part stays global", async () => {
   await using cluster = await start();
   const carillon = cluster.node(1);
   await carillon.place("t/1/a/", "iad");
@@ -153,7 +154,7 @@ test("a prefix that is cut moves as a whole, and its global part stays global", 
   expect((await failure(carillon.place("t/2/", "global"))).message).toContain("cannot be the home");
 });
 
-test(
+slow.test(
   "a tenant without logs starts no log move, but one that is created during the move follows",
   reaching(["job: has listed its logs"], async () => {
     await using cluster = await start();
@@ -183,7 +184,7 @@ for (
     ["voter", "a log follows its prefix although its creator never checks it"],
   ] as const
 ) {
-  test(
+  slow.test(
     title,
     reaching(["job: has missed a new log"], async () => {
       const regions = [{ name: "fra" }, { name: "sin" }];
@@ -228,26 +229,29 @@ test("beside an earlier release, place and its right are refused, and keys move 
   expect([moves!.length, logMoves!.length, moveJobs]).toEqual([1, 1, undefined]);
 });
 
-test.each(["times out", "loses its node"])("a poll that %s does not undo a later placement", async (how) => {
-  await using cluster = await start();
-  await using client = await open([cluster.url(2), cluster.url(1)], { nearest: false });
-  const heal = cluster.partition([3]);
-  const first = client.place("t/", "sin", { timeoutMs: 200_000 }).catch(({ code }) => code);
-  await until("the move has begun", () => cluster.control(1).config().moveJobs !== undefined);
-  const later = cluster.node(1).place("t/", "fra", { timeoutMs: 200_000 });
-  await cluster.sleep(500);
-  // A closed placer fails its calls as a stopping node does, and the configuration group keeps its quorum.
-  if (how === "loses its node") cluster.control(2).placer!.close();
-  await cluster.sleep(how === "times out" ? 62_000 : 2_000);
-  expect(cluster.control(1).config().moveJobs).toHaveLength(2);
-  heal();
-  await later;
-  expect([{ prefix: "t/", ...sin, from: [fra], endsHistory: true, erasure }, "exists-differently"])
-    .toContainEqual(
-      await first,
-    );
-  expect(await client.locate("t/")).toMatchObject({ region: "fra", movingTo: null });
-});
+slow.test.each(["times out", "loses its node"])(
+  "a poll that %s does not undo a later placement",
+  async (how) => {
+    await using cluster = await start();
+    await using client = await open([cluster.url(2), cluster.url(1)], { nearest: false });
+    const heal = cluster.partition([3]);
+    const first = client.place("t/", "sin", { timeoutMs: 200_000 }).catch(({ code }) => code);
+    await until("the move has begun", () => cluster.control(1).config().moveJobs !== undefined);
+    const later = cluster.node(1).place("t/", "fra", { timeoutMs: 200_000 });
+    await cluster.sleep(500);
+    // A closed placer fails its calls as a stopping node does, and the configuration group keeps its quorum.
+    if (how === "loses its node") cluster.control(2).placer!.close();
+    await cluster.sleep(how === "times out" ? 62_000 : 2_000);
+    expect(cluster.control(1).config().moveJobs).toHaveLength(2);
+    heal();
+    await later;
+    expect([{ prefix: "t/", ...sin, from: [fra], endsHistory: true, erasure }, "exists-differently"])
+      .toContainEqual(
+        await first,
+      );
+    expect(await client.locate("t/")).toMatchObject({ region: "fra", movingTo: null });
+  },
+);
 
 test("a call that names a job starts none, and does not wait for that of another prefix", async () => {
   await using cluster = await start();
@@ -257,7 +261,7 @@ test("a call that names a job starts none, and does not wait for that of another
   expect(await failure(client.place("t/", "iad", { job }))).toMatchObject({ code: "exists-differently" });
 });
 
-test.each([false, true])("a client leaves a frozen node; dry run: %p", async (dryRun) => {
+slow.test.each([false, true])("a client leaves a frozen node; dry run: %p", async (dryRun) => {
   await using cluster = await start();
   await using client = await open([cluster.url(3), cluster.url(1)], { nearest: false });
   await client.kv.put("t/name", "Ada");

@@ -15,6 +15,7 @@ import { type ClusterDocument, initialDocument, withMeta } from "../../../edge/c
 import { Reconciler, type ReconcilerOptions } from "../../../edge/cluster/controllers/reconciler.ts";
 import { betterVoters } from "../../../edge/cluster/document/placement.ts";
 import type { ClusterStatus } from "../../../services/api.ts";
+import { slow } from "../../harness/slow.ts";
 
 /** One node for each letter, which is its region. They join in this order. */
 function grown(regions: string): ClusterDocument {
@@ -37,7 +38,7 @@ function survivesAnyRegion({ nodes, meta: { acceptors, q1, q2 } }: ClusterDocume
   );
 }
 
-test("with three regions or more, any one may be lost, however the cluster has grown or shrunk", () => {
+slow.test("with three regions or more, any one may be lost, however the cluster has grown or shrunk", () => {
   for (let counts = 1; counts < 4 ** 4; counts++) {
     const regions = [..."abcd"].map((region, index) => region.repeat(counts >> 2 * index & 3)).join("");
     const whole = grown(regions);

@@ -5,6 +5,7 @@ import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { nodesIn } from "./regional.ts";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
@@ -34,7 +35,7 @@ async function standalone(): Promise<Cluster> {
   return cluster;
 }
 
-test("rules reach every node, and one that restarts alone still has them", async () => {
+slow.test("rules reach every node, and one that restarts alone still has them", async () => {
   await using cluster = await start({ durability: "sync" });
   const { admin } = await cluster.client(2);
   const quotas = [{ pattern: "t/*/", keys: 0, localLogs: true }, {
@@ -127,7 +128,7 @@ test("a restore brings the rules back, but not into a cluster that is in use", a
   }
 });
 
-test("concurrent placements through all nodes stop at the quota, also behind a move of the whole tenant", async () => {
+slow.test("concurrent placements through all nodes stop at the quota, also behind a move of the whole tenant", async () => {
   await using cluster = await start();
   const node = cluster.node(1);
   await node.admin.setQuota("t/*/", { ranges: 2 });

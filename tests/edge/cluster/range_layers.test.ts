@@ -24,6 +24,7 @@ import { Cluster } from "../../harness/cluster.ts";
 import { heldAtLevel } from "../../harness/held.ts";
 import { reaching } from "../../harness/marks.ts";
 import { testSeed } from "../../harness/seed.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { Prng } from "../../sim/prng.ts";
 import { move } from "./lagging.ts";
@@ -49,7 +50,7 @@ function folder(): { path: string } & Disposable {
   return { path, [Symbol.dispose]: () => rmSync(path, { recursive: true }) };
 }
 
-test(`every version is read correctly from any other, also a later or a lost one (seed ${testSeed})`, () => {
+slow.test(`every version is read correctly from any other, also a later or a lost one (seed ${testSeed})`, () => {
   const prng = new Prng(testSeed);
   const versions = [first(40, 100)];
   const topology = { ...versions[0]!.document };
@@ -74,7 +75,7 @@ test(`every version is read correctly from any other, also a later or a lost one
   }
 });
 
-test("the bytes that placing a tenant writes hardly depend on the number of tenants", () => {
+slow.test("the bytes that placing a tenant writes hardly depend on the number of tenants", () => {
   const [few, many] = [200, 5_000].map((tenants) => {
     let [stored, bytes] = [first(tenants, 2_048), 0];
     for (let at = 0; at < 300; at++) {
@@ -175,7 +176,7 @@ test("format 2 opens, but not with a damaged or missing layer", async () => {
   }
 });
 
-test("ranges leave the document only after a held upgrade, and survive restarts, a lost disk and a repair", async () => {
+slow.test("ranges leave the document only after a held upgrade, and survive restarts, a lost disk and a repair", async () => {
   // Their layer has two parts.
   await using cluster = await Cluster.start(withTenants(3_500), {
     ...heldAtLevel(3),

@@ -1,10 +1,11 @@
 /** The source of a committed move is recovered from a copy that lacks the hand-over. It must lose no later write. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { kvService, logMoveService } from "../../../services/machines/command.ts";
 import * as keys from "../../../services/machines/kv/moves.ts";
 import * as logs from "../../../services/machines/log/move_command.ts";
 import type { Cluster } from "../../harness/cluster.ts";
 import { reaching } from "../../harness/marks.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import {
   before,
@@ -27,7 +28,7 @@ async function recoverAround(cluster: Cluster, write: () => Promise<unknown>): P
   await expectFine(cluster);
 }
 
-test.each([undefined, "lost"] as const)("keys keep their later writes (last step: %s)", async (fate) => {
+slow.test.each([undefined, "lost"] as const)("keys keep their later writes (last step: %s)", async (fate) => {
   await using cluster = await startLagging();
   const { kv, admin } = cluster.node("fra");
   await kv.put("sin/é/deleted", "");
@@ -42,7 +43,7 @@ test.each([undefined, "lost"] as const)("keys keep their later writes (last step
 });
 
 for (const missed of ["opSelect", "opHandOver"] as const) {
-  test.each([undefined, "lost"] as const)(
+  slow.test.each([undefined, "lost"] as const)(
     `a log keeps its later records (first missed step: ${missed}, last step: %s)`,
     async (fate) => {
       await using cluster = await startLagging();
@@ -62,7 +63,7 @@ for (const missed of ["opSelect", "opHandOver"] as const) {
   );
 }
 
-test("if the survivor has not repeated the hand-over, the repair keeps the later records", async () => {
+slow.test("if the survivor has not repeated the hand-over, the repair keeps the later records", async () => {
   await using cluster = await startLagging();
   const node = cluster.node("fra");
   await node.log("a").create({ group: "sin" });
@@ -82,7 +83,7 @@ test("if the survivor has not repeated the hand-over, the repair keeps the later
   expect(pages.flatMap(({ records }) => records.map((record) => record.text()))).toContain("new");
 });
 
-test("no read sees the entries that the source has handed over again", async () => {
+slow.test("no read sees the entries that the source has handed over again", async () => {
   await using cluster = await startLagging();
   await cluster.node("fra").kv.put("sin/t/a", "old");
   const own = before(cluster, kvService, keys.opOwn);

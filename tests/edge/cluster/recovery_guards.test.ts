@@ -6,6 +6,7 @@ import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Peers } from "../../../services/call/peers/peers.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { reaching } from "../../harness/marks.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 
 const three = ["n1", "n2", "n3"];
@@ -47,7 +48,7 @@ function failingReports(code: "joining" | "timeout", count: number): Disposable 
   );
 }
 
-test(
+slow.test(
   "a node forces no group while a peer reaches the lost nodes",
   reaching(["recovery: a report shows that a node is not lost"], async () => {
     await using cluster = await start();
@@ -65,7 +66,7 @@ test(
   }),
 );
 
-test.each(
+slow.test.each(
   [
     ["is of an earlier release", "joining", Infinity],
     ["does not respond at first", "timeout", 2],
@@ -78,7 +79,7 @@ test.each(
   expect(await outcomeOf(cluster.node(1).admin.forceRecovery(majority))).toMatchObject(refused);
 });
 
-test("a peer dials the lost nodes if it knows of them only through the node that asks", async () => {
+slow.test("a peer dials the lost nodes if it knows of them only through the node that asks", async () => {
   await using cluster = await start();
   cluster.cut([1], majority);
   await cluster.sleep(4_000);
@@ -96,7 +97,7 @@ test("a peer that gives no report cannot prevent a recovery", async () => {
   expect((await cluster.node(1).admin.forceRecovery(majority)).groups).toContain("main");
 });
 
-test("a node neither gives up a group nor removes a node that its peers reach", async () => {
+slow.test("a node neither gives up a group nor removes a node that its peers reach", async () => {
   await using cluster = await start([{ name: "far", acceptors: ["n4"], learners: ["n4"] }]);
   const { admin } = cluster.node(1);
   for (const [lost, giveUp] of [["n4", ["far"]], ["n3", undefined]] as const) {
@@ -108,7 +109,7 @@ test("a node neither gives up a group nor removes a node that its peers reach", 
   }
 });
 
-test("recover at a node that is cut off neither proposes nor accepts the loss of a serving majority", async () => {
+slow.test("recover at a node that is cut off neither proposes nor accepts the loss of a serving majority", async () => {
   await using cluster = await start();
   cluster.isolate([1]);
   await cluster.sleep(4_000);
@@ -120,7 +121,7 @@ test("recover at a node that is cut off neither proposes nor accepts the loss of
   expect(cluster.control(1).earlierSteps().forced).toEqual([]);
 });
 
-test("an interrupted recovery is finished although the lost nodes serve again", async () => {
+slow.test("an interrupted recovery is finished although the lost nodes serve again", async () => {
   await using cluster = await start();
   cluster.kill(...majority);
   await cluster.sleep(4_000);
@@ -132,7 +133,7 @@ test("an interrupted recovery is finished although the lost nodes serve again", 
   expect(cluster.control(1).config().nodes.map(({ name }) => name)).toEqual(["n1", "n4"]);
 });
 
-test("after a force in a partition, both sides are told of the other, and neither choice is advised", async () => {
+slow.test("after a force in a partition, both sides are told of the other, and neither choice is advised", async () => {
   await using cluster = await start();
   cluster.isolate([1]);
   await cluster.sleep(4_000);
@@ -148,14 +149,14 @@ test("after a force in a partition, both sides are told of the other, and neithe
   expect((await cluster.carillon(2, ["doctor"])).stdout).toStartWith("✗\toutage\tan unfinished recovery");
 });
 
-test("a broken link is a partition, even if it stops no group", async () => {
+slow.test("a broken link is a partition, even if it stops no group", async () => {
   await using cluster = await start();
   cluster.cut([1], [3]);
   await cluster.sleep(4_000);
   expect((await cluster.carillon(1, ["recover"])).stderr).toContain("partitioned: n1 cannot reach n3");
 });
 
-test("a group that has never begun is not said to have data at risk", async () => {
+slow.test("a group that has never begun is not said to have data at risk", async () => {
   await using cluster = await start();
   cluster.isolate([4]);
   await cluster.node(1).admin.addGroup("side", { acceptors: ["n4"], learners: ["n4"] });

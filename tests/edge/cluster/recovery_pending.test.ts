@@ -9,6 +9,7 @@ import { clusterStatus } from "../../../edge/health/status.ts";
 import { failure } from "../../harness/failure.ts";
 import { Cluster, wipe } from "../../harness/cluster.ts";
 import { sample } from "../../harness/exhaustive.ts";
+import { slow } from "../../harness/slow.ts";
 
 const names = ["n1", "n2", "n3"];
 
@@ -62,7 +63,7 @@ const changes = {
 };
 
 for (const loss of ["down", "wiped"]) {
-  test.each(sample(2, Object.entries(changes)))(
+  slow.test.each(sample(2, Object.entries(changes)))(
     `a new %s is no copy of a group whose node is ${loss}, and stays ready`,
     (name, change) =>
       afterLoss(loss, change, async (cluster) => {
@@ -96,7 +97,7 @@ test("a replica that was about to be dropped is still a copy", () =>
     expect(cluster.control(1).config().pending).toEqual([]);
   }, { learners: ["n3", "n2"] }));
 
-test("a new replica that has caught up is not withdrawn while it may be the last copy", () =>
+slow.test("a new replica that has caught up is not withdrawn while it may be the last copy", () =>
   afterLoss("down", (same) => same, async (cluster) => {
     const undo = cluster.control(1).change(setGroup("g3", { learners: ["n3"] }), false);
     expect((await failure(undo)).message).toContain("may need its copy on n1");
@@ -111,7 +112,7 @@ test("a new replica that has caught up is not withdrawn while it may be the last
     },
   }));
 
-test("a wiped group is found lost although its first acceptor is up, without a role in it", () =>
+slow.test("a wiped group is found lost although its first acceptor is up, without a role in it", () =>
   afterLoss("wiped", (same) => same, async (cluster) => {
     for (const node of cluster.ids) {
       expect(findings(cluster, node)).toEqual({

@@ -32,6 +32,7 @@ import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import { RegionKeeper } from "../../../edge/cluster/controllers/keeper.ts";
 import { placed } from "../../../edge/cluster/changes/regions/roles.ts";
 import { loadConfig } from "../../../edge/config.ts";
+import { slow } from "../../harness/slow.ts";
 import { founded, nodesIn } from "./regional.ts";
 
 const three = { fra: 3, iad: 3, sin: 3 };
@@ -315,7 +316,7 @@ describe("the group of a region", () => {
     expect(learners(first, "fra")).toBe("iad-1 iad-2 iad-3");
   });
 
-  test("keeps to its policy after any changes, and then stays as it is, whichever nodes fail", () => {
+  slow.test("keeps to its policy after any changes, and then stays as it is, whichever nodes fail", () => {
     const places = ["fra", "iad", "sin", "ams", "x"];
     const step = fc.record({
       kind: fc.nat(6),

@@ -17,6 +17,7 @@ import { actors } from "../../../edge/cluster/rules/rule.ts";
 import { rules } from "../../../edge/cluster/rules/table.ts";
 import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { movesEnded } from "./lagging.ts";
 import { nodesIn } from "./regional.ts";
@@ -200,7 +201,7 @@ test("every rule has a case, and the manual has every rule and actor", () => {
   expect([...documentedActors!.keys()]).toEqual([...actors]);
 });
 
-test.each(Object.entries(cases))(
+slow.test.each(Object.entries(cases))(
   "the rule %s holds at every entrance",
   async (kind, { options, arrange, change, message, request, place }) => {
     await using cluster = await start(options);
@@ -255,7 +256,7 @@ test.each(Object.entries(cases))(
   },
 );
 
-test("no command takes keys or logs into a closed group, or out of it", async () => {
+slow.test("no command takes keys or logs into a closed group, or out of it", async () => {
   await using cluster = await start();
   const node = cluster.node(1);
   const { admin } = node;
@@ -293,7 +294,7 @@ test("no command takes keys or logs into a closed group, or out of it", async ()
   expect((await node.place("sin/t/", "sin")).from).toEqual([]);
 });
 
-test("closing a group cancels the moves that are on their way to it", async () => {
+slow.test("closing a group cancels the moves that are on their way to it", async () => {
   await using cluster = await start();
   const node = cluster.node(1);
   await node.kv.put("t/plan", "pro");
@@ -308,7 +309,7 @@ test("closing a group cancels the moves that are on their way to it", async () =
   expect((await node.kv.get("t/plan"))?.text()).toBe("pro");
 });
 
-test("a restore recreates its layout in a closed group", async () => {
+slow.test("a restore recreates its layout in a closed group", async () => {
   await using cluster = await start();
   const [node, file] = [cluster.node(1), `${cluster.directory(1)}.carillon`];
   await node.place("t/", "sin");
@@ -326,7 +327,7 @@ test("without etcd's clients, only an operator may split its prefix", async () =
   expect((await cluster.node(1).admin.moveKeys("iad", { prefix: "etcd/a/" })).moves).toHaveLength(1);
 });
 
-test("a request like that of a restore by 0.3.0 takes only a range without keys into a closed group", async () => {
+slow.test("a request like that of a restore by 0.3.0 takes only a range without keys into a closed group", async () => {
   await using cluster = await start();
   await cluster.node(1).kv.put("t/plan", "pro");
   await closeSin(cluster, cluster.node(1).admin);

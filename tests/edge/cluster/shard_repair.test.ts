@@ -2,9 +2,10 @@
 import { expect, test } from "bun:test";
 import { describe } from "../../../edge/health/event.ts";
 import { reaching } from "../../harness/marks.ts";
+import { slow } from "../../harness/slow.ts";
 import { replaceAfterMs, startShards } from "./repairing.ts";
 
-test(
+slow.test(
   "a shard survives two deaths that are replaceAfter apart, and the dead return as spares",
   reaching([
     "repair: about to replace a member",
@@ -32,7 +33,7 @@ test(
   }),
 );
 
-test(
+slow.test(
   "the shards of a lost host are repaired one at a time, and move back when it returns",
   reaching(["repair: a shard waits for its turn"], async () => {
     // On a slow network, the first repair lasts until the other coordinator's next sample.
@@ -54,7 +55,7 @@ test(
   }),
 );
 
-test("a newcomer that fails during its copy is replaced without another wait", async () => {
+slow.test("a newcomer that fails during its copy is replaced without another wait", async () => {
   await using cluster = await startShards("a1 b1 c1 d1 e1 f1 g1", 1);
   cluster.kill("b1");
   const { resume } = await cluster.pauseAt("repair: a silent member is being replaced");
@@ -64,7 +65,7 @@ test("a newcomer that fails during its copy is replaced without another wait", a
   await cluster.serves();
 });
 
-test(
+slow.test(
   "a node without room gets no replica, neither a spare nor one of another shard",
   reaching(["repair: a node has no room for a replica"], async () => {
     await using cluster = await startShards("a1 b1 c1 d1 e1 f1 g1", 2);
@@ -87,7 +88,7 @@ test(
   }),
 );
 
-test(
+slow.test(
   "a newcomer whose disk fills during its copy is replaced",
   reaching(["repair: a newcomer's disk is full"], async () => {
     await using cluster = await startShards("a1 b1 c1 d1 e1 f1 g1", 1);
@@ -100,7 +101,7 @@ test(
   }),
 );
 
-test("a move goes on while its source and its target are repaired", async () => {
+slow.test("a move goes on while its source and its target are repaired", async () => {
   await using cluster = await startShards("a1 b1 c1 d1 e1 f1 g1 h1", 2);
   const { kv, admin } = cluster.node("a1");
   await Promise.all(Array.from({ length: 300 }, (_, n) => kv.put(`t/${n}`, `${n}`)));
@@ -118,7 +119,7 @@ test("a move goes on while its source and its target are repaired", async () => 
   await cluster.serves();
 });
 
-test("global data is repaired like a shard, and its new replica serves it", async () => {
+slow.test("global data is repaired like a shard, and its new replica serves it", async () => {
   await using cluster = await startShards("a1 b1 c1 d1 iad-a1 sin-a1", 1);
   const { kv, admin } = cluster.node("a1");
   await admin.addGlobal("global/");
@@ -134,7 +135,7 @@ test("global data is repaired like a shard, and its new replica serves it", asyn
   }
 });
 
-test("a member whose partition heals during the repair keeps its role if the newcomer fails", async () => {
+slow.test("a member whose partition heals during the repair keeps its role if the newcomer fails", async () => {
   await using cluster = await startShards("a1 b1 c1 d1", 1);
   const heal = cluster.partition(["b1"]);
   const { resume } = await cluster.pauseAt("repair: a silent member is being replaced");
@@ -148,7 +149,7 @@ test("a member whose partition heals during the repair keeps its role if the new
   await cluster.serves();
 });
 
-test("a repair ends although the partition heals, and the member is a spare", async () => {
+slow.test("a repair ends although the partition heals, and the member is a spare", async () => {
   await using cluster = await startShards("a1 b1 c1 d1", 1);
   const heal = cluster.partition(["b1"]);
   const { resume } = await cluster.pauseAt("repair: a silent member is being replaced");
@@ -167,7 +168,7 @@ test("a drained member is not replaced", async () => {
   expect([cluster.replicas(), cluster.repairs()]).toEqual([["a1 b1 c1"], []]);
 });
 
-test("a shard without a quorum does not hold up the repair of another", async () => {
+slow.test("a shard without a quorum does not hold up the repair of another", async () => {
   await using cluster = await startShards("a1 b1 c1 d1 e1 f1 g1 h1 i1", 2);
   cluster.kill("f1");
   const { resume } = await cluster.pauseAt("repair: a silent member is being replaced");
@@ -177,7 +178,7 @@ test("a shard without a quorum does not hold up the repair of another", async ()
   expect(cluster.copying()).toContain("fra.2");
 });
 
-test("a spare is ready while it can forward", async () => {
+slow.test("a spare is ready while it can forward", async () => {
   await using cluster = await startShards("a1 b1 c1 d1 e1 f1", 1);
   const isReady = async () => (await fetch(`${cluster.url("f1")}/readyz`)).ok;
   expect(await isReady()).toBe(true);
@@ -187,7 +188,7 @@ test("a spare is ready while it can forward", async () => {
   await cluster.soon("ready", isReady, 5_000);
 });
 
-test("each shard has local reads, and a removed node's role is lent with its lease", async () => {
+slow.test("each shard has local reads, and a removed node's role is lent with its lease", async () => {
   await using cluster = await startShards("a1 b1 c1 d1 e1 f1", 2);
   const { admin } = cluster.node("a1");
   await admin.setRegion("fra", { localReads: "home" });
@@ -204,7 +205,7 @@ test("each shard has local reads, and a removed node's role is lent with its lea
   }
 });
 
-test("a voter in another region is replaced there, and the shard then survives a region again", async () => {
+slow.test("a voter in another region is replaced there, and the shard then survives a region again", async () => {
   await using cluster = await startShards("a1 b1 c1 iad-a1 iad-b1 iad-c1 sin-a1", 1, "region");
   cluster.kill("iad-a1");
   await cluster.reaches(/^a1 b1 c1 iad-b1 iad-c1 sin-a1$/);

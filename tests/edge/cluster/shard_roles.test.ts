@@ -36,6 +36,7 @@ import { loadConfig } from "../../../edge/config.ts";
 import { resolveOptions } from "../../../edge/node/resolve.ts";
 import { runtime } from "#runtime";
 import { testSeed } from "../../harness/seed.ts";
+import { slow } from "../../harness/slow.ts";
 import { copied, joined, nodeCalled, withFields, withShard } from "./regional.ts";
 import type { Sickness } from "../../../edge/cluster/document/sickness.ts";
 
@@ -158,7 +159,7 @@ describe("shards", () => {
     expect(replicas(kept(zoned))).toEqual(["a1 c1 f1", "b1 d1 e1"]);
   });
 
-  test("are as many as the hosts allow, in whichever order the nodes join", () => {
+  slow.test("are as many as the hosts allow, in whichever order the nodes join", () => {
     const hosts = fc.array(fc.constantFrom(..."abcde"), { minLength: 1, maxLength: 12, size: "max" });
     fc.assert(
       fc.property(fc.oneof(hosts, fc.shuffledSubarray([..."aabbcc"], { minLength: 6 })), (hosts) => {
@@ -238,7 +239,7 @@ describe("shards", () => {
     expect(regions.join(" ")).toBe("fra fra fra iad iad iad iad sin");
   });
 
-  test("settle after any changes, even if their coordinators disagree on who is down", () => {
+  slow.test("settle after any changes, even if their coordinators disagree on who is down", () => {
     const step = fc.record({
       kind: fc.nat(8),
       node: fc.nat(50),
@@ -365,7 +366,7 @@ describe("a repair", () => {
     expect(replicas(healed(joined(extended(start), "d1"), [3]))).toEqual(["a1 b1 d1"]);
   });
 
-  test("ends with every shard in three zones again when a lost one returns", () => {
+  slow.test("ends with every shard in three zones again when a lost one returns", () => {
     const nodes = ["a1@x", "b1@y", "c1@z", "d1@x", "e1@y", "f1@z", "g1@x", "h1@y", "i1@z"];
     fc.assert(
       fc.property(fc.shuffledSubarray(nodes, { minLength: 9 }), (order) => {
@@ -478,7 +479,7 @@ describe("a shard's coordinator", () => {
     expect(await after(4)).toBe("a1 c1 d1");
   });
 
-  test("waits for the copy of another shard, but not for ever", async () => {
+  slow.test("waits for the copy of another shard, but not for ever", async () => {
     const start = sharded("a1 b1 c1 d1 e1 f1 g1 h1", { replaceAfterMs: 60_000 });
     const { state, after } = keeperOf(replaceNode("f1", "g1")(start));
     state.down = [2];
@@ -493,31 +494,31 @@ describe("a shard's coordinator", () => {
     expect(reports.at(-1)).toMatch(/^repair-blocked: .* has not told its host/);
   });
 
-  const slow = (node: number, ms: number): Sickness => ({ node, symptom: "slow", ms });
+  const slowNode = (node: number, ms: number): Sickness => ({ node, symptom: "slow", ms });
 
   test("replaces no slow member while many hosts are slow, and waits longer after each one", async () => {
     const { state, after } = keeperOf(sharded("a1 b1 c1 d1 e1", { replaceAfterMs: 60_000 }));
-    state.sick = [slow(2, 60_000), slow(3, 60_000)];
+    state.sick = [slowNode(2, 60_000), slowNode(3, 60_000)];
     expect(await after(2)).toBe("a1 b1 c1");
-    state.sick = [slow(2, 60_000)];
+    state.sick = [slowNode(2, 60_000)];
     expect(await after(2)).toBe("a1 c1 d1");
-    [state.document, state.sick] = [copied(state.document), [slow(4, 238_000)]];
+    [state.document, state.sick] = [copied(state.document), [slowNode(4, 238_000)]];
     expect(await after(2)).toBe("a1 c1 d1");
-    state.sick = [slow(4, 240_000)];
+    state.sick = [slowNode(4, 240_000)];
     expect(await after(2)).toBe("a1 c1 e1");
   });
 
   test("waits longer too if its predecessor has replaced a slow member", async () => {
     const { state, after } = keeperOf(sharded("a1 b1 c1 d1 e1", { replaceAfterMs: 60_000 }));
-    [state.coordinates, state.sick] = [0, [slow(2, 60_000)]];
+    [state.coordinates, state.sick] = [0, [slowNode(2, 60_000)]];
     await after(2);
-    [state.coordinates, state.document, state.sick] = [1, healed(state.document, [2]), [slow(4, 60_000)]];
+    [state.coordinates, state.document, state.sick] = [1, healed(state.document, [2]), [slowNode(4, 60_000)]];
     expect(await after(2)).toBe("a1 c1 d1");
   });
 
   test("borrows a node for a stalled member, but not for a slow one", async () => {
     const { state, after } = keeperOf(sharded("a1 b1 c1 d1 e1 f1", { replaceAfterMs: 60_000 }));
-    state.sick = [slow(2, 60_000)];
+    state.sick = [slowNode(2, 60_000)];
     expect(await after(2)).toBe("a1 b1 c1");
     state.sick = [{ node: 2, symptom: "stalled", ms: 60_000 }];
     expect(await after(2)).toBe("a1 c1 d1");

@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import type { GroupSpec } from "../../../core/topology.ts";
 import { planSpread } from "../../../edge/cluster/regions/spread.ts";
 import { reaching } from "../../harness/marks.ts";
+import { slow } from "../../harness/slow.ts";
 import { Balanced, tenant } from "./balanced.ts";
 
 /** The source has ten tenants of ten keys. `others`: the keys of the shards that stay, whose ids begin with 1. */
@@ -35,7 +36,7 @@ test("what stays together, or is pinned, goes with the rest", () => {
   expect(planned([100, 100], { pinned: [{ from: "t2", to: null }] })).toEqual(["t..t2 2", 1]);
 });
 
-test(
+slow.test(
   "three shards become two of equal size, with their TTLs and queues, and the commands say what is lost",
   reaching([
     "shards: about to create one",

@@ -4,6 +4,7 @@ import type { RegionalTopology } from "../../../edge/cluster/document/policy.ts"
 import { withPolicyReplaced } from "../../../edge/cluster/document/policy.ts";
 import { planPlacement } from "../../../edge/cluster/changes/prefix_homes.ts";
 import type { ClusterDocument } from "../../../edge/cluster/document/document.ts";
+import { slow } from "../../harness/slow.ts";
 import { Balanced, tenant } from "./balanced.ts";
 
 async function start(): Promise<Balanced> {
@@ -20,7 +21,7 @@ const pinsOf = ({ topology }: Balanced) => (topology as RegionalTopology).region
 const homeOf = async ({ node }: Balanced, log: string) =>
   (await node.logs()).find(({ name }) => name === log)!.group;
 
-test("place leaves what is in any shard, and spreads new tenants over the open ones", async () => {
+slow.test("place leaves what is in any shard, and spreads new tenants over the open ones", async () => {
   await using region = await start();
   const { node } = region;
   const before = region.moves;
@@ -63,7 +64,7 @@ test("place leaves what is in any shard, and spreads new tenants over the open o
   expect((await node.locate("iad/")).region).toBe("fra");
 });
 
-test("a move to a shard pins its keys until they move to the region, or leave it", async () => {
+slow.test("a move to a shard pins its keys until they move to the region, or leave it", async () => {
   await using region = await start();
   const { node, cluster } = region;
   const { admin } = await cluster.client("fra-2");
@@ -81,7 +82,7 @@ test("a move to a shard pins its keys until they move to the region, or leave it
   expect(pinsOf(region)).toBeUndefined();
 });
 
-test("cancelling a move to a shard releases its pin", async () => {
+slow.test("cancelling a move to a shard releases its pin", async () => {
   await using region = await start();
   const { node: { admin }, cluster } = region;
   for (const name of cluster.names) cluster.at(name).context.movePacer.admit = () => new Promise(() => {});
@@ -92,7 +93,7 @@ test("cancelling a move to a shard releases its pin", async () => {
   await region.until("it is released", () => !pinsOf(region));
 });
 
-test("a log stays in the shard to which an operator has moved it, until it is moved to the region", async () => {
+slow.test("a log stays in the shard to which an operator has moved it, until it is moved to the region", async () => {
   await using region = await start();
   const { node, cluster } = region;
   const name = `${tenant(1)}events`;
@@ -104,7 +105,7 @@ test("a log stays in the shard to which an operator has moved it, until it is mo
   await region.until("it is back at its keys", async () => await homeOf(region, name) === "fra");
 });
 
-test("moving logs without a slash to a shard pins no keys", async () => {
+slow.test("moving logs without a slash to a shard pins no keys", async () => {
   await using region = await start();
   await region.node.log("frames").create();
   await region.node.admin.moveLogs("fra.2", { prefix: "fra" });
@@ -121,7 +122,7 @@ test("a spare creates a log without a slash in its own region", async () => {
   expect(await homeOf(region, "plain")).toBe("fra");
 });
 
-test("a spare creates a log without a slash in a shard that has a quorum", async () => {
+slow.test("a spare creates a log without a slash in a shard that has a quorum", async () => {
   await using region = await Balanced.start({ ams: 1, fra: 7, iad: 1 }, {
     balance: { quickPollMs: 250, pollMs: 250, windowMs: 500 },
   });

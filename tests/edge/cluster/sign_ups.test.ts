@@ -5,6 +5,7 @@ import { type ClusterDocument, movesOf, withMeta } from "../../../edge/cluster/d
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
+import { slow } from "../../harness/slow.ts";
 import { founded, nodesIn } from "./regional.ts";
 import { advanceMove, cancelMoves, openMovesMax, splitKeys } from "../../../edge/cluster/changes/keys.ts";
 import { logMovesMax, logsMustWait, startLogMoves } from "../../../edge/cluster/changes/log_moves.ts";
@@ -38,7 +39,7 @@ function withoutSin(document: ClusterDocument, change: Change): ClusterDocument 
   return advanceJobs(judged(change, { view, room: { bytesMax: 40_000, boundsSize: 0 } })(document), [sin]);
 }
 
-test.each([
+slow.test.each([
   ["to it", (at: number) => job(`t/${at}/`, "sin")],
   ["from it", (at: number) => job(`sin/${at}/`, "iad")],
   ["behind a move to it", (at: number) => at === 0 ? job("t/", "sin") : job(`t/${at}/`, "iad")],
@@ -83,7 +84,7 @@ test("log moves to a dead region take no room from others", () => {
   expect(() => withoutSin(full, startLogMoves({ name: "x" }, [fra], "sin"))).toThrow("which is the limit");
 });
 
-test("a tenant is placed although a region has failed with all moves in flight", async () => {
+slow.test("a tenant is placed although a region has failed with all moves in flight", async () => {
   await using cluster = await start();
   await cluster.node(1).log("u/events").create();
   cluster.kill(sin);
@@ -92,7 +93,7 @@ test("a tenant is placed although a region has failed with all moves in flight",
   expect(await cluster.node(2).place("u/", "iad")).toMatchObject({ region: "iad" });
 });
 
-test("a sign-up names the owner that is down, and one under its region's prefix needs no other", async () => {
+slow.test("a sign-up names the owner that is down, and one under its region's prefix needs no other", async () => {
   await using cluster = await start();
   const [node, client] = [cluster.node(iad), await cluster.client(iad)];
   // A new cluster first moves its catalog of logs out of the first region.
@@ -137,7 +138,7 @@ test.each([
   (isRefused ? call : call.not).toThrow();
 });
 
-test("no entrance places or purges a neighbour, unless the caller insists", async () => {
+slow.test("no entrance places or purges a neighbour, unless the caller insists", async () => {
   using _ = spyOn(console, "warn").mockImplementation(() => {});
   await using cluster = await start();
   const [node, client] = [cluster.node(1), await cluster.client(1)];
@@ -174,7 +175,7 @@ test("no entrance places or purges a neighbour, unless the caller insists", asyn
   expect((await node.locate("t/42/")).region).toBe("iad");
 });
 
-test("short deadlines count as failures only while the node is stuck", async () => {
+slow.test("short deadlines count as failures only while the node is stuck", async () => {
   await using cluster = await start({
     durability: "sync",
     options: () => ({ etcd: { host: "127.0.0.1", port: 0 } }),

@@ -1,14 +1,15 @@
 /** A watch that began with the old entries of a recovered source is ended, even if the first repair is incomplete. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { CarillonError } from "../../../core/errors.ts";
 import { kvService } from "../../../services/machines/command.ts";
 import { opOwn } from "../../../services/machines/kv/moves.ts";
 import { holdingsCall } from "../../../services/move/keys/holdings.ts";
 import { failure } from "../../harness/failure.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { before, forceWithoutHandOvers, loseSin, repair, startLagging, stopCopies, syd } from "./lagging.ts";
 
-test("a repair that cannot check every group leaves a stale copy to the next, which ends its watches", async () => {
+slow.test("a repair that cannot check every group leaves a stale copy to the next, which ends its watches", async () => {
   await using cluster = await startLagging();
   const { kv, admin } = cluster.node("fra");
   await kv.put("sin/t/a", "old");

@@ -1,12 +1,13 @@
 /** A node leaves only when no group needs it any more. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { replaceNode } from "../../../edge/cluster/changes/membership.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 
-test("a group's only acceptor stays a member until its successor knows that it has taken over", async () => {
+slow.test("a group's only acceptor stays a member until its successor knows that it has taken over", async () => {
   const topology = withMeta(parseTopology({
     nodes: [1, 2, 3, 4].map((id) => ({ name: `n${id}` })),
     groups: [

@@ -6,6 +6,7 @@ import { type ClusterDocument, withGroupReplaced } from "../../../edge/cluster/d
 import { survivalOf } from "../../../edge/cluster/document/survival.ts";
 import { majorityOf, weakening } from "../../../edge/cluster/document/weakening.ts";
 import { describe } from "../../../edge/health/event.ts";
+import { slow } from "../../harness/slow.ts";
 import { founded, nodeCalled } from "./regional.ts";
 import { replaceAfterMs, startShards } from "./repairing.ts";
 import { savedLayout } from "../../../edge/backups/file/layout.ts";
@@ -65,7 +66,7 @@ test("an announcement gives no vote to a node that may have yet to announce its 
   expect(next.meta.acceptors).toEqual(start.meta.acceptors);
 });
 
-test("three hosts are serviced in turn, and the first stays away beyond replaceAfter", async () => {
+slow.test("three hosts are serviced in turn, and the first stays away beyond replaceAfter", async () => {
   await using cluster = await startShards("a1 b1 c1 a2 b2 c2", 1);
   await cluster.sleep(3_000);
   const [meta, survival] = [cluster.metaVoters(), () => cluster.config().regions![0]!.survival];
@@ -86,7 +87,7 @@ test("three hosts are serviced in turn, and the first stays away beyond replaceA
   expect(cluster.notices.filter((notice) => notice.includes("Cannot continue"))).toEqual([]);
 });
 
-test("only an operator can gather votes on one host, is warned, and they spread again", async () => {
+slow.test("only an operator can gather votes on one host, is warned, and they spread again", async () => {
   await using cluster = await startShards("a1 b1 c1 a2", 1);
   const gather = (now: ClusterDocument) =>
     setMetaVoters(
@@ -120,7 +121,7 @@ test("only an operator can gather votes on one host, is warned, and they spread 
   expect((await cluster.carillon("a1", ["nodes", "remove", "c1"])).stderr).toStartWith(`warning: ${text}`);
 });
 
-test("a member with a full disk is reported, and replaced", async () => {
+slow.test("a member with a full disk is reported, and replaced", async () => {
   await using cluster = await startShards("a1 b1 c1 d1", 1);
   cluster.machine("c1").disk.full = true;
   await cluster.soon("full", async () => {
@@ -140,7 +141,7 @@ test("a member with a full disk is reported, and replaced", async () => {
   await cluster.serves();
 });
 
-test("a coordinator that is frozen most of the time is replaced, although no silence is long enough", async () => {
+slow.test("a coordinator that is frozen most of the time is replaced, although no silence is long enough", async () => {
   await using cluster = await startShards("b1 a1 c1 d1", 1);
   for (let round = 0; round < 5; round++) {
     const resume = cluster.pause("b1");

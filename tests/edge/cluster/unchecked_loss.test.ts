@@ -12,6 +12,7 @@ import { giveUpGroups } from "../../../edge/cluster/recovery/give_up.ts";
 import { assertChange } from "../../../edge/cluster/rules/invariants.ts";
 import type { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
+import { slow } from "../../harness/slow.ts";
 import { after, allUp, judged, keyMove, logMove, moving, plain } from "./documents.ts";
 import { loseSin, move, startLagging, stopCopies } from "./lagging.ts";
 
@@ -31,7 +32,7 @@ const recovered = (document: ClusterDocument, forcedEpoch = 1) => ({
 const giveUp = (...ids: number[]) =>
   giveUpGroups(ids, { self: 1, now: 0, incarnations: allUp }, (same) => same);
 
-test("a move does not overwrite the only copy before the repair", async () => {
+slow.test("a move does not overwrite the only copy before the repair", async () => {
   await using cluster = await startLagging();
   const { kv, admin } = cluster.node("fra");
   await kv.put("sin/t/plan", "pro");
@@ -46,7 +47,7 @@ test("a move does not overwrite the only copy before the repair", async () => {
   expect((await kv.get("sin/t/plan"))?.text()).toBe("pro");
 });
 
-test("if nothing needs a repair, moves resume without an operator", async () => {
+slow.test("if nothing needs a repair, moves resume without an operator", async () => {
   await using cluster = await startLagging();
   await stopCopies(cluster);
   await interruptRecovery(cluster);

@@ -1,14 +1,15 @@
 /** A node returns to a configuration group whose quorum consists of nodes that have joined meanwhile. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { reaching } from "../../harness/marks.ts";
 import { clusterConfig, join, newMachine, put, succeed } from "../../harness/operator.ts";
 import { RealCluster, type RealNode } from "../../harness/real_cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 
 onVirtualTime();
 
-test(
+slow.test(
   "a node learns the configuration although it knows too few of its voters",
   reaching(["configuration: a node returns to voters that it does not know"], async () => {
     await using cluster = await RealCluster.start({

@@ -5,6 +5,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import { DecodeError } from "../../../edge/codec/bytes.ts";
 import { cborItemsMax, decodeCbor, encodeCbor } from "../../../edge/codec/cbor.ts";
 import { encodeResponse } from "../../../edge/codec/cbor_response.ts";
+import { slow } from "../../harness/slow.ts";
 
 const hex = (text: string): Uint8Array => new Uint8Array(Buffer.from(text.replaceAll(" ", ""), "hex"));
 
@@ -29,7 +30,7 @@ describe("values come back", () => {
     test(bytes, () => expect(decodeCbor(hex(bytes))).toEqual(value));
   }
 
-  test("any JSON value, and bytes", () => {
+  slow.test("any JSON value, and bytes", () => {
     const value = fc.letrec((tie) => ({
       value: fc.oneof(
         { depthSize: "small", maxDepth: 10 },

@@ -3,6 +3,7 @@ import { expect, spyOn, test } from "bun:test";
 import { type Config, type ConfigSources, loadConfig } from "../../../edge/config.ts";
 import { type NodeOptions, open } from "../../../mod.ts";
 import { runProgram } from "../../harness/program.ts";
+import { slow } from "../../harness/slow.ts";
 import { sender, statusOf } from "../security/credentials/callers.ts";
 import { startServer } from "../../harness/server.ts";
 import { inRealTime, onVirtualTime } from "../../harness/virtual_time.ts";
@@ -73,7 +74,7 @@ test("a root token is trimmed, and an unset one is reported", async () => {
   expect(warn.mock.calls.join()).toContain("token is undefined");
 });
 
-test(
+slow.test(
   "hosts may have a scheme or a port",
   inRealTime(async () => {
     await using node = await open({ http, hosts: ["a.example:8443", "https://b.example/"] });

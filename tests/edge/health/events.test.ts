@@ -7,6 +7,7 @@ import type { NodeEvent } from "../../../edge/health/event.ts";
 import { type LocalCarillon, open } from "../../../edge/open.ts";
 import { newKeyRing } from "../../harness/node_keys.ts";
 import { freePorts } from "../../harness/real_cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 
@@ -93,7 +94,7 @@ test(
   60_000,
 );
 
-test(
+slow.test(
   "deliveries stall on a group without a quorum; status and events report the group and the duration",
   async () => {
     const start = await starter([

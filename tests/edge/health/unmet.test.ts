@@ -11,6 +11,7 @@ import { FailingMoves } from "../../../edge/cluster/status/failing_moves.ts";
 import { bounded, mergedGoals } from "../../../edge/cluster/status/unmet_list.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { heldAtLevel } from "../../harness/held.ts";
+import { slow } from "../../harness/slow.ts";
 
 const nodes = [{ name: "n1" }, { name: "n2" }, { name: "n3" }];
 const topology = withMeta(parseTopology({ nodes }));
@@ -28,7 +29,7 @@ async function listed(cluster: Cluster, node: string): Promise<string[]> {
   return unmet.map(({ kind, subject = "" }) => `${kind} ${subject}`.trim()).sort();
 }
 
-test("a missing replica ages through a restart, yields to a peer's report, and is not pending", async () => {
+slow.test("a missing replica ages through a restart, yields to a peer's report, and is not pending", async () => {
   await using cluster = await Cluster.start(topology, { durability: "sync" });
   await cluster.settled();
   const { admin } = await cluster.client("n1");
@@ -62,7 +63,7 @@ test("a missing replica ages through a restart, yields to a peer's report, and i
   expect(await admin.metrics()).not.toContain("carillon_unmet_goals{");
 });
 
-test("a move that fails or is blocked says so, and `pending` is its part of the list", async () => {
+slow.test("a move that fails or is blocked says so, and `pending` is its part of the list", async () => {
   await using cluster = await Cluster.start(topology, { durability: "sync" });
   await cluster.settled();
   const { admin, kv } = cluster.node("n1");
@@ -97,7 +98,7 @@ test("a move that fails or is blocked says so, and `pending` is its part of the 
   expect(await listed(cluster, "n2")).toEqual([]);
 });
 
-test("a held upgrade and a peer's overdue erasure are listed once, and fail no doctor", async () => {
+slow.test("a held upgrade and a peer's overdue erasure are listed once, and fail no doctor", async () => {
   await using cluster = await Cluster.start(topology, heldAtLevel(4));
   await cluster.settled(4);
   let minutes = 29;

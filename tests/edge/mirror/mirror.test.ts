@@ -11,6 +11,7 @@ import {
 import { type Carillon, type Entry, open } from "../../../mod.ts";
 import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
 import { reaching } from "../../harness/marks.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
@@ -101,7 +102,7 @@ async function fill(carillon: Carillon, count: number, value: string) {
 }
 
 for (const front of ["embedded", "client"]) {
-  test(`${front}: a Map follows two groups by whole transactions, and their renewals`, async () => {
+  slow.test(`${front}: a Map follows two groups by whole transactions, and their renewals`, async () => {
     await using cluster = await start();
     const carillon = front === "client" ? await cluster.client("n3") : cluster.node("n3");
     const { kv } = carillon;
@@ -142,7 +143,7 @@ for (const front of ["embedded", "client"]) {
   });
 }
 
-test(
+slow.test(
   "a sink resumes from its cursor, with the renewals that an eviction or a move has hidden",
   reaching(["mirror: resumes from a cursor", "watch: reports all deadlines"], async () => {
     await using cluster = await start({ serviceLimits: { historyIndexBytes: 40_000 } });
@@ -254,7 +255,7 @@ test("a cursor of another range or cluster is reported, and the copy is replaced
   expect([await once(other, "a/", table), table.loads]).toEqual([["live"], 4]);
 });
 
-test("a mirror reports outages of its node and of a quorum, and outlasts them", async () => {
+slow.test("a mirror reports outages of its node and of a quorum, and outlasts them", async () => {
   await using cluster = await start({ durability: "sync" }, { nodes });
   const maps = [new Map<string, Entry>(), new Map<string, Entry>()];
   await using remote = mirror(await cluster.client("n1"), { key: "a" }, maps[0]!);

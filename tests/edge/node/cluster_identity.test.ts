@@ -7,6 +7,7 @@ import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { holdMarker } from "../../../edge/node/markers.ts";
 import type { NodeOptions } from "../../../mod.ts";
 import { Cluster, wipe } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 
 const otherId = "ab".repeat(16);
@@ -85,7 +86,7 @@ async function recoverFromSurvivor(cluster: Cluster): Promise<void> {
   expect(await read(cluster, 1)).toBe("yes");
 }
 
-test.each([["udp", "sync"], ["h2", "async"]] as const)(
+slow.test.each([["udp", "sync"], ["h2", "async"]] as const)(
   "the last copy stays out of an empty cluster, and both sides say why: %s, %s",
   async (driver, durability) => {
     const refusing = new Set<string>();
@@ -119,20 +120,23 @@ test.each([["udp", "sync"], ["h2", "async"]] as const)(
   },
 );
 
-test.each(["udp", "h2"] as const)("the handshake alone keeps another cluster out: %s", async (driver) => {
-  await using site = await start(3, { links: { driver } });
-  const { cluster, settings } = site;
-  settings.clusterId = otherId;
-  const heal = cluster.isolate([3]);
-  await cluster.restart([3], wipe);
-  for (const node of [1, 3]) cluster.running(node).link!.send = () => {};
-  cluster.kill(2);
-  heal();
-  await cluster.sleep(3_000);
-  expect([1, 3].map((node) => [...cluster.running(node).cluster.foreigners().keys()])).toEqual([[3], [1]]);
-});
+slow.test.each(["udp", "h2"] as const)(
+  "the handshake alone keeps another cluster out: %s",
+  async (driver) => {
+    await using site = await start(3, { links: { driver } });
+    const { cluster, settings } = site;
+    settings.clusterId = otherId;
+    const heal = cluster.isolate([3]);
+    await cluster.restart([3], wipe);
+    for (const node of [1, 3]) cluster.running(node).link!.send = () => {};
+    cluster.kill(2);
+    heal();
+    await cluster.sleep(3_000);
+    expect([1, 3].map((node) => [...cluster.running(node).cluster.foreigners().keys()])).toEqual([[3], [1]]);
+  },
+);
 
-test.each(["udp", "h2"] as const)(
+slow.test.each(["udp", "h2"] as const)(
   "an open channel serves no peer that turns out to be foreign: %s",
   async (driver) => {
     await using site = await start(2, { links: { driver } });
@@ -145,7 +149,7 @@ test.each(["udp", "h2"] as const)(
   },
 );
 
-test("a node that has missed the id stays out of an empty cluster", async () => {
+slow.test("a node that has missed the id stays out of an empty cluster", async () => {
   await using site = await start(4);
   const { cluster, crashes } = site;
   await hold(cluster);
@@ -156,7 +160,7 @@ test("a node that has missed the id stays out of an empty cluster", async () => 
   await recoverFromSurvivor(cluster);
 });
 
-test("without any id, the first ballots keep a survivor out of an empty cluster", async () => {
+slow.test("without any id, the first ballots keep a survivor out of an empty cluster", async () => {
   await using site = await start(4);
   const { cluster, crashes } = site;
   await hold(cluster);
@@ -167,7 +171,7 @@ test("without any id, the first ballots keep a survivor out of an empty cluster"
   expect(crashes).toEqual([expect.stringMatching(/^n4: .*have begun an empty cluster/)]);
 });
 
-test("a survivor does not roll back to a cluster that has no id yet", async () => {
+slow.test("a survivor does not roll back to a cluster that has no id yet", async () => {
   await using site = await start(4);
   const { cluster, crashes } = site;
   cluster.kill(4);
@@ -181,7 +185,7 @@ test("a survivor does not roll back to a cluster that has no id yet", async () =
   await recoverFromSurvivor(cluster);
 });
 
-test("an upgraded cluster gets its id with level 5, and a recovery from a copy without it keeps it", async () => {
+slow.test("an upgraded cluster gets its id with level 5, and a recovery from a copy without it keeps it", async () => {
   await using site = await start(5);
   const { cluster, settings, crashes } = site;
   await hold(cluster);
@@ -202,7 +206,7 @@ test("an upgraded cluster gets its id with level 5, and a recovery from a copy w
   expect(cluster.notices.join()).toContain(`proposes ${id} from cluster.id`);
 });
 
-test("with cluster.id, one empty node rejoins, but all of them begin no cluster", async () => {
+slow.test("with cluster.id, one empty node rejoins, but all of them begin no cluster", async () => {
   await using site = await start(3);
   const { cluster, settings } = site;
   const id = settings.clusterId = await idOf(cluster, 1);
@@ -226,7 +230,7 @@ test("with cluster.id, one empty node rejoins, but all of them begin no cluster"
   expect(await read(cluster, 1)).toBe("yes");
 });
 
-test("one node's cluster.id keeps the others from beginning, until it is removed", async () => {
+slow.test("one node's cluster.id keeps the others from beginning, until it is removed", async () => {
   await using site = await start(4);
   const { cluster, settings } = site;
   settings.clusterId = await idOf(cluster, 1);
@@ -241,7 +245,7 @@ test("one node's cluster.id keeps the others from beginning, until it is removed
   expect(await read(cluster, 1)).toBe("absent");
 });
 
-test("a wrong cluster.id stops only its own node", async () => {
+slow.test("a wrong cluster.id stops only its own node", async () => {
   await using site = await start(3);
   const { cluster, settings, crashes } = site;
   const id = await idOf(cluster, 1);
@@ -265,7 +269,7 @@ test("a standalone node with cluster.id does not start on an empty directory", a
   expect(await cluster.restart([1], wipe).catch(reasonOf)).toMatchObject({ kind: "cluster-not-found" });
 });
 
-test("a cluster in memory has no id, and begins again", async () => {
+slow.test("a cluster in memory has no id, and begins again", async () => {
   await using site = await start(3, { durability: "memory", clusterId: otherId });
   const { cluster } = site;
   expect((await cluster.node(1).status()).clusterId).toBeUndefined();
@@ -274,7 +278,7 @@ test("a cluster in memory has no id, and begins again", async () => {
   expect(await read(cluster, 1)).toBe("absent");
 });
 
-test.each(["udp", "h2"] as const)(
+slow.test.each(["udp", "h2"] as const)(
   "a removed node is told so, but only by its own cluster: %s",
   async (driver) => {
     await using site = await start(4, { links: { driver } });
@@ -292,7 +296,7 @@ test.each(["udp", "h2"] as const)(
   },
 );
 
-test.each([["an empty", wipe], ["its", undefined]])(
+slow.test.each([["an empty", wipe], ["its", undefined]])(
   "a node that returns with %s directory does not deny a group that it has missed",
   async (_, change) => {
     await using site = await start(4);

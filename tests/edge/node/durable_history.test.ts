@@ -10,6 +10,7 @@ import { Cluster, wipe } from "../../harness/cluster.ts";
 import { sample } from "../../harness/exhaustive.ts";
 import { failure } from "../../harness/failure.ts";
 import { runProgram } from "../../harness/program.ts";
+import { slow } from "../../harness/slow.ts";
 
 function start(nodes: number, durability: "sync" | "async" = "sync"): Promise<Cluster> {
   const names = Array.from({ length: nodes }, (_, n) => ({ name: `n${n + 1}` }));
@@ -30,7 +31,7 @@ async function changesAfter(kv: Kv, prefix: string, after: string): Promise<stri
   return changes;
 }
 
-test.each(sample(1, ["sync", "async"] as const))(
+slow.test.each(sample(1, ["sync", "async"] as const))(
   "9 000 deleted keys can be read and watched after all nodes crash, and at a wiped node (%s)",
   async (durability) => {
     await using cluster = await start(3, durability);
@@ -86,7 +87,7 @@ test("a standalone node starts without a data file that only its history needs",
   expect((await changesAfter(kv, "k", versions[25]!)).length).toBe(24);
 });
 
-test.each([[2, true], [Infinity, false]])(
+slow.test.each([[2, true], [Infinity, false]])(
   "a transfer ends although a file of the history fails to arrive %p times; it is kept: %p",
   async (failures, isKept) => {
     await using cluster = await start(3);
@@ -119,7 +120,7 @@ test.each([[2, true], [Infinity, false]])(
   },
 );
 
-test("a position of a lost write stays refused after the next checkpoint and restart", async () => {
+slow.test("a position of a lost write stays refused after the next checkpoint and restart", async () => {
   await using cluster = await start(1);
   const put = async (text: string): Promise<string> => {
     await cluster.ready();

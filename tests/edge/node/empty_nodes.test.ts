@@ -9,6 +9,7 @@ import { Upgraded } from "../../../services/call/upgraded.ts";
 import { Decider } from "../../../services/replica/unvoted/decider.ts";
 import { failure } from "../../harness/failure.ts";
 import { Cluster, wipe } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { regionalTopology } from "../../harness/virtual_regions.ts";
 
 const acceptors = ["n1", "n2", "n3"];
@@ -27,7 +28,7 @@ async function refusal(cluster: Cluster): Promise<string> {
   return (await failure(cluster.at(1).kv.put("0", "new", { timeoutMs: 3_000 }))).message;
 }
 
-test.each([
+slow.test.each([
   ["all nodes", { acceptors }],
   ["the acceptors", { acceptors, learners: acceptors }],
 ])("a wiped region that is cut off does not begin again, with replicas on %s", async (_, roles) => {
@@ -44,13 +45,13 @@ test.each([
   expect((await cluster.at(4).kv.get("0", { consistency: "local" }))?.text()).toBe("old");
 });
 
-test.each(["aaaa", "aaabb"])("a new cluster in the regions %s begins without n4", async (regions) => {
+slow.test.each(["aaaa", "aaabb"])("a new cluster in the regions %s begins without n4", async (regions) => {
   await using cluster = await start(oneGroup(regions, { acceptors, learners: acceptors }));
   cluster.isolate([4]);
   await cluster.at(1).kv.put("0", "new");
 });
 
-test("errors and readiness name the acceptor of another group that a new cluster waits for", async () => {
+slow.test("errors and readiness name the acceptor of another group that a new cluster waits for", async () => {
   const topology = regionalTopology(2);
   await using cluster = await start(topology);
   cluster.isolate([5]);
@@ -64,7 +65,7 @@ test("errors and readiness name the acceptor of another group that a new cluster
   }
 });
 
-test("a delegated transaction says that wiped nodes have lost their data", async () => {
+slow.test("a delegated transaction says that wiped nodes have lost their data", async () => {
   await using cluster = await start(regionalTopology(2));
   const commit = () => cluster.at(1).txn().put("0", "a").put("1", "b").commit();
   await cluster.sleep(3_000);
@@ -86,7 +87,7 @@ async function damage(directory: string): Promise<void> {
   for (const name of await disk.list()) if (name.startsWith("journal-")) await disk.remove(name);
 }
 
-test.each([
+slow.test.each([
   ["adopted", adopt, ["n1"]],
   ["damaged", damage, acceptors],
 ])("a journal that is %s stays as trusted as it was", async (_, change, acceptors) => {
@@ -103,7 +104,7 @@ test.each([
   }
 });
 
-test("a wiped sole acceptor whose directory is adopted waits for a recovery", async () => {
+slow.test("a wiped sole acceptor whose directory is adopted waits for a recovery", async () => {
   await using cluster = await start(oneGroup("aa", { acceptors: ["n1"] }));
   await cluster.at(1).kv.put("0", "old");
   for (const change of [wipe, adopt]) {
@@ -117,7 +118,7 @@ test("a wiped sole acceptor whose directory is adopted waits for a recovery", as
   expect((await cluster.at(1).kv.get("0"))?.text()).toBe("old");
 });
 
-test("a region that is wiped before its turn in an upgrade does not begin again", async () => {
+slow.test("a region that is wiped before its turn in an upgrade does not begin again", async () => {
   await using cluster = await start(regionalTopology(2));
   await cluster.sleep(3_000);
   await cluster.at(4).kv.put("1", "old");
@@ -147,7 +148,7 @@ test("the groups of a new cluster vote on its very first transaction", async () 
 });
 
 for (const how of ["wiped", "restarted"]) {
-  test(`a ${how} node that learns the command level late keeps its history across a restart`, async () => {
+  slow.test(`a ${how} node that learns the command level late keeps its history across a restart`, async () => {
     // A checkpoint with history would prove the level.
     let hasRestarted = false;
     await using cluster = await Cluster.start(oneGroup("aaa", { acceptors }), {

@@ -1,12 +1,13 @@
 /** Each decided transaction makes the expiry timer plan again, because it may have released a key with a TTL. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { Regions } from "../../harness/regions.ts";
+import { slow } from "../../harness/slow.ts";
 import { elapse } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 
 onVirtualTime();
 
-test("a key expires on time beside a steady stream of transactions across regions", async () => {
+slow.test("a key expires on time beside a steady stream of transactions across regions", async () => {
   await using regions = await Regions.start(["fra", "iad"], { nodesEach: 1, isSparse: true });
   const client = await regions.client(regions.nodesOf("fra"));
   const commits: Promise<unknown>[] = [];

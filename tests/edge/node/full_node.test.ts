@@ -7,6 +7,7 @@ import type { StateBytes, Txn } from "../../../services/api.ts";
 import { DataStore } from "../../../edge/storage/data/store.ts";
 import { DataFile } from "../../../services/machines/store/data_file.ts";
 import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 
 /**
@@ -71,7 +72,7 @@ const fillKeys = (cluster: Cluster): Promise<CarillonError> =>
 const stateOf = async (cluster: Cluster, node = "small"): Promise<StateBytes> =>
   (await cluster.node(node).status()).memory!.stateBytes!;
 
-test("every node refuses growth of a full replica, also after its restart, until keys are deleted", async () => {
+slow.test("every node refuses growth of a full replica, also after its restart, until keys are deleted", async () => {
   await using cluster = await start();
   const jobs = cluster.node("large").log("jobs");
   await jobs.create({ consumers: ["old"] });
@@ -117,7 +118,7 @@ test("every node refuses growth of a full replica, also after its restart, until
   expect((await cluster.node("other").txn().put("new", "").put("x/new", "").commit()).ok).toBe(true);
 });
 
-test("a delegate that is behind catches up before it takes a key for a new one", async () => {
+slow.test("a delegate that is behind catches up before it takes a key for a new one", async () => {
   // Node `other` delegates to `small`, which learns of writes much later than their caller.
   await using cluster = await start({
     delayMs: (from, to) => from !== to && (from === 1 || to === 1) ? 80 : 0,
@@ -133,7 +134,7 @@ test("a delegate that is behind catches up before it takes a key for a new one",
   expect((await write("new")).ok).toBe(true);
 });
 
-test("etcd clients get etcd's error for a full store, and their leases are renewed and expire", async () => {
+slow.test("etcd clients get etcd's error for a full store, and their leases are renewed and expire", async () => {
   await using cluster = await start();
   const { etcdUrl, kv } = cluster.node("large");
   const post = async (path: string, body: object): Promise<string> =>
@@ -147,7 +148,7 @@ test("etcd clients get etcd's error for a full store, and their leases are renew
   await until("the lease has expired", async () => await kv.get("etcd/keys/k") === null);
 });
 
-test("the catalog fills a node that has none of the logs", async () => {
+slow.test("the catalog fills a node that has none of the logs", async () => {
   await using cluster = await start();
   const log = (n: number) => cluster.node("other").log(long("log", n, 128));
   const failure = await fill(cluster, 200, (n) => log(n).create({ group: "rest" }));
@@ -160,7 +161,7 @@ test("the catalog fills a node that has none of the logs", async () => {
   await until("there is room", async () => await failureOf(log(-1).create({ group: "rest" })) === null);
 });
 
-test("unfinished jobs fill a node, and their queue can still be drained", async () => {
+slow.test("unfinished jobs fill a node, and their queue can still be drained", async () => {
   await using cluster = await start();
   const log = cluster.node("large").log("jobs");
   await log.create({ consumers: ["idle", "c0", "c1", "c2", "c3", "c4", "c5"] });
@@ -194,7 +195,7 @@ test("unfinished jobs fill a node, and their queue can still be drained", async 
   await log.append("job");
 });
 
-test("a log is created with all of its consumers, or not at all", async () => {
+slow.test("a log is created with all of its consumers, or not at all", async () => {
   await using cluster = await start();
   const consumers = Array.from({ length: 64 }, (_, n) => long("c", n, 128));
   const failure = await fill(
@@ -205,7 +206,7 @@ test("a log is created with all of its consumers, or not at all", async () => {
   expect(failure).toMatchObject(refused("queues"));
 });
 
-test("placed prefixes stop at half of the share, and can still return", async () => {
+slow.test("placed prefixes stop at half of the share, and can still return", async () => {
   await using cluster = await start();
   const place = (n: number, group = "rest") => cluster.node("other").place(`${long("t/", n, 1_000)}/`, group);
   const failure = await fill(cluster, 8, place);
@@ -214,7 +215,7 @@ test("placed prefixes stop at half of the share, and can still return", async ()
   expect((await place(0, "main")).group).toBe("main");
 });
 
-test("a node without a disk refuses more data, but not its replacement", async () => {
+slow.test("a node without a disk refuses more data, but not its replacement", async () => {
   await using cluster = await start({ durability: "memory", hasPageCache: false });
   const { kv } = cluster.node("large");
   const value = new Uint8Array(256 << 10);
@@ -257,7 +258,7 @@ test("a full table of large records also refuses those of deletions", async () =
   expect((await node.txn().delete(key).commit()).ok).toBe(true);
 });
 
-test("a node that is short of memory drops the data files that it has cached", async () => {
+slow.test("a node that is short of memory drops the data files that it has cached", async () => {
   let resident = 0;
   await using cluster = await start({
     runtime: (runtime) => ({
@@ -277,7 +278,7 @@ test("a node that is short of memory drops the data files that it has cached", a
   expect((await kv.get("x/0"))!.bytes().length).toBe(1 << 20);
 });
 
-test("parked commands refuse further ones until they are decided or blocked", async () => {
+slow.test("parked commands refuse further ones until they are decided or blocked", async () => {
   await using cluster = await start({
     delayMs: (from, to) => from !== to && (from === 3 || to === 3) ? 60 : 0,
   });
@@ -301,7 +302,7 @@ test("parked commands refuse further ones until they are decided or blocked", as
   expect((await write(1, 1)).ok).toBe(true);
 });
 
-test("a burst of wide transactions is refused before it is parked", async () => {
+slow.test("a burst of wide transactions is refused before it is parked", async () => {
   await using cluster = await start({
     delayMs: (from, to) => from !== to && (from === 3 || to === 3) ? 60 : 0,
   });
@@ -317,7 +318,7 @@ test("a burst of wide transactions is refused before it is parked", async () => 
   expect(await write(20)).toBeNull();
 });
 
-test("deleted counters leave the cache of every replica alike", async () => {
+slow.test("deleted counters leave the cache of every replica alike", async () => {
   await using cluster = await start();
   const { kv } = cluster.node("large");
   await kv.increment("kept");

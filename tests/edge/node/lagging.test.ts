@@ -7,6 +7,7 @@ import { startMove } from "../../../edge/cluster/changes/keys.ts";
 import { startLogMoves } from "../../../edge/cluster/changes/log_moves.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { reaching } from "../../harness/marks.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 
 /** n1 sends no entries of the group until the returned function is called. */
@@ -18,7 +19,7 @@ function withhold(cluster: Cluster, group: GroupId): () => void {
   return () => link.send = send;
 }
 
-test("calls avoid lagging replicas, however near they are, until these have caught up", async () => {
+slow.test("calls avoid lagging replicas, however near they are, until these have caught up", async () => {
   // n2 and n3 are far replicas of n1's group. n4 is beside them, and has none.
   const topology = withMeta(parseTopology({
     nodes: [1, 2, 3, 4].map((id) => ({
@@ -93,7 +94,7 @@ test("an idle tail moves to another replica when its own starts to lag", async (
   expect(await next()).toBe("second");
 });
 
-test("an idle watch moves to another replica when its own starts to lag", async () => {
+slow.test("an idle watch moves to another replica when its own starts to lag", async () => {
   await using cluster = await startMirrored();
   await cluster.sleep(4_000);
   const changes = cluster.at(2).kv.watch({ prefix: "" });
@@ -114,7 +115,7 @@ test("an idle watch moves to another replica when its own starts to lag", async 
   expect(seen.slice(5)).toEqual(["z3", "a4"]);
 });
 
-test(
+slow.test(
   "an idle listener moves to another replica when its own starts to lag",
   reaching(["deliveries: leave a lagging replica"], async () => {
     await using cluster = await startMirrored();
@@ -159,7 +160,7 @@ test("a transaction over several groups does not take its numbers from a lagging
     .toMatchObject({ ok: true, results: [{ value: 9 }, { value: 2 }] });
 });
 
-test("a transaction whose key has moved waits for the move, although a lagging replica still has the key", async () => {
+slow.test("a transaction whose key has moved waits for the move, although a lagging replica still has the key", async () => {
   await using cluster = await startMirrored();
   await cluster.sleep(4_000);
   withhold(cluster, 1);
@@ -183,7 +184,7 @@ function startPair(): Promise<Cluster> {
   return Cluster.start(topology, { delayMs: () => 1 });
 }
 
-test("a move that a lagging replica drives loses no record", async () => {
+slow.test("a move that a lagging replica drives loses no record", async () => {
   await using cluster = await startPair();
   await cluster.sleep(4_000);
   const log = cluster.at(1).log("l");
@@ -246,26 +247,29 @@ async function afterReturn(
 
 const modes = ["killed", "paused", "cut"] as const;
 
-test.each(modes)("calls go back to a replica that returns only once it has caught up (%s)", async (mode) => {
-  const returned = await afterReturn(mode, (cluster) => cluster.at(3).kv.get("k"));
-  await using cluster = returned.cluster;
-  const read = async (): Promise<number> => {
-    await cluster.sleep(10);
-    return Math.round(await cluster.time(() => cluster.at(3).kv.get("k")));
-  };
-  const durations = new Set<number>();
-  // Longer than a refusal is remembered.
-  for (let turn = 0; turn < 70; turn++) durations.add(await read());
-  expect([...durations]).toEqual([80]);
+slow.test.each(modes)(
+  "calls go back to a replica that returns only once it has caught up (%s)",
+  async (mode) => {
+    const returned = await afterReturn(mode, (cluster) => cluster.at(3).kv.get("k"));
+    await using cluster = returned.cluster;
+    const read = async (): Promise<number> => {
+      await cluster.sleep(10);
+      return Math.round(await cluster.time(() => cluster.at(3).kv.get("k")));
+    };
+    const durations = new Set<number>();
+    // Longer than a refusal is remembered.
+    for (let turn = 0; turn < 70; turn++) durations.add(await read());
+    expect([...durations]).toEqual([80]);
 
-  returned.release();
-  await cluster.sleep(2_000);
-  await read();
-  await cluster.sleep(300);
-  expect(await cluster.time(() => cluster.at(3).kv.get("k", { consistency: "local" }))).toBeLessThan(5);
-});
+    returned.release();
+    await cluster.sleep(2_000);
+    await read();
+    await cluster.sleep(300);
+    expect(await cluster.time(() => cluster.at(3).kv.get("k", { consistency: "local" }))).toBeLessThan(5);
+  },
+);
 
-test.each(modes)(
+slow.test.each(modes)(
   "a replica that returns passes calls on from the first news of its lag (%s)",
   async (mode) => {
     const returned = await afterReturn(mode, () => Promise.resolve());

@@ -5,6 +5,7 @@ import { setGroup } from "../../../edge/cluster/changes/membership.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { LeftReplicas } from "../../../edge/node/left_replicas.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 
 interface Disturbance {
   /** Starts about two seconds before the learners change. */
@@ -47,7 +48,7 @@ async function errorsOf({ before, after }: Disturbance): Promise<string[]> {
   return errors;
 }
 
-test("earlier configuration changes do not close the replica", async () => {
+slow.test("earlier configuration changes do not close the replica", async () => {
   const before = async (cluster: Cluster): Promise<void> => {
     for (let index = 0; index < 12; index++) {
       await cluster.control(1).addGroup(`g${index}`, { acceptors: ["n1"], learners: ["n1"] }, false);
@@ -57,7 +58,7 @@ test("earlier configuration changes do not close the replica", async () => {
   expect(await errorsOf({ before })).toEqual([]);
 });
 
-test("the replica stays open for calls that a network outage delays", async () => {
+slow.test("the replica stays open for calls that a network outage delays", async () => {
   const after = async (cluster: Cluster): Promise<void> => {
     const mend = cluster.isolate([3]);
     await cluster.sleep(3_000);

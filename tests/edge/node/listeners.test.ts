@@ -9,6 +9,7 @@ import { parkingService } from "../../../services/machines/command.ts";
 import { Cluster, wipe } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
 import { reaching } from "../../harness/marks.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 
 /** The first `replicas` nodes have the group `a`, and by default `b`. Their journals keep nothing that is checkpointed. */
@@ -57,7 +58,7 @@ function filesWith(cluster: Cluster, text: string): string[] {
   return paths.filter((path) => statSync(path).isFile() && readFileSync(path).includes(text));
 }
 
-test(
+slow.test(
   "messages outlast trims, compaction, restarts and a lost disk, wherever a listener resumes",
   reaching([
     "deliveries: cross a trimmed part of the journal",
@@ -111,7 +112,7 @@ test("only a listener that has missed a message gets `compacted`, and `start` le
   expect(events.match(/^id: .*/gm)).toEqual(["id: start", `id: ${positions[4]}`]);
 });
 
-test("`start` begins again if one group evicts messages while the stream waits for another", async () => {
+slow.test("`start` begins again if one group evicts messages while the stream waits for another", async () => {
   await using cluster = await start(3, 1, { retainedMessages: 2 }, ["n2"]);
   await cluster.stop("n2");
   const texts = heard(cluster.node("n3"), ["a", "b"], "start");
@@ -171,26 +172,31 @@ test("an erasure keeps the messages that share entries and data files with moved
   expect(await heard(cluster.node("n1"), ["a"], "start")).toEqual(texts);
 });
 
-test.each(["damaged", "missing"])("a message whose data file is %s is not skipped silently", async (fate) => {
-  await using cluster = await start(1);
-  const positions: string[] = [];
-  for (const text of ["<1>", "<2>", "<3>"]) {
-    positions.push((await cluster.node("n1").multicast(["a"], text.padEnd(2_000))).position);
-  }
-  await trim(cluster);
-  const file = filesWith(cluster, "<2>").find((path) => path.includes("data-"))!;
-  await cluster.restart(["n1"], () => {
-    if (fate === "missing") return rmSync(file);
-    const bytes = readFileSync(file);
-    writeFileSync(file, bytes.fill("?", bytes.indexOf("<2>"), bytes.indexOf("<2>") + 1));
-  });
-  await cluster.ready();
-  expect(await failure(heard(cluster.node("n1"), ["a"], positions[0]!))).toMatchObject({ code: "compacted" });
-  await cluster.node("n1").multicast(["a"], "<4>");
-  expect(await heard(cluster.node("n1"), ["a"], "start")).toEqual(
-    fate === "missing" ? ["<4>"] : ["<3>", "<4>"],
-  );
-});
+slow.test.each(["damaged", "missing"])(
+  "a message whose data file is %s is not skipped silently",
+  async (fate) => {
+    await using cluster = await start(1);
+    const positions: string[] = [];
+    for (const text of ["<1>", "<2>", "<3>"]) {
+      positions.push((await cluster.node("n1").multicast(["a"], text.padEnd(2_000))).position);
+    }
+    await trim(cluster);
+    const file = filesWith(cluster, "<2>").find((path) => path.includes("data-"))!;
+    await cluster.restart(["n1"], () => {
+      if (fate === "missing") return rmSync(file);
+      const bytes = readFileSync(file);
+      writeFileSync(file, bytes.fill("?", bytes.indexOf("<2>"), bytes.indexOf("<2>") + 1));
+    });
+    await cluster.ready();
+    expect(await failure(heard(cluster.node("n1"), ["a"], positions[0]!))).toMatchObject({
+      code: "compacted",
+    });
+    await cluster.node("n1").multicast(["a"], "<4>");
+    expect(await heard(cluster.node("n1"), ["a"], "start")).toEqual(
+      fate === "missing" ? ["<4>"] : ["<3>", "<4>"],
+    );
+  },
+);
 
 test("a listener at a trimmed position gets a burst that only the journal still has", async () => {
   await using cluster = await start(1, 1, { retainedMessages: 2 });

@@ -16,6 +16,7 @@ import { assess } from "../../../edge/node/shortfalls.ts";
 import type { StateBytes } from "../../../services/api/status.ts";
 import { ReadGate } from "../../../services/call/read_gate.ts";
 import { ManualClock } from "../../harness/manual_clock.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { runtime } from "#runtime";
@@ -230,7 +231,7 @@ test.each([4, 5])(
   },
 );
 
-test("a full key index refuses new keys, and nothing else", async () => {
+slow.test("a full key index refuses new keys, and nothing else", async () => {
   await using node = await open({ memoryMb: 128 });
   const { kv } = node;
   const memory = async () => (await node.status()).memory!;

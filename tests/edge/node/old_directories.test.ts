@@ -7,6 +7,7 @@ import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster, type ClusterOptions, wipe } from "../../harness/cluster.ts";
 import { reaching } from "../../harness/marks.ts";
 import { runProgram } from "../../harness/program.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 
 const all = ["n1", "n2", "n3"];
@@ -89,7 +90,7 @@ async function writeAndSwap(cluster: Cluster, value: string): Promise<void> {
   await cluster.open(2);
 }
 
-test("a directory does not vote after its node has voted on another, whichever is older", async () => {
+slow.test("a directory does not vote after its node has voted on another, whichever is older", async () => {
   await using cluster = await start();
   await cluster.restart([3], unmount);
   for (const value of ["second", "first again"]) {
@@ -106,7 +107,7 @@ test("a directory does not vote after its node has voted on another, whichever i
   }
 });
 
-test(
+slow.test(
   "an old directory serves the group that only it has, and takes part in a recovery",
   reaching([
     "rejoin: an old directory is superseded",
@@ -138,7 +139,7 @@ test("a node that is slow to begin a new cluster still votes after a restart", a
   expect(cluster.running(3).wholeView().groups.map(({ voting }) => voting)).toEqual([true, true, true]);
 });
 
-test("old directories resume if their nodes have not voted on the empty ones", async () => {
+slow.test("old directories resume if their nodes have not voted on the empty ones", async () => {
   await using cluster = await start();
   await cluster.restart([1, 2], unmount);
   await cluster.sleep(3_000);
@@ -146,7 +147,7 @@ test("old directories resume if their nodes have not voted on the empty ones", a
   expect(await read(cluster, 1, "a")).toBe("old");
 });
 
-test("the old directory of a sole acceptor does not undo the writes since a recovery", async () => {
+slow.test("the old directory of a sole acceptor does not undo the writes since a recovery", async () => {
   await using cluster = await start(layout(["n2", "n3"]));
   await cluster.restart([3], unmount);
   await recover(cluster, "--lose", "n3");
@@ -164,7 +165,7 @@ test("the old directory of a sole acceptor does not undo the writes since a reco
   expect([copiesOf(cluster, 2).length, copiesOf(cluster, 3).length]).toEqual([0, 1]);
 });
 
-test(
+slow.test(
   "a group that was given up is set aside when its directory returns",
   reaching([
     "give-up: an empty group replaces the lost one",
@@ -185,7 +186,7 @@ test(
   }),
 );
 
-test("a group that was given up is not served while its copy waits for space, and doctor shows the copy", async () => {
+slow.test("a group that was given up is not served while its copy waits for space, and doctor shows the copy", async () => {
   await using cluster = await start();
   await cluster.restart([3], unmount);
   await recover(cluster, "--lose", "n3", "--give-up", "own");
@@ -211,7 +212,7 @@ test("a group that was given up is not served while its copy waits for space, an
   expect((await cluster.carillon(1, ["doctor"])).stdout).not.toContain("aside");
 });
 
-test("a node sets its writes aside before a rollback, which waits for disk space", async () => {
+slow.test("a node sets its writes aside before a rollback, which waits for disk space", async () => {
   await using cluster = await start(layout(), { durability: "async" });
   for (const node of [1, 2]) {
     cpSync(cluster.directory(node), `${cluster.directory(node)}.then`, { recursive: true });
@@ -252,7 +253,7 @@ function founded(learners: string[], nodes = all): Topology {
   }));
 }
 
-test.each([["no replica", ["n1"]], ["a replica that restarts", ["n1", "n4"]]])(
+slow.test.each([["no replica", ["n1"]], ["a replica that restarts", ["n1", "n4"]]])(
   "a wiped founder does not begin its group again, with %s",
   async (_, learners) => {
     await using cluster = await start(founded(learners, [...all, "n4"]));
@@ -274,7 +275,7 @@ test.each([["no replica", ["n1"]], ["a replica that restarts", ["n1", "n4"]]])(
   },
 );
 
-test("a recovery of the configuration group does not begin the founder's group again", async () => {
+slow.test("a recovery of the configuration group does not begin the founder's group again", async () => {
   await using cluster = await start(founded(["n1"]));
   await cluster.restart([1], wipe);
   await cluster.sleep(4_000);
@@ -283,7 +284,7 @@ test("a recovery of the configuration group does not begin the founder's group a
   expect(await read(cluster, 1, "a")).toBe("unavailable");
 });
 
-test("the survivors of a cluster that was begun again stop, and can still be recovered from", async () => {
+slow.test("the survivors of a cluster that was begun again stop, and can still be recovered from", async () => {
   const crashes: string[] = [];
   await using cluster = await start(founded(all), {
     options: () => ({ onCrash: (error) => void crashes.push(error.message) }),
@@ -302,7 +303,7 @@ test("the survivors of a cluster that was begun again stop, and can still be rec
   expect(await read(cluster, 1, "a")).toBe("old");
 });
 
-test("empty nodes begin no cluster while a node that their file does not list dials them", async () => {
+slow.test("empty nodes begin no cluster while a node that their file does not list dials them", async () => {
   await using cluster = await start(founded(all));
   cluster.kill(1, 2);
   const unlisted = cluster.node(3);

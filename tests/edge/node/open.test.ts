@@ -7,6 +7,7 @@ import { join } from "node:path";
 import { CarillonError, type LocalCarillon, type NodeOptions, open } from "../../../mod.ts";
 import { newKeyRing } from "../../harness/node_keys.ts";
 import { freePorts } from "../../harness/ports.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { startServer } from "../../harness/server.ts";
 import { inRealTime, onVirtualTime } from "../../harness/virtual_time.ts";
@@ -201,7 +202,7 @@ test("an access token is required, over HTTP and through fetch", async () => {
   expect((await node.fetch(new Request("http://any/livez"))).status).toBe(200);
 });
 
-test(
+slow.test(
   "a node on loopback rejects a foreign Host header",
   inRealTime(async () => {
     await using node = await open({ http: { host: "127.0.0.1", port: 0 } });

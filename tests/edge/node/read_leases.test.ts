@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { SnapshotRead, SnapshotReadOutput } from "../../../edge/protocols/facades/deno/messages.ts";
 import * as pb from "../../../edge/protocols/facades/protobuf.ts";
 import type { Cluster } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { packed, sumOf } from "../protocols/facades/deno/kit.ts";
 import { fra, sin, start, text } from "./leased.ts";
@@ -13,7 +14,7 @@ const movesEnded = (cluster: Cluster): Promise<unknown> =>
     return !moves?.length && !logMoves?.length;
   }, 30_000);
 
-test("a read at another holder sees each kind of write as soon as that is acknowledged", async () => {
+slow.test("a read at another holder sees each kind of write as soon as that is acknowledged", async () => {
   await using cluster = await start();
   const [writer, reader] = [cluster.node(fra), cluster.node(sin)];
   await writer.kv.put("global/flag", "new");
@@ -32,7 +33,7 @@ test("a read at another holder sees each kind of write as soon as that is acknow
   expect((await reader.log("global/audit").read()).records).toHaveLength(1);
 });
 
-test("a key that has expired at one holder has expired at all, and other keys do not wait for that", async () => {
+slow.test("a key that has expired at one holder has expired at all, and other keys do not wait for that", async () => {
   await using cluster = await start();
   await cluster.node(fra).kv.put("global/brief", "x", { ttlMs: 1_000 });
   while (await cluster.node(fra).kv.get("global/brief", { consistency: "local" })) await cluster.sleep(1);
@@ -40,7 +41,7 @@ test("a key that has expired at one holder has expired at all, and other keys do
   expect(await text(cluster, sin, "global/brief")).toBeUndefined();
 });
 
-test("a read of one of etcd's keys waits for writes to the others, because they share a revision", async () => {
+slow.test("a read of one of etcd's keys waits for writes to the others, because they share a revision", async () => {
   await using cluster = await start();
   const { admin, kv } = cluster.node(fra);
   await admin.addGlobal("etcd/");
@@ -51,7 +52,7 @@ test("a read of one of etcd's keys waits for writes to the others, because they 
   expect(written.ok && position >= written.version).toBe(true);
 });
 
-test("etcd's ranges and read-only transactions, and Deno KV's strong reads, are current and local", async () => {
+slow.test("etcd's ranges and read-only transactions, and Deno KV's strong reads, are current and local", async () => {
   await using cluster = await start({
     options: (name) => ({ etcd: { host: "127.0.0.1", port: 2_370 + ["fra", "iad", "sin"].indexOf(name) } }),
   });
@@ -91,7 +92,7 @@ test("etcd's ranges and read-only transactions, and Deno KV's strong reads, are 
   for (const read of reads) expect(await cluster.time(read)).toBeLessThan(10);
 });
 
-test("keys that move to another group and back are never stale at a holder", async () => {
+slow.test("keys that move to another group and back are never stale at a holder", async () => {
   await using cluster = await start();
   const { admin, kv } = cluster.node(fra);
   let isMoving = true;
@@ -119,14 +120,14 @@ test("a lease serves any bound and any session, but not a strict read", async ()
   expect(await cluster.time(() => kv.get("global/flag", { strict: true }))).toBeGreaterThan(100);
 });
 
-test("the position of a strict read follows an acknowledged write to another key", async () => {
+slow.test("the position of a strict read follows an acknowledged write to another key", async () => {
   await using cluster = await start();
   const written = await cluster.node(fra).kv.put("global/other", "x");
   const { position } = await cluster.node(sin).kv.read("global/flag", { strict: true });
   expect(written.ok && position >= written.version).toBe(true);
 });
 
-test("the status, the events and the metrics show the holders, and a drained node is none", async () => {
+slow.test("the status, the events and the metrics show the holders, and a drained node is none", async () => {
   await using cluster = await start();
   const node = cluster.node(fra);
   await node.admin.drainNode("sin");

@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { type RegionalOptions, startRegional } from "../../harness/regional_cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { inDirectory } from "../storage/checkpoints/kit.ts";
 
@@ -21,7 +22,7 @@ function filesWith(directory: string, text: string): string[] {
   }).map(({ name }) => name);
 }
 
-test(
+slow.test(
   "keys and values reach no file of another region, whichever node takes the request",
   () =>
     inDirectory(async (directory) => {

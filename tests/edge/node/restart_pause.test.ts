@@ -1,11 +1,12 @@
 /** What a restart of all nodes costs apart from CPU time. `npm run bench -- failover` measures it with real processes. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { defaultLimits } from "../../../core/limits.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 
-test("after a crash of all nodes, writes wait only for the last start and one election", async () => {
+slow.test("after a crash of all nodes, writes wait only for the last start and one election", async () => {
   const topology = withMeta(parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }, { name: "n3" }] }));
   await using cluster = await Cluster.start(topology, { durability: "sync", hasPageCache: true });
   await cluster.settled();

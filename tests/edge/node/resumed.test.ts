@@ -1,9 +1,10 @@
 /** A node that was frozen for so long that its links have closed. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { Cluster } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { regionalTopology } from "../../harness/virtual_regions.ts";
 
-test.each(["udp", "h2"] as const)(
+slow.test.each(["udp", "h2"] as const)(
   "a resumed node does not count its pause as an outage, over %s",
   async (driver) => {
     await using cluster = await Cluster.start(regionalTopology(1), {

@@ -1,8 +1,9 @@
 /** What a quiet group retains must not fill the journal that it shares with a busy one. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 
 /** The default sizes, divided by 256. Sectors keep theirs. */
 const segmentBytes = 64 << 10;
@@ -38,14 +39,14 @@ async function write(cluster: Cluster, puts: number): Promise<void> {
 const refusals = ({ notices }: Cluster): string[] =>
   notices.filter((one) => one.includes("Writes are refused"));
 
-test("small writes, which take far more of the journal than their size, are never refused", async () => {
+slow.test("small writes, which take far more of the journal than their size, are never refused", async () => {
   await using cluster = await start();
   await cluster.ready();
   await write(cluster, 600);
   expect(refusals(cluster)).toEqual([]);
 });
 
-test("the unused ends of segments count too, which each rebase leaves", async () => {
+slow.test("the unused ends of segments count too, which each rebase leaves", async () => {
   await using cluster = await start();
   await cluster.ready();
   const { checkpointing } = cluster.running("n1");
@@ -59,7 +60,7 @@ test("the unused ends of segments count too, which each rebase leaves", async ()
   expect(most).toBeLessThanOrEqual(13);
 });
 
-test("writes resume for good if restarts have kept a quiet group's entries until the journal is at its limit", async () => {
+slow.test("writes resume for good if restarts have kept a quiet group's entries until the journal is at its limit", async () => {
   await using cluster = await start();
   await cluster.ready();
   while (refusals(cluster).length === 0) {

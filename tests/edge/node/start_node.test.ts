@@ -16,6 +16,7 @@ import { freePorts } from "../../harness/ports.ts";
 import { type RunningNode, startNode, type StartNodeOptions } from "../../../edge/node/start_node.ts";
 import type { SubscribeOptions, Subscription } from "../../../services/replica/orderer.ts";
 import { testIdentity } from "../../harness/identity.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { inRealTime, onVirtualTime } from "../../harness/virtual_time.ts";
 
@@ -118,7 +119,7 @@ test("one node orders, and after a restart replays the same from its journal", (
   }));
 
 for (const durability of ["sync", "async", "memory"] satisfies Durability[]) {
-  test(
+  slow.test(
     `three nodes see one order (${durability}), also while one is away and after it is back`,
     () =>
       inDirectory(async (directory) => {

@@ -1,6 +1,7 @@
 /** Transactions over several groups where one node has a replica of only some of them. */
 import { expect, test } from "bun:test";
 import type { Topology } from "../../../core/topology.ts";
+import { slow } from "../../harness/slow.ts";
 import { withoutVotes } from "../../harness/unvoted.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
@@ -71,7 +72,7 @@ test.each([true, false])(
   60_000,
 );
 
-test(
+slow.test(
   "without votes it waits for the outcome query, reports the blocking group, and queries again after a restart",
   async () => {
     using _ = withoutVotes();
@@ -107,28 +108,32 @@ test(
   60_000,
 );
 
-test.each([true, false])("after a long outage it resumes from a checkpoint (votes: %p)", async (votes) => {
-  using _ = votes ? null : withoutVotes();
-  await withNodes(async (nodes, restart) => {
-    const [n1, n2, n3] = nodes;
-    const commit = (index: number) =>
-      again(() =>
-        n1.services.txn().check("zed", null).sum("anna", index).sum("zoe", index).commit({
-          idempotencyKey: `sum ${index}`,
-        })
-      );
-    for (let index = 0; index < 10; index++) await commit(index);
-    await n3.stop();
-    const { last } = n3.running.view().groups[0]!;
-    await again(() => n2.services.kv.put("zed", "there"));
-    for (let index = 10; index < 20; index++) await commit(index);
-    await again(() => n1.services.log("audit").create());
-    await forget([n1, n2], 20, last);
-    await again(() => n2.services.kv.delete("zed"));
-    for (let index = 20; index < 30; index++) await commit(index);
-    const { services: c, checkpoints } = await restart();
-    expect((await c.kv.get("anna"))!.json()).toBe(45 + 245);
-    await caughtUp(nodes);
-    expect(checkpoints.stats().installed).toBeGreaterThan(0);
-  });
-}, 120_000);
+slow.test.each([true, false])(
+  "after a long outage it resumes from a checkpoint (votes: %p)",
+  async (votes) => {
+    using _ = votes ? null : withoutVotes();
+    await withNodes(async (nodes, restart) => {
+      const [n1, n2, n3] = nodes;
+      const commit = (index: number) =>
+        again(() =>
+          n1.services.txn().check("zed", null).sum("anna", index).sum("zoe", index).commit({
+            idempotencyKey: `sum ${index}`,
+          })
+        );
+      for (let index = 0; index < 10; index++) await commit(index);
+      await n3.stop();
+      const { last } = n3.running.view().groups[0]!;
+      await again(() => n2.services.kv.put("zed", "there"));
+      for (let index = 10; index < 20; index++) await commit(index);
+      await again(() => n1.services.log("audit").create());
+      await forget([n1, n2], 20, last);
+      await again(() => n2.services.kv.delete("zed"));
+      for (let index = 20; index < 30; index++) await commit(index);
+      const { services: c, checkpoints } = await restart();
+      expect((await c.kv.get("anna"))!.json()).toBe(45 + 245);
+      await caughtUp(nodes);
+      expect(checkpoints.stats().installed).toBeGreaterThan(0);
+    });
+  },
+  120_000,
+);

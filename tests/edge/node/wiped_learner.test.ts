@@ -1,13 +1,14 @@
 /** A replica that has lost its disk serves no weak read until it has caught up with a node that votes. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster, wipe } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 
 onVirtualTime();
 
-test("a wiped learner does not take another learner's prefix for the group's state", async () => {
+slow.test("a wiped learner does not take another learner's prefix for the group's state", async () => {
   const names = ["n1", "n2", "n3"];
   const topology = parseTopology({
     nodes: names.map((name) => ({ name })),
@@ -36,7 +37,7 @@ test("a wiped learner does not take another learner's prefix for the group's sta
   expect(await read()).toBe("1");
 });
 
-test("a wiped node does not deny a log that its catalog has yet to regain", async () => {
+slow.test("a wiped node does not deny a log that its catalog has yet to regain", async () => {
   const names = ["n1", "n2", "n3"];
   const members = { acceptors: ["n1"], learners: names };
   // With two groups, the catalog moves to the configuration group.

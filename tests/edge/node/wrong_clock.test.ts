@@ -7,13 +7,14 @@ import { AtomicWrite, mutationTypes } from "../../../edge/protocols/facades/deno
 import * as pb from "../../../edge/protocols/facades/protobuf.ts";
 import { open } from "../../../mod.ts";
 import { newSigner, ownKeys } from "../../harness/provider.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { grants, root, sender, statusOf } from "../security/credentials/callers.ts";
 import { packed } from "../protocols/facades/deno/kit.ts";
 
 const hourMs = 3_600_000;
 
-test("a jump is reported, and does not change when a Deno entry expires", async () => {
+slow.test("a jump is reported, and does not change when a Deno entry expires", async () => {
   const events: string[] = [];
   await using node = await open({ onEvent: ({ kind }) => void events.push(kind) });
   const findings = async () => {
@@ -40,7 +41,7 @@ test("a jump is reported, and does not change when a Deno entry expires", async 
   expect(await findings()).toEqual([]);
 });
 
-test.each([-24, 24])(
+slow.test.each([-24, 24])(
   "a revocation at a clock that is off by %d h holds, and so do earlier ones",
   async (hours) => {
     await using node = await open({ token: root, http: { host: "127.0.0.1", port: 0 } });
@@ -60,32 +61,35 @@ test.each([-24, 24])(
   },
 );
 
-test.each([-24, 24])("credentials and the audit trail ignore a clock that is off by %d h", async (hours) => {
-  await using node = await open({ token: root, http: { host: "127.0.0.1", port: 0 } });
-  const signer = await newSigner();
-  const issuer = { ...ownKeys, keys: [signer.jwk], validMs: hourMs };
-  await node.admin.createIssuer("web", issuer);
-  const create = (name: string, validMs: number) =>
-    node.admin.createToken(name, { grants: grants("keys a/*=read"), validMs });
-  const [expired, valid, jwt] = [
-    await create("a", 1),
-    await create("b", hourMs),
-    await signer.sign({ sub: "ada" }),
-  ];
-  const { now } = Date;
-  await until("the token has expired", () => now() > expired.expiresAtMs! + 10);
-  using _ = spyOn(Date, "now").mockImplementation(() => now() + hours * hourMs);
-  const statuses = [expired.token!, valid.token!, jwt].map((token) =>
-    statusOf(sender(node, token)("GET /v1/whoami"))
-  );
-  expect(await Promise.all(statuses)).toEqual([401, 200, 200]);
-  const times = [
-    (await create("c", hourMs)).expiresAtMs! - hourMs,
-    (await node.admin.createIssuer("web", issuer, { replace: true })).expiresAtMs! - hourMs,
-    ...(await node.admin.audit()).records.map(({ at }) => Date.parse(at)),
-  ];
-  for (const ms of times) expect(Math.abs(ms - now())).toBeLessThan(hourMs / 2);
-});
+slow.test.each([-24, 24])(
+  "credentials and the audit trail ignore a clock that is off by %d h",
+  async (hours) => {
+    await using node = await open({ token: root, http: { host: "127.0.0.1", port: 0 } });
+    const signer = await newSigner();
+    const issuer = { ...ownKeys, keys: [signer.jwk], validMs: hourMs };
+    await node.admin.createIssuer("web", issuer);
+    const create = (name: string, validMs: number) =>
+      node.admin.createToken(name, { grants: grants("keys a/*=read"), validMs });
+    const [expired, valid, jwt] = [
+      await create("a", 1),
+      await create("b", hourMs),
+      await signer.sign({ sub: "ada" }),
+    ];
+    const { now } = Date;
+    await until("the token has expired", () => now() > expired.expiresAtMs! + 10);
+    using _ = spyOn(Date, "now").mockImplementation(() => now() + hours * hourMs);
+    const statuses = [expired.token!, valid.token!, jwt].map((token) =>
+      statusOf(sender(node, token)("GET /v1/whoami"))
+    );
+    expect(await Promise.all(statuses)).toEqual([401, 200, 200]);
+    const times = [
+      (await create("c", hourMs)).expiresAtMs! - hourMs,
+      (await node.admin.createIssuer("web", issuer, { replace: true })).expiresAtMs! - hourMs,
+      ...(await node.admin.audit()).records.map(({ at }) => Date.parse(at)),
+    ];
+    for (const ms of times) expect(Math.abs(ms - now())).toBeLessThan(hourMs / 2);
+  },
+);
 
 test("doctor warns once of timestamps that are ahead, and of each unconfirmed downtime", () => {
   const texts = (seconds: number): string[] =>

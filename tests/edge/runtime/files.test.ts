@@ -4,6 +4,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { Connection } from "../../contract/connection.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 
 const program = `
@@ -74,7 +75,7 @@ class Limited implements AsyncDisposable {
   }
 }
 
-test("idle connections are closed when file descriptors run out, which is reported once", async () => {
+slow.test("idle connections are closed when file descriptors run out, which is reported once", async () => {
   await using server = new Limited();
   for (const client of await server.connect(400, "GET / HTTP/1.1\r\nhost: localhost\r\n\r\n")) {
     await client.answered("here");
@@ -83,7 +84,7 @@ test("idle connections are closed when file descriptors run out, which is report
   expect(server.said.slice(1)).toEqual(["short"]);
 });
 
-test("the journal gets its next file while clients hold all the others", async () => {
+slow.test("the journal gets its next file while clients hold all the others", async () => {
   await using server = new Limited();
   const directory = await mkdtemp(join(tmpdir(), "carillon-files-"));
   try {

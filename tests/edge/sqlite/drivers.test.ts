@@ -3,6 +3,7 @@ import { Database } from "bun:sqlite";
 import { expect, test } from "bun:test";
 import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
+import { slow } from "../../harness/slow.ts";
 import { cases, runCase } from "./cases.ts";
 
 class WithBigints extends Database {
@@ -17,7 +18,7 @@ for (const Driver of [Database, WithBigints, DatabaseSync]) {
   }
 }
 
-test("Deno's node:sqlite passes the same cases", async () => {
+slow.test("Deno's node:sqlite passes the same cases", async () => {
   const deno = join(import.meta.dir, "../../../node_modules/.bin/deno");
   await using child = Bun.spawn([deno, "run", "-A", join(import.meta.dir, "run.ts"), "node:sqlite"]);
   expect([await new Response(child.stdout).text(), await child.exited]).toEqual(["", 0]);

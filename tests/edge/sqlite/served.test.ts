@@ -5,6 +5,7 @@ import { mirror } from "../../../mirror.ts";
 import { open } from "../../../mod.ts";
 import { sqliteMachine, sqliteSink } from "../../../sqlite.ts";
 import { stateMachine } from "../../../state-machine.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { machineOn, rows } from "./cases.ts";
@@ -71,7 +72,7 @@ test("a mirror that waits for a lock can be closed, and its successor resumes", 
 });
 
 for (const foreignKeys of ["OFF", "ON"]) {
-  test(`foreign keys ${foreignKeys}: hot reloads take over the database, also with other versions`, async () => {
+  slow.test(`foreign keys ${foreignKeys}: hot reloads take over the database, also with other versions`, async () => {
     await using kit = await start(foreignKeys);
     const { bank, one: db } = kit;
     const [balances, replicas] = [[] as number[], [] as { done: Promise<void>; stop(): Promise<void> }[]];
@@ -86,7 +87,7 @@ for (const foreignKeys of ["OFF", "ON"]) {
     expect(db.inTransaction).toBe(false);
   });
 
-  test(`foreign keys ${foreignKeys}: replicas agree through a rolling deployment`, async () => {
+  slow.test(`foreign keys ${foreignKeys}: replicas agree through a rolling deployment`, async () => {
     await using kit = await start(foreignKeys);
     const { bank, one, other, warn } = kit;
     const options = { snapshotEvery: 3 };

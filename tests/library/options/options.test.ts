@@ -5,6 +5,7 @@ import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { checked } from "../../../edge/library/warnings.ts";
 import { open } from "../../../mod.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { caseOf, farMs } from "./cases.ts";
 import { type Handle, operations, Scene } from "./scene.ts";
@@ -36,7 +37,7 @@ test("every option has a case", () => {
     .toEqual([]);
 });
 
-test.each(["embedded", "client", "batched", "session", "forwarded"] as const)(
+slow.test.each(["embedded", "client", "batched", "session", "forwarded"] as const)(
   "every option has its effect: %s",
   async (kind) => {
     await using cluster = await Cluster.start(topology, { delayMs });

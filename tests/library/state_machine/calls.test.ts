@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { stateMachine } from "../../../state-machine.ts";
 import { failure } from "../../harness/failure.ts";
 import { reaching } from "../../harness/marks.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { durable, listing, partitions, Process, startNode, startRegions, type Store } from "./kit.ts";
@@ -10,7 +11,7 @@ import { durable, listing, partitions, Process, startNode, startRegions, type St
 onVirtualTime();
 
 for (const front of ["embedded", "client"]) {
-  test(`${front}: concurrent calls are applied once at every replica, in one order, and each gets its result`, async () => {
+  slow.test(`${front}: concurrent calls are applied once at every replica, in one order, and each gets its result`, async () => {
     await using cluster = await startNode();
     using process = new Process(front === "client" ? await cluster.client("n1") : cluster.node("n1"));
     const [one, two] = [listing(), listing()];
@@ -84,7 +85,7 @@ test(
   }),
 );
 
-test("a partition that has left out an exchange before its restart says so when it is asked", async () => {
+slow.test("a partition that has left out an exchange before its restart says so when it is asked", async () => {
   await using cluster = await startRegions();
   using process = new Process(cluster.node("na"));
   const store: Store = { cursor: null, list: [] };
@@ -98,7 +99,7 @@ test("a partition that has left out an exchange before its restart says so when 
   expect(await call).toEqual({ "a/m": { "a/m": 1 }, "b/m": 1 });
 });
 
-test(
+slow.test(
   "several exchanges in one command keep their rounds apart",
   reaching(["state machine: values are sent", "state machine: a record is applied"], async () => {
     await using cluster = await startRegions();
@@ -116,7 +117,7 @@ test(
   }),
 );
 
-test(
+slow.test(
   "a value is found behind more commands than a replica buffers",
   reaching(["state machine: a value is searched beyond the buffer"], async () => {
     await using cluster = await startNode();
@@ -133,7 +134,7 @@ test(
   }),
 );
 
-test("without a region, the others continue, and a new replica replays their exchanges with it", async () => {
+slow.test("without a region, the others continue, and a new replica replays their exchanges with it", async () => {
   await using cluster = await startRegions();
   using near = new Process(cluster.node("na"));
   using far = new Process(cluster.node("nc"));
@@ -156,7 +157,7 @@ test("without a region, the others continue, and a new replica replays their exc
   heal();
 });
 
-test("callers and the replica are told which exchange a partition waits for", async () => {
+slow.test("callers and the replica are told which exchange a partition waits for", async () => {
   await using cluster = await startRegions();
   using process = new Process(cluster.node("na"));
   const { reported } = await process.serve("a/m", listing());

@@ -6,6 +6,7 @@ import { digestOfItems } from "../../../edge/state_machine/items.ts";
 import { findLatest } from "../../../edge/state_machine/snapshots.ts";
 import { failure } from "../../harness/failure.ts";
 import { reaching } from "../../harness/marks.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { listing } from "./kit.ts";
@@ -260,7 +261,7 @@ test("a replay by changed code without a new version is corrected by the running
   expect([changed.balance, reported.length]).toEqual([100, 1]);
 });
 
-test.each(["due", "due at its end", "requested", "due after a slow comparison"])(
+slow.test.each(["due", "due at its end", "requested", "due after a slow comparison"])(
   "a wrong replay becomes no snapshot that is %s",
   async (when) => {
     await using scene = await startLedgers();

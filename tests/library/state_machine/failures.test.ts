@@ -7,6 +7,7 @@ import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
 import { reaching } from "../../harness/marks.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { durable, listing, Process, type Served, startNode, startRegions, type Store } from "./kit.ts";
@@ -104,7 +105,7 @@ test("a `restore` that throws or stops early fails the start", async () => {
   expect(thrown).toMatchObject({ facts: { reason: "machine-failed" } });
 });
 
-test("after a recovery from a lagging copy, replicas with lost commands stop, and a new one serves", async () => {
+slow.test("after a recovery from a lagging copy, replicas with lost commands stop, and a new one serves", async () => {
   await using cluster = await Cluster.start(
     withMeta(parseTopology({
       nodes: ["n1", "n2", "n3"].map((name) => ({ name })),

@@ -7,13 +7,14 @@ import { sample } from "../../harness/exhaustive.ts";
 import { failure } from "../../harness/failure.ts";
 import { reaching } from "../../harness/marks.ts";
 import { testSeed } from "../../harness/seed.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { durable, type Listing, listing, Process, startNode, startRegions, type Store } from "./kit.ts";
 
 onVirtualTime();
 
-test("items survive chunks, wherever a chunk ends", async () => {
+slow.test("items survive chunks, wherever a chunk ends", async () => {
   const item = fc.oneof(fc.jsonValue().map((value) => JSON.parse(JSON.stringify(value))), fc.uint8Array());
   const property = fc.asyncProperty(fc.integer({ min: 0, max: 40 }), fc.array(item), async (room, rest) => {
     const items = [new Uint8Array(chunkBytes - room), ...rest];
@@ -95,7 +96,7 @@ test("a store is not committed ahead of the recorded results", async () => {
   expect(await call).toBe(1);
 });
 
-test(
+slow.test(
   "a running replica that falls behind the log restores a snapshot",
   reaching(["state machine: a replica has fallen behind the log"], async () => {
     await using cluster = await startRegions();
@@ -114,7 +115,7 @@ test(
   }),
 );
 
-test(
+slow.test(
   "a snapshot of many chunks is streamed, and one that is replaced meanwhile is restored again",
   reaching(["state machine: a snapshot is replaced while it is read"], async () => {
     await using cluster = await startNode();
@@ -169,7 +170,7 @@ test("commands wait while a snapshot lists the state, unless it lets them resume
   }
 });
 
-test("a snapshot that fails is reported, and nothing is trimmed", async () => {
+slow.test("a snapshot that fails is reported, and nothing is trimmed", async () => {
   await using cluster = await startNode();
   using process = new Process(cluster.node("n1"));
   const snapshot = () => [new Uint8Array(3_000_000), { balances: new Map() }];
@@ -240,7 +241,7 @@ test("after clocks were set back, a snapshot that is being written is not taken 
   expect(snapshots).toBe(0);
 });
 
-test("replicas that are killed at every step still apply each command once, and agree", async () => {
+slow.test("replicas that are killed at every step still apply each command once, and agree", async () => {
   await using cluster = await startNode();
   const node = cluster.node("n1");
   using process = new Process(node);
@@ -272,7 +273,7 @@ test("replicas that are killed at every step still apply each command once, and 
   expect([last.list, other.list]).toEqual([expected, expected.filter((one) => typeof one !== "string")]);
 });
 
-test("a partition moves to another region while it is used", async () => {
+slow.test("a partition moves to another region while it is used", async () => {
   await using cluster = await startRegions();
   using process = new Process(await cluster.client("nc"));
   const machine = listing();
@@ -310,7 +311,7 @@ test("the logs and the cursor of format 1 open", async () => {
   );
 });
 
-test("a replica that lags does not wait for a lost region, if another has finished their command", async () => {
+slow.test("a replica that lags does not wait for a lost region, if another has finished their command", async () => {
   await using cluster = await startRegions();
   using near = new Process(cluster.node("na"));
   using far = new Process(cluster.node("nb"));

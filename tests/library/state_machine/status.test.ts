@@ -6,6 +6,7 @@ import { type Logs, partitionStatus } from "../../../state-machine.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { type Listing, listing, Process, startNode, startRegions } from "./kit.ts";
 
@@ -145,7 +146,7 @@ test("a partition whose old replicas are lost names their version, and continues
   });
 });
 
-test("any node tells which partition waits for which, and a lost region does not hide the others", async () => {
+slow.test("any node tells which partition waits for which, and a lost region does not hide the others", async () => {
   await using cluster = await startRegions();
   using process = new Process(cluster.node("na"));
   await process.serve("a/m", { ...listing(), rulesVersion: 1 });
@@ -219,7 +220,7 @@ test("stopped, busy and look-alike partitions raise no alarm, and are read only 
   expect(reads).toEqual(["a/m/commands", "alike/commands", "busy/commands"]);
 });
 
-test("logs at another node are read only while commands wait, and nothing of a malformed notice is listed", async () => {
+slow.test("logs at another node are read only while commands wait, and nothing of a malformed notice is listed", async () => {
   await using cluster = await startRegions();
   const node = cluster.node("na");
   await createLogs(node, "a/m", "b");
@@ -244,7 +245,7 @@ test("logs at another node are read only while commands wait, and nothing of a m
   expect(served()).toEqual(before);
 });
 
-test("a node that is cut off between a command and its result reports no stall", async () => {
+slow.test("a node that is cut off between a command and its result reports no stall", async () => {
   await using cluster = await Cluster.start(
     withMeta(parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }, { name: "n3" }] })),
   );
@@ -257,7 +258,7 @@ test("a node that is cut off between a command and its result reports no stall",
   expect(await listed(cluster, "n3")).toEqual([]);
 });
 
-test("a pass is bounded, and later ones reach every partition", async () => {
+slow.test("a pass is bounded, and later ones reach every partition", async () => {
   await using cluster = await startNode();
   const node = cluster.node("n1");
   const names = Array.from({ length: 3 * readsPerPass }, (_, at) => `z${at}`);

@@ -1,10 +1,11 @@
 /** What the background quorum reads must not cost. freshness.test.ts shows their use. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 
-test("the probes of an idle cluster write nothing, and open no link", async () => {
+slow.test("the probes of an idle cluster write nothing, and open no link", async () => {
   const regions = ["fra", "iad", "sin"];
   const nodes = regions.flatMap((region) => [1, 2].map((n) => ({ name: region + n, region })));
   const topology = withMeta(parseCluster({ nodes, regions: regions.map((name) => ({ name })) }));

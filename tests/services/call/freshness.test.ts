@@ -11,6 +11,7 @@ import type { Replica } from "../../../services/replica/replica.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
+import { slow } from "../../harness/slow.ts";
 
 const learners = ["n1", "n2", "n3"];
 
@@ -33,7 +34,7 @@ const second: ReadOptions = { maxStalenessMs: 1_000 };
 const textAt3 = (cluster: Cluster, options = second): Promise<string | undefined> =>
   cluster.node(3).kv.get("a", options).then((entry) => entry?.text(), (error) => error.code);
 
-test("after the first, bounded reads are local for as long as there is demand", async () => {
+slow.test("after the first, bounded reads are local for as long as there is demand", async () => {
   await using cluster = await start();
   const { kv } = cluster.node(3);
   const log = cluster.node(3).log("audit");
@@ -67,7 +68,7 @@ test("a bound of a year holds on to a replica for minutes", () => {
   expect(mono).toBeWithin(60_000, 180_000);
 });
 
-test("a replica that is cut off serves a bounded read until the bound, and then fails", async () => {
+slow.test("a replica that is cut off serves a bounded read until the bound, and then fails", async () => {
   await using cluster = await start();
   await textAt3(cluster);
   const heal = cluster.partition([3]);
@@ -80,7 +81,7 @@ test("a replica that is cut off serves a bounded read until the bound, and then 
   expect(await cluster.time(async () => expect(await textAt3(cluster)).toBe("new"))).toBe(0);
 });
 
-test.each([["a linearizable read", 4_000], ["only following", 15_000]])(
+slow.test.each([["a linearizable read", 4_000], ["only following", 15_000]])(
   "after %s, a replica that is cut off serves a bound of %d ms",
   async (before, maxStalenessMs) => {
     await using cluster = await start();
@@ -109,7 +110,7 @@ test("after a read under a lease, a replica that is cut off serves a bounded rea
   expect((await failure(kv.get("a", { maxStalenessMs: 3_000 }))).code).toBe("no-quorum");
 });
 
-test.each(["kill", "pause"] as const)(
+slow.test.each(["kill", "pause"] as const)(
   "a local list omits the logs that have no replica left after a %s",
   async (fault) => {
     const nodes = ["fra", "iad", "sin"].map((region) => ({ name: region, region }));
@@ -139,7 +140,7 @@ test("a lease proves the age of a replica only once that has applied the marked 
   expect(freshness.ageMs(replica)).toBe(0);
 });
 
-test("the age counts from when the quorum read began", async () => {
+slow.test("the age counts from when the quorum read began", async () => {
   await using cluster = await start();
   const first = textAt3(cluster);
   // n1 has responded, and n3 is frozen before it gets the response.
@@ -154,7 +155,7 @@ test("the age counts from when the quorum read began", async () => {
   expect(await textAt3(cluster)).toBe("no-quorum");
 });
 
-test("the bound holds if the wall clock is set back", async () => {
+slow.test("the bound holds if the wall clock is set back", async () => {
   await using cluster = await start();
   await textAt3(cluster);
   cluster.partition([3]);
@@ -164,7 +165,7 @@ test("the bound holds if the wall clock is set back", async () => {
   expect(await textAt3(cluster)).toBe("no-quorum");
 });
 
-test("the bound holds after a suspension, which only the wall clock shows", async () => {
+slow.test("the bound holds after a suspension, which only the wall clock shows", async () => {
   await using cluster = await start();
   await textAt3(cluster);
   cluster.partition([3]);
@@ -173,7 +174,7 @@ test("the bound holds after a suspension, which only the wall clock shows", asyn
   expect(await textAt3(cluster)).toBe("no-quorum");
 });
 
-test("a tenth of the bound is left for a slow clock", async () => {
+slow.test("a tenth of the bound is left for a slow clock", async () => {
   await using cluster = await start();
   await textAt3(cluster);
   cluster.partition([3]);
@@ -183,7 +184,7 @@ test("a tenth of the bound is left for a slow clock", async () => {
   expect(await textAt3(cluster)).toBe("no-quorum");
 });
 
-test("a bounded read waits for a parked transaction only if that may be older than the bound", async () => {
+slow.test("a bounded read waits for a parked transaction only if that may be older than the bound", async () => {
   await using cluster = await start();
   const minute = { maxStalenessMs: 60_000 };
   await textAt3(cluster, minute);
@@ -196,7 +197,7 @@ test("a bounded read waits for a parked transaction only if that may be older th
   await committed;
 });
 
-test("a bounded read sees an acknowledged transaction that is still parked at its replica", async () => {
+slow.test("a bounded read sees an acknowledged transaction that is still parked at its replica", async () => {
   await using cluster = await start();
   for (const text of ["1", "2", "3"]) {
     await cluster.node(4).txn().put("a", text).put("z", text).commit();
@@ -205,7 +206,7 @@ test("a bounded read sees an acknowledged transaction that is still parked at it
   }
 });
 
-test("a bound reaches the replica through HTTP, batches, the CLI and a node without data", async () => {
+slow.test("a bound reaches the replica through HTTP, batches, the CLI and a node without data", async () => {
   await using cluster = await start();
   const minute = { maxStalenessMs: 60_000 };
   const { kv } = await cluster.client(4);
@@ -224,7 +225,7 @@ test("a bound reaches the replica through HTTP, batches, the CLI and a node with
   expect(await (await fetch(`${cluster.url(4)}/v1/kv/a?max-staleness=1m`)).text()).toBe("old");
 });
 
-test("a command warns that a session read without a position or a bound may be of any age", async () => {
+slow.test("a command warns that a session read without a position or a bound may be of any age", async () => {
   await using cluster = await start();
   const get = (...flags: string[]) =>
     cluster.carillon(1, ["kv", "get", "a", "--consistency", "session", ...flags]);
@@ -232,7 +233,7 @@ test("a command warns that a session read without a position or a bound may be o
   expect(await get("--max-staleness", "1m")).toMatchObject({ stdout: "old", stderr: "" });
 });
 
-test("Deno's eventual endpoint is local, and at most five seconds old", async () => {
+slow.test("Deno's eventual endpoint is local, and at most five seconds old", async () => {
   await using cluster = await start();
   const base = `${cluster.url(3)}/v1/deno/app`;
   const { endpoints } = await (await fetch(base, { method: "POST", body: '{"supportedVersions":[3]}' }))
@@ -256,7 +257,7 @@ test("Deno's eventual endpoint is local, and at most five seconds old", async ()
   expect(await read()).toBe(503);
 });
 
-test("a bound is refused where it would be ignored", async () => {
+slow.test("a bound is refused where it would be ignored", async () => {
   await using cluster = await start();
   const { position } = await cluster.node(1).kv.read("a");
   for (const { kv } of [cluster.node(1), await cluster.client(1)]) {

@@ -1,9 +1,10 @@
 /** How soon a node without a replica refuses the reads of a region that has fallen silent. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { failure } from "../../harness/failure.ts";
+import { slow } from "../../harness/slow.ts";
 import { nodesOf, prefixOf, startRegions } from "../../harness/virtual_regions.ts";
 
-test("the first reads of a lost region fail after two seconds", async () => {
+slow.test("the first reads of a lost region fail after two seconds", async () => {
   await using cluster = await startRegions(3);
   const callers = [...nodesOf(0), ...nodesOf(2)];
   const read = (node: number) => cluster.at(node).kv.get(prefixOf(1));

@@ -4,6 +4,7 @@ import { parseTopology, type TopologyInput } from "../../../core/topology.ts";
 import type { WriteResult } from "../../../services/api.ts";
 import type { Services } from "../../../services/services.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { elapse, until } from "../../harness/until.ts";
 
 const groups: NonNullable<TopologyInput["groups"]> = [
@@ -25,7 +26,7 @@ async function withNodes(
 
 const versionOf = (result: WriteResult): string => result.ok ? result.version : "";
 
-test("a write that starts after a strict write has a later position, in any group", async () => {
+slow.test("a write that starts after a strict write has a later position, in any group", async () => {
   await withNodes(async (one, two) => {
     const inversions = async (strict: boolean): Promise<number> => {
       let count = 0;
@@ -55,7 +56,7 @@ test("a strict write is applied, but not answered, while another group has not p
   });
 });
 
-test("what is written at a node comes after everything that was read there", async () => {
+slow.test("what is written at a node comes after everything that was read there", async () => {
   await withNodes(async (one, two) => {
     for (let n = 0; n < 50; n++) {
       const first = versionOf(await one.kv.put("a", `${n}`));

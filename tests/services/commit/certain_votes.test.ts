@@ -30,6 +30,7 @@ import { TxnMachine } from "../../../services/machines/txn/machine.ts";
 import { ReadBudget, readLimitOf } from "../../../services/machines/txn/reads.ts";
 import { u64Operand } from "../../../services/machines/txn/u64.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
+import { slow } from "../../harness/slow.ts";
 import { Prng } from "../../sim/prng.ts";
 
 const keys = ["a", "b", "c"];
@@ -229,7 +230,7 @@ function orderOnJobs(prng: Prng, group: Group): void {
   group.order(queueService, bytes, false);
 }
 
-test("a certain vote is the vote after the earlier decisions, whichever they are", () => {
+slow.test("a certain vote is the vote after the earlier decisions, whichever they are", () => {
   const early = { yes: 0, no: 0 };
   for (let seed = 1; seed <= 120; seed++) {
     const [prng, group] = [new Prng(seed), new Group()];

@@ -1,10 +1,11 @@
 /** What the loss of its delegate costs a command. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { Cluster } from "../../harness/cluster.ts";
 import { onMark } from "../../harness/marks.ts";
+import { slow } from "../../harness/slow.ts";
 import { farMs, prefixOf, regionalTopology, regionOf } from "../../harness/virtual_regions.ts";
 
-test("a command whose delegate has restarted loses only one attempt", async () => {
+slow.test("a command whose delegate has restarted loses only one attempt", async () => {
   await using cluster = await Cluster.start(regionalTopology(2), {
     durability: "sync",
     hasPageCache: true,

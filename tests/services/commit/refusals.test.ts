@@ -7,6 +7,7 @@ import { blockedMs } from "../../../services/commit/stalls.ts";
 import { kvService } from "../../../services/machines/command.ts";
 import { encodeReadLock } from "../../../services/machines/kv/command.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 
 /** n1, n2 and n3 order the keys that begin with a, b and c. n2 has just failed. */
 async function withLostRegion(): Promise<Cluster> {
@@ -54,7 +55,7 @@ test("a read lock whose expiry is logged late blocks no write", async () => {
   expect(await firstRefusalMs(cluster, "a-free", 2_000)).toBe(Infinity);
 });
 
-test("a read lock that is ordered behind a blocked transaction blocks no other key", async () => {
+slow.test("a read lock that is ordered behind a blocked transaction blocks no other key", async () => {
   await using cluster = await withLostRegion();
   transact(cluster);
   await cluster.sleep(blockedMs - 50);
@@ -70,7 +71,7 @@ test("a read lock that is ordered behind a blocked transaction blocks no other k
   expect(await firstRefusalMs(cluster, "a-held", 10)).toBe(0);
 });
 
-test("a busy key is refused as soon as its transaction is blocked, but no earlier if timestamps jump", async () => {
+slow.test("a busy key is refused as soon as its transaction is blocked, but no earlier if timestamps jump", async () => {
   await using cluster = await withLostRegion();
   transact(cluster);
   await cluster.sleep(400);

@@ -1,10 +1,11 @@
 /** A node that restarts while a transaction with a lost region blocks one of its keys. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { LocalVotes } from "../../../services/commit/local_votes.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { farMs, nodesOf, prefixOf, regionalTopology, regionOf } from "../../harness/virtual_regions.ts";
 
-test("a restarted node refuses a write to a blocked key, although it has no replica of the lost group", async () => {
+slow.test("a restarted node refuses a write to a blocked key, although it has no replica of the lost group", async () => {
   const delayMs = (a: number, b: number): number => regionOf(a) === regionOf(b) ? 0.25 : farMs;
   await using cluster = await Cluster.start(regionalTopology(3), { delayMs });
   const [entry, , restarted] = nodesOf(0);

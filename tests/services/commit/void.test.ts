@@ -1,8 +1,9 @@
 /** An attempt that some group has missed leaves no trace. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
+import { slow } from "../../harness/slow.ts";
 import { startThreeRegions } from "../../harness/three_regions.ts";
 
-test("the idempotency key of a void attempt does not remember that a check has failed", async () => {
+slow.test("the idempotency key of a void attempt does not remember that a check has failed", async () => {
   await using cluster = await startThreeRegions("c");
   const commitAt = (node: string) =>
     cluster.node(node).txn().check("a/0", null).put("a/k", "1").put("b/k", "1").commit({

@@ -7,6 +7,7 @@ import { KvMachine } from "../../../services/machines/kv/machine.ts";
 import { LogMachine } from "../../../services/machines/log/machine.ts";
 import type { Services } from "../../../services/services.ts";
 import { closedAfterEach } from "../../harness/services_cluster.ts";
+import { slow } from "../../harness/slow.ts";
 
 const cluster = closedAfterEach(afterEach);
 const single = (dataFileBytes = 1 << 24): Services =>
@@ -39,7 +40,7 @@ test("checksums of two pieces give that of both", () => {
   }
 });
 
-test("the hash does not depend on where data files and runs of records end", async () => {
+slow.test("the hash does not depend on where data files and runs of records end", async () => {
   const all = [single(), single(3_000), single(50_000)];
   for (const services of all) await fill(services);
   expect(new Set(all.map(({ replicas }) => replicas[0]!.files.full.length)).size).toBe(3);
@@ -47,7 +48,7 @@ test("the hash does not depend on where data files and runs of records end", asy
   expect(others).toEqual([first!, first!]);
 });
 
-test("a difference shows in the part that has it, and records that were trimmed make none", async () => {
+slow.test("a difference shows in the part that has it, and records that were trimmed make none", async () => {
   const plain = single(3_000);
   await fill(plain);
   const usual = await hashOf(plain);
@@ -71,7 +72,7 @@ test("a difference shows in the part that has it, and records that were trimmed 
   }
 });
 
-test("the hash is of the moment at which it was begun, and comes in steps", async () => {
+slow.test("the hash is of the moment at which it was begun, and comes in steps", async () => {
   const services = single(50_000);
   await fill(services);
   for (let at = 0; at < 6_000; at += 100) {

@@ -5,6 +5,7 @@ import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { QueueWatch } from "../../../edge/node/queue_watch.ts";
 import type { Log, QueuePage } from "../../../mod.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 
 const one = withMeta(parseTopology({ nodes: [{ name: "n1" }] }));
 const namesOf = ({ consumers }: QueuePage): string[] =>
@@ -17,7 +18,7 @@ async function failJobs(log: Log, limit: number): Promise<void> {
   await log.consumer("mailer").settle({ fail: jobs.map(({ id }) => id), reason: "no" });
 }
 
-test("queues are listed in pages, under the caller's rights, and without a group that is down", async () => {
+slow.test("queues are listed in pages, under the caller's rights, and without a group that is down", async () => {
   const groups = [{ name: "near", keys: [{}], acceptors: ["n1"], learners: ["n1"] }, {
     name: "far",
     acceptors: ["n2"],
@@ -61,7 +62,7 @@ test("queues are listed in pages, under the caller's rights, and without a group
   });
 });
 
-test("overdue jobs and dead letters reach doctor and the metrics, until they are dealt with", async () => {
+slow.test("overdue jobs and dead letters reach doctor and the metrics, until they are dealt with", async () => {
   await using cluster = await Cluster.start(one, { options: () => ({ token: "root" }) });
   await cluster.settled();
   const node = cluster.node(1);

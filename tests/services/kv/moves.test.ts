@@ -30,6 +30,7 @@ import {
   type ServicesCluster,
   twoGroups,
 } from "../../harness/services_cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { elapse } from "../../harness/until.ts";
 
 const cluster = closedAfterEach(afterEach);
@@ -346,7 +347,7 @@ test("keys that come to a group without any are in its checkpoints, also of a re
   expect(a.stats().replicas.find(({ group }) => group === "us")!.kv).toMatchObject({ entries: 1 });
 });
 
-test("writes during a move wait briefly, and none is lost or applied twice", async () => {
+slow.test("writes during a move wait briefly, and none is lost or applied twice", async () => {
   for (let seed = 1; seed <= (Number(process.env.SEEDS) || 5); seed++) {
     const all = cluster({ topology: twoGroups, nodes: 3, seed });
     const random = new Prng(seed);
@@ -498,7 +499,7 @@ test("what was done once under an idempotency key is not done again after the ke
   expect(a.digest()).toEqual(b.digest());
 });
 
-test("a backup has each key once, at every stage of a move", async () => {
+slow.test("a backup has each key once, at every stage of a move", async () => {
   const all = cluster({ topology: twoGroups, nodes: 1 });
   const [a] = all.services as [Services];
   const count = 60;

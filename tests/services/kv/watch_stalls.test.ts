@@ -5,6 +5,7 @@ import type { Carillon, Stall, WatchRange } from "../../../services/api.ts";
 import type { Cluster } from "../../harness/cluster.ts";
 import { Started } from "../../harness/program.ts";
 import { startServer } from "../../harness/server.ts";
+import { slow } from "../../harness/slow.ts";
 import { startThreeRegions } from "../../harness/three_regions.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
@@ -29,7 +30,7 @@ function follow({ kv }: Carillon, range: WatchRange, after?: string) {
   return { keys, stalls, causes: () => [...new Set(stalls.map(({ group, key }) => `${group} ${key}`))] };
 }
 
-test("a watch names the blocked key of its range and the missing group, until that is back", async () => {
+slow.test("a watch names the blocked key of its range and the missing group, until that is back", async () => {
   await using cluster = await startThreeRegions("a");
   const handles = [
     cluster.node("a"),
@@ -62,7 +63,7 @@ test("a watch names the blocked key of its range and the missing group, until th
   expect(waiting.flatMap(({ stalls }) => stalls)).toEqual([]);
 });
 
-test("a group is not named for the time that a watch has waited for another", async () => {
+slow.test("a group is not named for the time that a watch has waited for another", async () => {
   await using cluster = await startThreeRegions("a");
   const { causes, keys } = follow(cluster.node("a"), { start: "a/w/", end: "c" });
   await cluster.sleep(1_000);
@@ -77,7 +78,7 @@ test("a group is not named for the time that a watch has waited for another", as
   await until("the watch continues", () => keys.includes("a/w/later"));
 });
 
-test("a watch that waits for a lost group of its own names no key", async () => {
+slow.test("a watch that waits for a lost group of its own names no key", async () => {
   await using cluster = await startThreeRegions("a");
   const { causes } = follow(await cluster.client("a"), {});
   await cluster.sleep(1_000);
@@ -87,7 +88,7 @@ test("a watch that waits for a lost group of its own names no key", async () => 
   expect(causes()).toEqual(["c undefined"]);
 });
 
-test("over HTTP only a request with `stalls` gets the event, and the CLI prints it to stderr", async () => {
+slow.test("over HTTP only a request with `stalls` gets the event, and the CLI prints it to stderr", async () => {
   await using cluster = await startThreeRegions("a");
   const read = async (query: string, accept: string): Promise<{ text: string }> => {
     const { body } = await fetch(`${cluster.url("b")}/v1/watch?prefix=a/w/${query}`, { headers: { accept } });
@@ -131,7 +132,7 @@ test("the client watches without `stalls` at a node that refuses the parameter",
   await until("the entry arrives", () => keys.includes("a/0"));
 });
 
-test("a listener names the group for which a message waits", async () => {
+slow.test("a listener names the group for which a message waits", async () => {
   await using cluster = await startThreeRegions("a");
   const groups = ["a", "b"].map((node) => {
     const named = new Set<string>();

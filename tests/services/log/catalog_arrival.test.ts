@@ -2,9 +2,10 @@
 import { expect, spyOn, test } from "bun:test";
 import { CatalogMove } from "../../../services/log/catalog_move.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { regionalTopology } from "../../harness/virtual_regions.ts";
 
-test("transactions and appends at a node without the first group succeed before the catalog has moved", async () => {
+slow.test("transactions and appends at a node without the first group succeed before the catalog has moved", async () => {
   const moves = new Set<CatalogMove>();
   using held = spyOn(CatalogMove.prototype, "start").mockImplementation(function (this: CatalogMove) {
     moves.add(this);

@@ -5,6 +5,7 @@ import type { Services } from "../../../services/services.ts";
 import { failure } from "../../harness/failure.ts";
 import { reaching } from "../../harness/marks.ts";
 import { settled } from "../../harness/sequencer.ts";
+import { slow } from "../../harness/slow.ts";
 import { asia, atEachStep, eu, Moving, textsOf, us } from "./moving.ts";
 
 const hour = 3_600_000;
@@ -72,7 +73,7 @@ test(
   }),
 );
 
-test("another node finishes a move that stopped at any step, and its late steps change nothing", async () => {
+slow.test("another node finishes a move that stopped at any step, and its late steps change nothing", async () => {
   const steps = await atEachStep(async (moving, commands) => {
     const { a, b } = moving;
     await fill(a);
@@ -165,7 +166,7 @@ test("the late opening of a cancelled move does not reset a log that another mov
   expect(moving.stored).toEqual([0, 7, 0]);
 });
 
-test("a backup at any step has each log once, with its queue", async () => {
+slow.test("a backup at any step has each log once, with its queue", async () => {
   await atEachStep(async (moving, commands) => {
     await fill(moving.a);
     const save = async (): Promise<unknown[]> => {
@@ -225,7 +226,7 @@ test("a log that is trimmed past the copied records keeps its offsets", async ()
   expect([await log.info(), await textsOf(moving.a, "audit")]).toMatchObject([{ first: 3, next: 4 }, ["d"]]);
 });
 
-test("a log and a queue that need many commands arrive whole", async () => {
+slow.test("a log and a queue that need many commands arrive whole", async () => {
   await using moving = new Moving();
   const log = moving.a.log("large");
   await log.create({ group: "eu" });
@@ -398,7 +399,7 @@ test("retention applies in the new group", async () => {
   expect(await log.info()).toMatchObject({ group: "us", first: 2 });
 });
 
-test.each([2, 3, 5])(
+slow.test.each([2, 3, 5])(
   "a move is complete although every copy number %p is overtaken by the next",
   (every) =>
     reaching(["log move: a copy has overtaken an earlier one"], async () => {

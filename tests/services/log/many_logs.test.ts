@@ -22,6 +22,7 @@ import { sampledKeys, sizeIn } from "../../../services/backup/copies.ts";
 import { KeyHashes } from "../../../services/backup/key_hashes.ts";
 import { KvMachine } from "../../../services/machines/kv/machine.ts";
 import { isSweepDue } from "../../../services/log/sweep.ts";
+import { slow } from "../../harness/slow.ts";
 
 const start = closedAfterEach(afterEach);
 const apply = (machine: Machine, command: Uint8Array): unknown =>
@@ -87,7 +88,7 @@ test("a pass of retention checks a bounded number of logs, all in turn, and the 
   }
 });
 
-test("a backup visits the logs in steps, and has them as they were at its position", async () => {
+slow.test("a backup visits the logs in steps, and has them as they were at its position", async () => {
   const { a, names, ticking } = node(2 * logsPerStep + 10);
   const last = a.log(names.at(-1)!);
   await last.create({ consumers: ["c"] });

@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { formatPosition, parsePosition } from "../../../core/position.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 
 const topology = parseTopology({
   nodes: ["n1", "n2", "n3"].map((name) => ({ name })),
@@ -44,7 +45,7 @@ test("puts and gets make the global ring skip no more often than an idle cluster
   expect(await skipsPerSecond(cluster, use)).toBeWithin(3, 6);
 });
 
-test("appends make the global ring skip in every interval, until they have ended", async () => {
+slow.test("appends make the global ring skip in every interval, until they have ended", async () => {
   await using cluster = await idleCluster();
   const log = cluster.node("n3").log("events");
   expect(await skipsPerSecond(cluster, () => log.append("next"))).toBeGreaterThan(150);
@@ -52,7 +53,7 @@ test("appends make the global ring skip in every interval, until they have ended
   expect(await skipsPerSecond(cluster, () => Promise.resolve())).toBeWithin(3, 6);
 });
 
-test("after a pause, neither an append nor a read behind puts waits for the next rare skip", async () => {
+slow.test("after a pause, neither an append nor a read behind puts waits for the next rare skip", async () => {
   await using cluster = await idleCluster();
   const node = cluster.node("n3");
   const log = node.log("events");
@@ -65,7 +66,7 @@ test("after a pause, neither an append nor a read behind puts waits for the next
   }
 });
 
-test("after a pause, a listener does not wait for the next rare skip, also with a new coordinator", async () => {
+slow.test("after a pause, a listener does not wait for the next rare skip, also with a new coordinator", async () => {
   await using cluster = await idleCluster();
   const node = cluster.node("n3");
   const events = node.deliveries(["local"])[Symbol.asyncIterator]();
@@ -82,7 +83,7 @@ test("after a pause, a listener does not wait for the next rare skip, also with 
   }
 });
 
-test("a read after a slot that its own group has not filled does not wait for the next rare skip", async () => {
+slow.test("a read after a slot that its own group has not filled does not wait for the next rare skip", async () => {
   await using cluster = await idleCluster();
   const { kv } = cluster.node("n3");
   for (let count = 0; count < 3; count++) {

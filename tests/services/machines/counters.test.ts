@@ -10,6 +10,7 @@ import { type Counter, Counters } from "../../../services/machines/txn/counters.
 import { TxnMachine } from "../../../services/machines/txn/machine.ts";
 import { TxnItems, TxnLoader } from "../../../services/machines/txn/snapshot.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
+import { slow } from "../../harness/slow.ts";
 
 const version = { major: 5, group: 1, minor: 0 };
 const counters: readonly Counter[] = [
@@ -58,7 +59,7 @@ test("the oldest entries are evicted in order, and a parked command holds none o
   expect([cache.size, cache.entries()[0]![0]]).toEqual([65_536, key(9_999)]);
 });
 
-test("a transaction keeps the oldest entry for its later operations", () => {
+slow.test("a transaction keeps the oldest entry for its later operations", () => {
   const options = { home: 1, logs: null, decider: null as never, refusedMax: 1, readBytesMax: 0 };
   const machine = new TxnMachine({ ...options, kv: new KvMachine() });
   let major = 0;

@@ -13,6 +13,7 @@ import { withKey } from "../../../services/machines/command.ts";
 import type { IdempotencyRecord } from "../../../services/machines/idempotency/record.ts";
 import { amongKeys, encodeScope } from "../../../services/machines/idempotency/scope.ts";
 import { idempotencyLimits, IdempotencyTable } from "../../../services/machines/idempotency/table.ts";
+import { slow } from "../../harness/slow.ts";
 
 const at = (major: number): Position => ({ major, group: 1, minor: 0 });
 const limits = { countMax: 5, ageMax: 40 };
@@ -86,7 +87,7 @@ test("keys expire after a day with merge ts, and never with merge rr", () => {
   }
 });
 
-test("a full table of the longest keys takes less than 70 bytes for each", () => {
+slow.test("a full table of the longest keys takes less than 70 bytes for each", () => {
   const table = new IdempotencyTable({ countMax: 20_000, ageMax: Infinity });
   table.snapshot(at(0), true).close();
   for (let n = 1; n <= 30_000; n++) {
@@ -140,7 +141,7 @@ test("an idempotency key costs 17 bytes plus its length on the wire, and nothing
   expect(withKey(plain, 0, "a key").byteLength - plain.byteLength).toBe(17 + 5);
 });
 
-test("a move finds the records of its keys and skips most others, through evictions and parked commands", async () => {
+slow.test("a move finds the records of its keys and skips most others, through evictions and parked commands", async () => {
   const countMax = 2_000;
   const table = new IdempotencyTable({ countMax, ageMax: Infinity });
   table.storesScopes = true;

@@ -18,6 +18,7 @@ import {
   opOwn,
 } from "../../../services/machines/kv/moves.ts";
 import { itemBytesMax } from "../../../services/machines/restore.ts";
+import { slow } from "../../harness/slow.ts";
 import { drained, Holder } from "./store/kit.ts";
 
 const fixture = await Bun.file(new URL("../../data/adopt_page_4.bin", import.meta.url)).bytes();
@@ -106,7 +107,7 @@ test("the moves of other tenants do not end a tenant's history, and its own take
   expect(sourcesOf("1500")).toEqual([null, ...Array(returnsMax - 1).fill(source)]);
 });
 
-test("a record of moves that exceeds the largest item survives a checkpoint", () => {
+slow.test("a record of moves that exceeds the largest item survives a checkpoint", () => {
   const [group, restored] = [new Group(), new Group()];
   const name = (n: number) => `${n}`.padEnd(2_000, "-");
   for (let n = 1; n < 2_200; n += 2) {

@@ -9,6 +9,7 @@ import { Reader } from "../../../services/memory/bytes.ts";
 import type { Content } from "../../../services/memory/content.ts";
 import { headerBytes } from "../../../services/machines/command.ts";
 import { DataFiles } from "../../../services/machines/store/data_files.ts";
+import { slow } from "../../harness/slow.ts";
 
 const utf8 = new TextEncoder();
 const reader = new Reader();
@@ -96,7 +97,7 @@ test("a read is bounded by count and by bytes but returns one record if there is
   ]);
 });
 
-test("a log is an array with an oldest kept index, across runs, whatever is appended and trimmed", () => {
+slow.test("a log is an array with an oldest kept index, across runs, whatever is appended and trimmed", () => {
   const size = fc.oneof(fc.nat(50), fc.nat(3_000), fc.integer({ min: 300_000, max: 700_000 }));
   const step = fc.oneof(
     {

@@ -39,6 +39,7 @@ import { Chunker } from "../../../services/machines/snapshot.ts";
 import { DataFiles } from "../../../services/machines/store/data_files.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
 import { runtime } from "#runtime";
+import { slow } from "../../harness/slow.ts";
 import { drained, Shelf } from "./store/kit.ts";
 
 function group(fileBytes: number, shelf = new Shelf()) {
@@ -146,7 +147,7 @@ function work(
   }
 }
 
-test.each([false, true])(
+slow.test.each([false, true])(
   "a checkpoint has its moment, and the restored group continues alike; version 5: %p",
   async (hasMetadata) => {
     const first = group(3_000);

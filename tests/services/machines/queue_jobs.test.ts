@@ -19,6 +19,7 @@ import { DataFiles } from "../../../services/machines/store/data_files.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
 import { orderedKey } from "../../../services/memory/packed_map.ts";
 import { runtime } from "#runtime";
+import { slow } from "../../harness/slow.ts";
 import { drained, Shelf } from "./store/kit.ts";
 
 const log = "l";
@@ -108,7 +109,7 @@ interface Modelled {
   lease: number;
 }
 
-test("every job is delivered when it is due, until it is finished, cancelled or trimmed", async () => {
+slow.test("every job is delivered when it is due, until it is finished, cancelled or trimmed", async () => {
   let keptDeliveries = 0;
   for (let seed = 1; seed <= 12; seed++) {
     const random = new Prng(seed);

@@ -6,6 +6,7 @@ import { QueueMachine } from "../../../services/machines/queue/machine.ts";
 import { failure } from "../../harness/failure.ts";
 import { settled } from "../../harness/sequencer.ts";
 import { closedAfterEach, type ServicesCluster, twoGroups } from "../../harness/services_cluster.ts";
+import { slow } from "../../harness/slow.ts";
 
 const servicesCluster = closedAfterEach(afterEach);
 
@@ -306,7 +307,7 @@ test("a delayed record is delivered to every consumer after its delay, and block
   expect(a!.digest()).toEqual(b!.digest());
 });
 
-test("over 50 000 delayed records do not block the jobs behind them", async () => {
+slow.test("over 50 000 delayed records do not block the jobs behind them", async () => {
   const { log, pass } = await cluster(0);
   for (let left = 51; left > 0; left--) await log.appendAll(Array(1_000).fill("later"), { delayMs: 60_000 });
   await log.append("now");
@@ -315,7 +316,7 @@ test("over 50 000 delayed records do not block the jobs behind them", async () =
   expect((await log.consumer("c").take({ limit: 1_000 })).jobs).toHaveLength(1_000);
 });
 
-test("jobs in back-off block no new one, and take turns with new ones when many are due", async () => {
+slow.test("jobs in back-off block no new one, and take turns with new ones when many are due", async () => {
   const { log, pass } = await cluster(0);
   const consumer = log.consumer("c");
   for (let left = 10; left > 0; left--) {

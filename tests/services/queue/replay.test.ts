@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { join } from "node:path";
 import type { Consumer, JobTxn, Settlement } from "../../../services/api.ts";
 import { failure } from "../../harness/failure.ts";
+import { slow } from "../../harness/slow.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { moveLog, startQueue } from "./job_kit.ts";
 
@@ -46,7 +47,7 @@ test("an attempt cannot settle a job that has ended otherwise, but may repeat it
   expect([await accepted(first!.id), await accepted(second!.id)]).toEqual([[], ["done"]]);
 });
 
-test("a dead letter returns to its own consumer, once, also after a trim and a restart", async () => {
+slow.test("a dead letter returns to its own consumer, once, also after a trim and a restart", async () => {
   await using scene = await startQueue("client", "us1", { durability: "sync" });
   const { cluster, log, consumer, take } = scene;
   const values = [[0xef, 0xbb, 0xbf, 65], [0xff, 0], [], Array(900_000).fill(0xff), [66]]

@@ -10,6 +10,7 @@ import { encodeSchedule, encodeSlot, progressOf } from "../../../services/machin
 import { slotsOf } from "../../../services/queue/schedule/slots.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 
 // Virtual time does not wait for an import.
@@ -62,7 +63,7 @@ test.each([
   }
 });
 
-test("declarations at every node, a move and a crash double no slot", async () => {
+slow.test("declarations at every node, a move and a crash double no slot", async () => {
   await using cluster = await start(three);
   const { nextAtMs } = await logAt(cluster).schedule("s", second, "old");
   for (let round = 0; round < 8; round++) {

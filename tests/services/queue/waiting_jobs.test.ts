@@ -9,6 +9,7 @@ import { fra, iad, twoSites } from "../../edge/cluster/two_sites.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { heldAtLevel } from "../../harness/held.ts";
 import { reaching } from "../../harness/marks.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 
@@ -38,7 +39,7 @@ async function run(cluster: Cluster, ...args: string[]): Promise<string> {
   return stdout;
 }
 
-test("jobs that retention has passed survive a restart, a move, a restore and a seek", async () => {
+slow.test("jobs that retention has passed survive a restart, a move, a restore and a seek", async () => {
   await using cluster = await twoSites({ durability: "sync" });
   const log = (await cluster.client(iad)).log("jobs");
   const [consumer, large, dueAt] = [log.consumer("w"), "x".repeat(1 << 20), Date.now() + 40_000];
@@ -70,7 +71,7 @@ test("jobs that retention has passed survive a restart, a move, a restore and a 
   expect(await consumer.info()).toMatchObject({ waiting: 0 });
 });
 
-test("a kept job is backed up while it runs, and is dead-lettered with its record and last error", async () => {
+slow.test("a kept job is backed up while it runs, and is dead-lettered with its record and last error", async () => {
   await using cluster = await twoSites();
   const log = cluster.node(fra).log("jobs");
   const consumer = log.consumer("w");
@@ -95,7 +96,7 @@ test("a kept job is backed up while it runs, and is dead-lettered with its recor
   expect(await drain(consumer)).toEqual(["mail"]);
 });
 
-test("a restore gives kept jobs to a consumer that the program has created first, and can be repeated", async () => {
+slow.test("a restore gives kept jobs to a consumer that the program has created first, and can be repeated", async () => {
   await using cluster = await twoSites();
   const log = (await cluster.client(fra)).log("jobs");
   await log.create(queue);
@@ -133,7 +134,7 @@ test("delays, retries and dead letters alone need no block that earlier releases
   expect(await consumer.info()).toMatchObject({ delayed: 2, deadLetters: 1 });
 });
 
-test("new consumers, trims, seeks and deletions of consumers handle more jobs than one command does", async () => {
+slow.test("new consumers, trims, seeks and deletions of consumers handle more jobs than one command does", async () => {
   await using cluster = await twoSites();
   const log = cluster.node(fra).log("jobs");
   const consumer = log.consumer("w");
@@ -157,7 +158,7 @@ test("new consumers, trims, seeks and deletions of consumers handle more jobs th
   expect(await log.consumers()).toEqual([]);
 });
 
-test.each([false, true])(
+slow.test.each([false, true])(
   "a move blocks a queue only for the rows that have changed (after a stale draft: %p)",
   async (isStale) => {
     await using cluster = await twoSites();
@@ -185,7 +186,7 @@ test.each([false, true])(
   },
 );
 
-test("a take responds in time although it has not skipped all delayed records", async () => {
+slow.test("a take responds in time although it has not skipped all delayed records", async () => {
   const topology = parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }] });
   await using cluster = await Cluster.start(withMeta(topology), { delayMs: () => 50 });
   await cluster.settled();

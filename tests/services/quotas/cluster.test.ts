@@ -5,10 +5,11 @@ import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { Balanced, tenant } from "../../edge/cluster/balanced.ts";
 import { reaching } from "../../harness/marks.ts";
+import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { burst, limit, outcomeOf, start } from "./kit.ts";
 
-test("a tenant exceeds each limit through every node, and its neighbour is served", async () => {
+slow.test("a tenant exceeds each limit through every node, and its neighbour is served", async () => {
   await using cluster = await start();
   await limit(cluster, { keys: 3, bytes: 5_000, keyMemory: 1_000, logs: 1, ranges: 1 });
   const a = cluster.node("a");
@@ -58,7 +59,7 @@ test("a tenant exceeds each limit through every node, and its neighbour is serve
   });
 });
 
-test(
+slow.test(
   "each replica admits no more of a burst than there is room for",
   reaching(["quota: a write waits for those in flight"], async () => {
     await using cluster = await start();
@@ -103,7 +104,7 @@ test("a replica that is behind refuses nothing for which another node has made r
   expect(await outcomeOf(cluster.node("b").kv.put("t/1/new", ""))).toBe("ok");
 });
 
-test("the groups of a region add up, and need neither each other nor another region", async () => {
+slow.test("the groups of a region add up, and need neither each other nor another region", async () => {
   await using cluster = await start();
   const a = cluster.node("a");
   await limit(cluster, { keys: 4, bytes: 1_000 });
@@ -126,7 +127,7 @@ test("the groups of a region add up, and need neither each other nor another reg
   expect(await burst(2, (n) => a.kv.put(`t/1/here/late${n}`, ""))).toEqual({ ok: 1, keys: 1 });
 });
 
-test("usage follows a tenant through moves and restarts, even above its quota", async () => {
+slow.test("usage follows a tenant through moves and restarts, even above its quota", async () => {
   await using cluster = await start({ durability: "sync" });
   const node = cluster.node("c");
   await limit(cluster, { keys: 5 });
@@ -148,7 +149,7 @@ test("usage follows a tenant through moves and restarts, even above its quota", 
   expect(await usage()).toEqual([5, 144, 1]);
 });
 
-test("a full tenant's dead letter reaches a log on another node", async () => {
+slow.test("a full tenant's dead letter reaches a log on another node", async () => {
   await using cluster = await start();
   const a = cluster.node("a");
   const [jobs, failed] = [a.log("t/1/jobs"), a.log("t/1/jobs-failed")];
@@ -163,7 +164,7 @@ test("a full tenant's dead letter reaches a log on another node", async () => {
   expect((await failed.read()).records.map((record) => record.position)).toEqual([position]);
 });
 
-test("a quota holds when the balancer divides its prefix between shards", async () => {
+slow.test("a quota holds when the balancer divides its prefix between shards", async () => {
   await using region = await Balanced.start({ fra: 6 }, {
     balance: { pollMs: 250, quickPollMs: 250, windowMs: 500 },
   });
@@ -179,7 +180,7 @@ test("a quota holds when the balancer divides its prefix between shards", async 
   expect(await burst(3, (n) => kv.put(`${tenant(19)}new${n}`, ""))).toEqual({ ok: 1, keys: 2 });
 });
 
-test(
+slow.test(
   "a replica counts anew after a state transfer",
   reaching(["checkpoint transfer: installed"], async () => {
     const topology = withMeta(parseTopology({ nodes: ["a", "b", "c"].map((name) => ({ name })) }));
@@ -209,7 +210,7 @@ test(
   }),
 );
 
-test("localLogs keeps new logs in the region of their prefix", async () => {
+slow.test("localLogs keeps new logs in the region of their prefix", async () => {
   await using cluster = await start();
   await cluster.node("a").log("t/1/old").create({ group: "us" });
   await limit(cluster, { localLogs: true });

@@ -7,6 +7,7 @@ import type { JobLog, JobTxn, Log } from "../../../services/api.ts";
 import { measureUsage } from "../../../services/call/quotas/measure.ts";
 import { packed, sumOf } from "../../edge/protocols/facades/deno/kit.ts";
 import type { Cluster } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { burst, limit, outcomeOf, startAlone } from "./kit.ts";
 
 async function expectExact(cluster: Cluster, prefix = "t/1/"): Promise<void> {
@@ -163,7 +164,7 @@ test("leases and dead letters cannot grow without a bound", async () => {
   expect(outcomes).toEqual(["ok", "ok", "ok", "ok", "ok", "bytes"]);
 });
 
-test("delays count for each consumer, and jobs in back-off have a bound", async () => {
+slow.test("delays count for each consumer, and jobs in back-off have a bound", async () => {
   await using cluster = await startAlone();
   await limit(cluster, { keyMemory: 20_000 });
   const [delayed, retried] = [1, 2].map((id) => cluster.node("a").log(`t/${id}/jobs`)) as [Log, Log];

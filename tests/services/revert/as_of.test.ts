@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { wallBeginsAtMs } from "../../../core/ids.ts";
 import { parseMoment } from "../../../services/call/moment.ts";
 import { failure } from "../../harness/failure.ts";
+import { slow } from "../../harness/slow.ts";
 import { startThreeRegions } from "../../harness/three_regions.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { fill, started } from "./kit.ts";
@@ -60,7 +61,7 @@ test.each([
   expect(() => parseMoment(moment)).toThrow(why);
 });
 
-test("every read takes a time, embedded and over HTTP, also at a node without the replica", async () => {
+slow.test("every read takes a time, embedded and over HTTP, also at a node without the replica", async () => {
   await using cluster = await startThreeRegions("a");
   await cluster.node("b").kv.put("b/k", "old");
   await cluster.sleep(1_000);
@@ -148,7 +149,7 @@ test("`compacted` says how far the history reaches, as a time that can be read",
 
 const hourMs = 3_600_000;
 
-test.each([
+slow.test.each([
   ["one clock jumps ahead", ["n1"], hourMs],
   ["all clocks jump ahead", ["n1", "n2", "n3"], hourMs],
   ["all clocks jump back", ["n1", "n2", "n3"], -hourMs],

@@ -4,6 +4,7 @@ import type { Kv, Reverted } from "../../../services/api.ts";
 import * as scans from "../../../services/kv/scan.ts";
 import { root, tokenFor } from "../../edge/security/credentials/callers.ts";
 import { failure } from "../../harness/failure.ts";
+import { slow } from "../../harness/slow.ts";
 import { startThreeRegions } from "../../harness/three_regions.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { fill, lines, now, started, state } from "./kit.ts";
@@ -13,7 +14,7 @@ onVirtualTime();
 const versions = async (kv: Kv, ...keys: string[]): Promise<unknown[]> =>
   (await kv.getMany(keys)).map((entry) => entry?.version);
 
-test.each(["embedded", "over HTTP"])(
+slow.test.each(["embedded", "over HTTP"])(
   "it restores values and types, and touches nothing else (%s)",
   async (how) => {
     await using cluster = await started(1);
@@ -107,7 +108,7 @@ test("locks, etcd's leases, and the keys of ended and new leases are left alone"
   expect((await kv.revert({ everything: true }, to)).transactions).toBe(0);
 });
 
-test("a write during the revert is kept", async () => {
+slow.test("a write during the revert is kept", async () => {
   await using cluster = await started(1);
   const node = cluster.node("n1");
   const { kv } = node;
@@ -138,7 +139,7 @@ test("1 000 changes among many equal keys are one transaction, and large values 
   expect(await state(node.kv)).toEqual(before);
 });
 
-test("its own writes do not evict the history that it needs, even if it is interrupted and repeated", async () => {
+slow.test("its own writes do not evict the history that it needs, even if it is interrupted and repeated", async () => {
   await using cluster = await started(1, { serviceLimits: { historyBytes: 2 << 20 } });
   const { kv } = await cluster.client("n1");
   const to = await fill(cluster.node("n1"), "k", 4_000, (index) => `old ${index}`);
@@ -157,7 +158,7 @@ test("its own writes do not evict the history that it needs, even if it is inter
   expect(await failure(kv.get("k00000", { at: to }))).toMatchObject({ code: "compacted" });
 });
 
-test.each(["a dry run", "a repeat that fails"])(
+slow.test.each(["a dry run", "a repeat that fails"])(
   "%s leaves an interrupted revert the history that it needs",
   async (between) => {
     await using cluster = await started(1, { serviceLimits: { historyBytes: 2 << 20 } });
@@ -221,7 +222,7 @@ test("under the merge rr, it takes a position, and one transaction for each grou
   expect([done.transactions, done.toAtMs, await state(kv)]).toEqual([2, undefined, { a: "old", z: "old" }]);
 });
 
-test("it is atomic across regions, also at a node that has none of the replicas", async () => {
+slow.test("it is atomic across regions, also at a node that has none of the replicas", async () => {
   await using cluster = await startThreeRegions("a");
   const { kv } = await cluster.client("a");
   const [to, before] = [new Date(Date.now()), await state(kv)];
@@ -232,7 +233,7 @@ test("it is atomic across regions, also at a node that has none of the replicas"
   expect(await state(kv)).toEqual(before);
 });
 
-test("a lost region stops it before it writes, or else its error names the position that completes it", async () => {
+slow.test("a lost region stops it before it writes, or else its error names the position that completes it", async () => {
   await using cluster = await startThreeRegions("a");
   const { kv } = cluster.node("a");
   await fill(cluster.node("b"), "b/", 1_200, () => "old");
@@ -278,7 +279,7 @@ test("it needs the right to write the range, and a cursor does not widen that", 
   expect(await state(admin.kv)).toEqual({ "t/k": "old" });
 });
 
-test.each([0, 1_500])(
+slow.test.each([0, 1_500])(
   "what fits one transaction is all or nothing, also among %d skipped keys",
   async (skipped) => {
     await using cluster = await started(2, { delayMs: () => 20 });
@@ -303,7 +304,7 @@ test.each([0, 1_500])(
   },
 );
 
-test("keys that expire during the revert do not make it fail", async () => {
+slow.test("keys that expire during the revert do not make it fail", async () => {
   await using cluster = await started(3, { delayMs: () => 100 });
   const node = cluster.node("n2");
   const to = await fill(node, "k", 100, () => "old");

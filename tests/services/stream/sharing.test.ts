@@ -7,6 +7,7 @@ import { failure } from "../../harness/failure.ts";
 import { settled } from "../../harness/sequencer.ts";
 import { closedAfterEach, twoGroups } from "../../harness/services_cluster.ts";
 import { isExhaustive } from "../../harness/exhaustive.ts";
+import { slow } from "../../harness/slow.ts";
 
 const cluster = closedAfterEach(afterEach);
 
@@ -241,7 +242,7 @@ async function wander(node: Services, random: Prng, groups: readonly string[], i
   return { from, heard };
 }
 
-test("whatever their readers do, streams miss nothing, repeat nothing and keep the order", async () => {
+slow.test("whatever their readers do, streams miss nothing, repeat nothing and keep the order", async () => {
   for (let seed = 1; seed <= (isExhaustive ? 40 : 6); seed++) {
     const { services: [a, b], orderers } = cluster({
       topology: twoGroups,

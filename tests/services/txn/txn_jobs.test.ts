@@ -8,6 +8,7 @@ import { wipe } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
 import { startRegional } from "../../harness/regional_cluster.ts";
 import { startServer } from "../../harness/server.ts";
+import { slow } from "../../harness/slow.ts";
 import { elapse } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { moveLog, startQueue } from "../queue/job_kit.ts";
@@ -21,70 +22,77 @@ const entrances = [
   ["client", "us1", "us/n"],
 ] as const;
 
-test.each(entrances)("only a running lease commits, and once (%s at %s, %s)", async (front, node, key) => {
-  await using scene = await startQueue(front, node);
-  const { cluster, carillon, log, consumer, take } = scene;
-  await log.append("job");
-  const [expired] = await take({ leaseMs: 100 });
-  await cluster.sleep(200);
-  let runs = 0;
-  const error = await failure(carillon.transact(async (tx) => {
-    runs++;
-    await tx.get(key);
-    tx.increment(key);
-    tx.done(expired!);
-  }));
-  expect([runs, error]).toMatchObject([1, {
-    code: "check-failed",
-    outcome: "none",
-    facts: { job: expired!.id, because: { kind: "lease-lost" } },
-  }]);
+slow.test.each(entrances)(
+  "only a running lease commits, and once (%s at %s, %s)",
+  async (front, node, key) => {
+    await using scene = await startQueue(front, node);
+    const { cluster, carillon, log, consumer, take } = scene;
+    await log.append("job");
+    const [expired] = await take({ leaseMs: 100 });
+    await cluster.sleep(200);
+    let runs = 0;
+    const error = await failure(carillon.transact(async (tx) => {
+      runs++;
+      await tx.get(key);
+      tx.increment(key);
+      tx.done(expired!);
+    }));
+    expect([runs, error]).toMatchObject([1, {
+      code: "check-failed",
+      outcome: "none",
+      facts: { job: expired!.id, because: { kind: "lease-lost" } },
+    }]);
 
-  const [returned] = await take();
-  await consumer.settle({ retry: [returned!.id], afterMs: 1_000 });
-  expect((await carillon.txn<JobTxn>().done(returned!).commit()).ok).toBe(false);
-  await cluster.sleep(1_100);
-  const [job] = await take();
-  expect(await carillon.txn<JobTxn>().check(key, null).done(expired!).sum(key).commit())
-    .toMatchObject({ ok: false, failed: [{ check: 1, version: null, job: expired!.id }] });
-  expect((await carillon.txn<JobTxn>().check(key, job!.position).done(job!).commit()).ok).toBe(false);
-
-  const finish = (idempotencyKey: string) =>
-    carillon.txn<JobTxn>().done(job!).sum(key).commit({ idempotencyKey });
-  const results = await Promise.all(["0", "1", "2"].map(finish));
-  expect(results.filter(({ ok }) => ok)).toMatchObject([{ results: [{ value: 1 }] }]);
-  expect(await finish(`${results.findIndex(({ ok }) => ok)}`)).toMatchObject({ ok: true, replayed: true });
-  expect((await consumer.settle({ done: [job!.id] })).lost).toEqual([]);
-  expect(await consumer.info()).toMatchObject({ done: 1, leased: 0, waiting: 0 });
-  expect((await carillon.kv.get(key))!.text()).toBe("1");
-});
-
-test.each(entrances)("jobs are delayed, replaced and cancelled (%s at %s, %s)", async (front, node, key) => {
-  await using scene = await startQueue(front, node);
-  const { cluster, carillon, texts } = scene;
-  await carillon.transact((tx) => {
-    tx.increment(key);
-    tx.append("jobs", "delayed", { delayMs: 1_000 });
-    for (const id of ["ä", "b", "c"]) tx.append("jobs", id, { delayMs: 1_000, id });
-    tx.cancel("jobs", "c");
-  });
-  const dueAt = new Date(Date.now() + 2_000);
-  const change = () =>
-    carillon.txn<JobTxn>().sum(key).append("jobs", "replaced", { dueAt, id: "b" }).cancel("jobs", "ä").cancel(
-      "jobs",
-      "ä",
-    )
-      .append("jobs", "d", { id: "d" }).cancel("jobs", "d").commit({ idempotencyKey: "change" });
-  const results = [{ value: 2 }, { offset: 4 }, { existed: true }, { existed: false }, { offset: 5 }, {
-    existed: true,
-  }];
-  expect([await change(), await change()]).toMatchObject([{ results }, { results, replayed: true }]);
-  expect((await carillon.txn<JobTxn>().check(key, null).cancel("jobs", "b").commit()).ok).toBe(false);
-  for (const expected of [[], ["delayed"], ["replaced"]]) {
-    expect(await texts()).toEqual(expected);
+    const [returned] = await take();
+    await consumer.settle({ retry: [returned!.id], afterMs: 1_000 });
+    expect((await carillon.txn<JobTxn>().done(returned!).commit()).ok).toBe(false);
     await cluster.sleep(1_100);
-  }
-});
+    const [job] = await take();
+    expect(await carillon.txn<JobTxn>().check(key, null).done(expired!).sum(key).commit())
+      .toMatchObject({ ok: false, failed: [{ check: 1, version: null, job: expired!.id }] });
+    expect((await carillon.txn<JobTxn>().check(key, job!.position).done(job!).commit()).ok).toBe(false);
+
+    const finish = (idempotencyKey: string) =>
+      carillon.txn<JobTxn>().done(job!).sum(key).commit({ idempotencyKey });
+    const results = await Promise.all(["0", "1", "2"].map(finish));
+    expect(results.filter(({ ok }) => ok)).toMatchObject([{ results: [{ value: 1 }] }]);
+    expect(await finish(`${results.findIndex(({ ok }) => ok)}`)).toMatchObject({ ok: true, replayed: true });
+    expect((await consumer.settle({ done: [job!.id] })).lost).toEqual([]);
+    expect(await consumer.info()).toMatchObject({ done: 1, leased: 0, waiting: 0 });
+    expect((await carillon.kv.get(key))!.text()).toBe("1");
+  },
+);
+
+slow.test.each(entrances)(
+  "jobs are delayed, replaced and cancelled (%s at %s, %s)",
+  async (front, node, key) => {
+    await using scene = await startQueue(front, node);
+    const { cluster, carillon, texts } = scene;
+    await carillon.transact((tx) => {
+      tx.increment(key);
+      tx.append("jobs", "delayed", { delayMs: 1_000 });
+      for (const id of ["ä", "b", "c"]) tx.append("jobs", id, { delayMs: 1_000, id });
+      tx.cancel("jobs", "c");
+    });
+    const dueAt = new Date(Date.now() + 2_000);
+    const change = () =>
+      carillon.txn<JobTxn>().sum(key).append("jobs", "replaced", { dueAt, id: "b" }).cancel("jobs", "ä")
+        .cancel(
+          "jobs",
+          "ä",
+        )
+        .append("jobs", "d", { id: "d" }).cancel("jobs", "d").commit({ idempotencyKey: "change" });
+    const results = [{ value: 2 }, { offset: 4 }, { existed: true }, { existed: false }, { offset: 5 }, {
+      existed: true,
+    }];
+    expect([await change(), await change()]).toMatchObject([{ results }, { results, replayed: true }]);
+    expect((await carillon.txn<JobTxn>().check(key, null).cancel("jobs", "b").commit()).ok).toBe(false);
+    for (const expected of [[], ["delayed"], ["replaced"]]) {
+      expect(await texts()).toEqual(expected);
+      await cluster.sleep(1_100);
+    }
+  },
+);
 
 test("a lease, and the result of its acknowledgement, follow the log", async () => {
   await using scene = await startQueue("client", "eu1");
@@ -105,7 +113,7 @@ test("a lease, and the result of its acknowledgement, follow the log", async () 
   expect((await carillon.kv.get("eu/n"))!.text()).toBe("10");
 });
 
-test("a worker's acknowledgements across regions overlap", async () => {
+slow.test("a worker's acknowledgements across regions overlap", async () => {
   await using scene = await startQueue("client", "eu1", { delayMs: (from, to) => from === to ? 0 : 50 });
   const { cluster, carillon, log, consumer } = scene;
   await log.appendAll(Array(100).fill("job"));
@@ -214,7 +222,7 @@ test("the released types need no new method, and sessions have them all", async 
   expect((await carillon.session().txn<JobTxn>().sum("n").cancel("l", "id").commit()).ok).toBe(true);
 });
 
-test("an order's reminder is sent once, an hour later", async () => {
+slow.test("an order's reminder is sent once, an hour later", async () => {
   await using carillon = await open();
   const order = { item: "pen" };
   const reminders = carillon.log("reminders");

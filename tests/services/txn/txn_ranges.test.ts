@@ -9,6 +9,7 @@ import { encodeTxn } from "../../../services/machines/txn/command.ts";
 import { failure } from "../../harness/failure.ts";
 import { closedAfterEach, type ServicesCluster } from "../../harness/services_cluster.ts";
 import { sample } from "../../harness/exhaustive.ts";
+import { slow } from "../../harness/slow.ts";
 
 const newCluster = closedAfterEach(afterEach);
 
@@ -105,7 +106,7 @@ test.each(sample(2, [1, 2, 3, 4, 5, 6]))(
   },
 );
 
-test.each(["l", "m"])(
+slow.test.each(["l", "m"])(
   "a watch sees every key of a deletion that exceeds the history (keys from %s)",
   async (second) => {
     const all = cluster({ topology, limits: { historyBytes: 64 << 10 } });

@@ -1,5 +1,6 @@
 /** What seeds draw. These tests run no cluster, and hold for any range of seeds. */
 import { expect, test } from "bun:test";
+import { slow } from "../../harness/slow.ts";
 import { Prng } from "../../sim/prng.ts";
 import { drawPlan } from "../plan.ts";
 import { choose, featureNames, features, type Wishes } from "./all.ts";
@@ -12,7 +13,7 @@ function draws(count: number, wishes: Wishes = {}): string[][] {
   });
 }
 
-test("seeds draw every feature, and cross the main ones", () => {
+slow.test("seeds draw every feature, and cross the main ones", () => {
   const all = draws(1_500);
   const countOf = (...names: string[]): number =>
     all.filter((drawn) => names.every((name) => drawn.includes(name))).length;

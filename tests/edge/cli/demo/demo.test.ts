@@ -9,6 +9,7 @@ import { checkSafety, loadConfig } from "../../../../edge/config.ts";
 import { newNodeKey } from "../../../../mod.ts";
 import { freePorts } from "../../../harness/real_cluster.ts";
 import { Running, runProgram } from "../../../harness/program.ts";
+import { slow } from "../../../harness/slow.ts";
 
 function layout(
   regions: readonly string[],
@@ -124,7 +125,7 @@ describe("layout", () => {
 });
 
 describe("starting", () => {
-  test("the smallest demo stores a key, and stops cleanly", async () => {
+  slow.test("the smallest demo stores a key, and stops cleanly", async () => {
     await using demo = await Running.start([
       "demo",
       "--regions",

@@ -6,6 +6,7 @@ import { settingsIn } from "../../../../edge/cli/deploy/carried.ts";
 import { type Setting, type SettingKey, settings } from "../../../../edge/config/settings.ts";
 import { lines } from "../../../../edge/config/toml_text.ts";
 import { runProgram } from "../../../harness/program.ts";
+import { slow } from "../../../harness/slow.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 import { deployment, filesIn, newFolder } from "./kit.ts";
 
@@ -53,7 +54,7 @@ function exampleOf({ key, kind, fallback }: Setting): unknown {
   return examples[key] ?? (kind === "path" ? file : fallback ?? undefined);
 }
 
-test.each(["systemd", "docker", "compose", "kubernetes", "fly"])(
+slow.test.each(["systemd", "docker", "compose", "kubernetes", "fly"])(
   "%s: every setting is carried or named",
   async (platform) => {
     const given = settings.filter((setting) => exampleOf(setting) !== undefined);
@@ -145,7 +146,7 @@ test("a setting that cannot work on the platform is refused by name", async () =
     .toMatch(/tls\.etcdClientCa: .* absent\.crt, which cannot be read/);
 });
 
-test.each(["compose", "kubernetes"])(
+slow.test.each(["compose", "kubernetes"])(
   "%s: new nodes get a budget, and running ones only a note",
   async (platform) => {
     const folder = mkdtempSync(join(root, "budget-"));

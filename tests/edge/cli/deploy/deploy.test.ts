@@ -3,6 +3,7 @@ import { afterAll, describe, expect, test } from "bun:test";
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { checkSafety, type Config, loadConfig } from "../../../../edge/config.ts";
+import { slow } from "../../../harness/slow.ts";
 import { blocksOf } from "../../../readme/console.ts";
 import { deployed, filesIn, newFolder, runHere } from "./kit.ts";
 import { type Ended, runProgram } from "../../../harness/program.ts";
@@ -63,7 +64,7 @@ describe.each(platforms)("%s", (platform) => {
     expect(configs.map(({ tokens, http }) => [tokens, http.host])).toEqual(Array(3).fill([["token"], "::"]));
   });
 
-  test("a second run changes nothing, and a changed file is replaced only with --force", async () => {
+  slow.test("a second run changes nothing, and a changed file is replaced only with --force", async () => {
     const place = join(root, `again-${platform}`);
     mkdirSync(place);
     const first = await deploy([platform, ...several], place);
@@ -118,7 +119,7 @@ describe.each(platforms)("%s", (platform) => {
   });
 });
 
-test(
+slow.test(
   "a cluster that exists keeps its groups, settings and keys, with the addresses of the platform",
   async () => {
     const text = blocksOf(
@@ -155,7 +156,7 @@ test(
   },
 );
 
-test(
+slow.test(
   "docs/operating/deploy.md shows a command and what it prints",
   inRealTime(async () => {
     const page = readFileSync(join(import.meta.dir, "../../../../docs/operating/deploy.md"), "utf8");

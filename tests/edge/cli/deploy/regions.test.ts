@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { loadAsNode } from "../../../../edge/cli/deploy/cluster.ts";
 import { parseCluster } from "../../../../edge/cluster/regions/input.ts";
 import { runProgram } from "../../../harness/program.ts";
+import { slow } from "../../../harness/slow.ts";
 import { deployment, filesIn, newFolder } from "./kit.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 
@@ -74,7 +75,7 @@ describe.each([
   ["kubernetes", "https://c-fra:4100", 3],
   ["fly", "https://c-fra-1.internal:4100", 9],
 ])("%s", (platform, firstUrl, count) => {
-  test("each region gets a group, and adding one leaves the configuration and the secrets alone", async () => {
+  slow.test("each region gets a group, and adding one leaves the configuration and the secrets alone", async () => {
     const cwd = folder();
     const directory = join(cwd, "deploy", platform);
     const image = platform === "kubernetes" ? ["--image", "a/b:1"] : [];

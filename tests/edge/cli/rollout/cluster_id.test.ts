@@ -9,6 +9,7 @@ import {
   withoutClusterId,
 } from "../../../../edge/cli/rollout/cluster_id_line.ts";
 import { parseToml } from "../../../../edge/config/toml.ts";
+import { slow } from "../../../harness/slow.ts";
 import { Site } from "./site.ts";
 
 const otherId = "ab".repeat(16);
@@ -33,7 +34,7 @@ test("a file that takes no such line is left alone", () => {
   expect(() => editedClusterId("", Buffer.from("\uFEFF[cluster]\n", "utf16le"), otherId)).toThrow("UTF-8");
 });
 
-test("a rollout writes the id without a restart, and a restore replaces nodes that wait for its data", async () => {
+slow.test("a rollout writes the id without a restart, and a restore replaces nodes that wait for its data", async () => {
   await using site = new Site();
   await site.start({ fra: 2 });
   const path = join(site.directory, "carillon.toml");

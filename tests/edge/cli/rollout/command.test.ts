@@ -10,6 +10,7 @@ import { SystemdDriver } from "../../../../edge/cli/rollout/systemd.ts";
 import { Workspace } from "../../../../edge/cli/rollout/workspace.ts";
 import { type Ran, type RunOptions, runTool } from "../../../../edge/runtime/subprocess.ts";
 import { runProgram } from "../../../harness/program.ts";
+import { slow } from "../../../harness/slow.ts";
 import { inRealTime, onVirtualTime } from "../../../harness/virtual_time.ts";
 import { deployed, filesIn, newFolder, runHere } from "../deploy/kit.ts";
 import { nodesOf } from "./fleet.ts";
@@ -98,7 +99,7 @@ test("systemd: a machine gets the secrets of its node, and no other", async () =
   );
 });
 
-test.each(["docker", "compose", "fly"])(
+slow.test.each(["docker", "compose", "fly"])(
   "%s: a node gets its own secrets and no other, and none is an argument",
   async (platform) => {
     const cwd = folder();
@@ -241,7 +242,7 @@ test(
   }),
 );
 
-test(
+slow.test(
   "Compose: a node on an edited mount may have data, although it has no volume",
   inRealTime(async () => {
     const cwd = folder();

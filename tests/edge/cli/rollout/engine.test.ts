@@ -4,6 +4,7 @@ import { renew } from "../../../../edge/cli/rollout/certificates.ts";
 import { announceMove, vacate } from "../../../../edge/cli/rollout/replace.ts";
 import type { Rollout } from "../../../../edge/cli/rollout/rollout.ts";
 import { up } from "../../../../edge/cli/rollout/up.ts";
+import { slow } from "../../../harness/slow.ts";
 import { elapse } from "../../../harness/until.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 import { Fleet, nodesOf, noSsh } from "./fleet.ts";
@@ -413,7 +414,7 @@ const stories: Readonly<
   },
 };
 
-test.each(Object.keys(stories))(
+slow.test.each(Object.keys(stories))(
   "%s that is killed at any step is completed by a repetition",
   async (story) => {
     for (let [call, isKilled] = [1, true]; isKilled; call++) {

@@ -9,6 +9,7 @@ import type { Rollout } from "../../../../edge/cli/rollout/rollout.ts";
 import type { Survey } from "../../../../edge/cli/rollout/survey.ts";
 import { bytesOf, textOf } from "../../../../edge/cli/rollout/versions.ts";
 import { Workspace } from "../../../../edge/cli/rollout/workspace.ts";
+import { slow } from "../../../harness/slow.ts";
 import { filesIn, newFolder, runHere } from "../deploy/kit.ts";
 import { nodesOf } from "./fleet.ts";
 
@@ -246,7 +247,7 @@ test("a fresh copy for install.sh may bring new settings, but no replaced ones",
   await expect(team.up(edit(team.mine, setting(4)))).rejects.toThrow(unseen(config));
 });
 
-test.each(["--no-tags", "--depth=1"])(
+slow.test.each(["--no-tags", "--depth=1"])(
   "each commit is rolled out from a fresh clone (%s), but no earlier one",
   async (flag) => {
     const team = new Team();
@@ -258,7 +259,7 @@ test.each(["--no-tags", "--depth=1"])(
   },
 );
 
-test("git shows a revert, and says nothing about secrets", async () => {
+slow.test("git shows a revert, and says nothing about secrets", async () => {
   const { team, mine } = await started();
   await team.up(commit(edit(commit(mine), { ...setting(2), [token]: "rotated" })));
   await expect(team.up(edit(cloneOf(mine), { [token]: "leaked" }))).rejects.toThrow(unseen(token));

@@ -13,6 +13,7 @@ import { up } from "../../../../edge/cli/rollout/up.ts";
 import type { Ran } from "../../../../edge/runtime/subprocess.ts";
 import { open } from "../../../../mod.ts";
 import { currentLevel } from "../../../../services/call/command_levels.ts";
+import { slow } from "../../../harness/slow.ts";
 import { inRealTime, onVirtualTime } from "../../../harness/virtual_time.ts";
 import { deployed, newFolder, runHere } from "../deploy/kit.ts";
 import { Fleet } from "./fleet.ts";
@@ -65,7 +66,7 @@ class Levelled extends Fleet {
   }
 }
 
-test("an upgrade is held, rolled back and finished, and then the earlier release is refused", async () => {
+slow.test("an upgrade is held, rolled back and finished, and then the earlier release is refused", async () => {
   const fleet = await Levelled.running();
   fleet.release = 2;
   await fleet.run((rollout) => up(rollout, { holds: true }));
@@ -92,7 +93,7 @@ test("an upgrade is held, rolled back and finished, and then the earlier release
   expect([fleet.actions, fleet.outages]).toEqual([[], []]);
 });
 
-test("the plan of an upgrade names both releases, and says whether it is final", async () => {
+slow.test("the plan of an upgrade names both releases, and says whether it is final", async () => {
   const fleet = await Levelled.running();
   const plan = async (holds: boolean): Promise<string> => {
     fleet.said.length = 0;
@@ -105,7 +106,7 @@ test("the plan of an upgrade names both releases, and says whether it is final",
   expect(await plan(true)).toContain("release: 0.2.0 → 0.3.0\nthis upgrade can be rolled back");
 });
 
-test("a held upgrade is not finished while the nodes run two releases that both know holds", async () => {
+slow.test("a held upgrade is not finished while the nodes run two releases that both know holds", async () => {
   const fleet = await Levelled.running();
   fleet.release = 2;
   await fleet.run((rollout) => up(rollout, { holds: true }));
@@ -141,7 +142,7 @@ test("if all nodes are down, their data shows the level", async () => {
   expect(await failureOf(fleet.run(up))).toContain(`the cluster's data has level ${currentLevel}`);
 });
 
-test.each(["docker", "compose", "kubernetes", "fly"])(
+slow.test.each(["docker", "compose", "kubernetes", "fly"])(
   "%s: deploy keeps the image, whose version counts before its tag",
   async (platform) => {
     const cwd = folder();

@@ -17,6 +17,7 @@ import { hasLaterCertificate } from "../../../../edge/cli/rollout/ledger.ts";
 import { resizedFiles } from "../../../../edge/cli/rollout/resized_files.ts";
 import { bytesOf, installedOn } from "../../../../edge/cli/rollout/versions.ts";
 import { Workspace } from "../../../../edge/cli/rollout/workspace.ts";
+import { slow } from "../../../harness/slow.ts";
 import { elapse } from "../../../harness/until.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 import { deployment, newFolder } from "../deploy/kit.ts";
@@ -60,7 +61,7 @@ const on = ({ nodes, plan }: Directory, machine: string): string[] =>
     [node.name, node.http, ...unitLinesOf(node, plan).slice(-1)].join(" ")
   );
 
-test("ports, memory shares, certificates and scrape targets follow the number of nodes", async () => {
+slow.test("ports, memory shares, certificates and scrape targets follow the number of nodes", async () => {
   const files = await generated("systemd");
   const first = ["carillon.toml", "prometheus.yml"].map(files.read);
   expect(on(await files.each(2), "fra-2")).toEqual([
@@ -84,7 +85,7 @@ test("ports, memory shares, certificates and scrape targets follow the number of
   await expect(files.add("fra-5")).rejects.toThrow("add --zone");
 });
 
-test("a removed node of the configuration returns by invitation, and a new cluster does not wait for one", async () => {
+slow.test("a removed node of the configuration returns by invitation, and a new cluster does not wait for one", async () => {
   const files = await generated("systemd", "--nodes-per-machine 2");
   await files.each(1);
   expect((await files.each(2)).rebuilt).toEqual(["fra-1-b", "fra-2-b", "fra-3-b"]);

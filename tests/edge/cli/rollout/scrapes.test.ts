@@ -1,15 +1,16 @@
 /** The scrape targets of a deployment directory, as rollouts change them. */
-import { afterAll, expect, test } from "bun:test";
+import { afterAll, expect } from "bun:test";
 import { readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import type { Call } from "../../../../edge/cli/command.ts";
 import { Directory } from "../../../../edge/cli/rollout/directory.ts";
+import { slow } from "../../../harness/slow.ts";
 import { deployed, newFolder } from "../deploy/kit.ts";
 
 const root = newFolder();
 afterAll(() => rmSync(root, { recursive: true, force: true }));
 
-test("a removed node is not scraped, also after a region is added, until it is a member again", async () => {
+slow.test("a removed node is not scraped, also after a region is added, until it is a member again", async () => {
   await deployed(root, ["systemd", "--regions", "fra", "--nodes-per-region", "3"]);
   const path = join(root, "deploy/systemd");
   const targets = (): unknown =>

@@ -1,6 +1,7 @@
 /** The clients of both adapters see one tenant erased, with the prefixes that the guide gives. */
 import { expect, test } from "bun:test";
 import { open, type PrefixErasing } from "../../../../mod.ts";
+import { slow } from "../../../harness/slow.ts";
 import { inDeno } from "../../protocols/facades/deno/kit.ts";
 import { Client, eventsOf, openWithEtcd, span } from "../../protocols/facades/etcd/kit.ts";
 
@@ -19,7 +20,7 @@ test("etcd's clients lose the keys and their revisions, and go on", async () => 
   expect(await etcd.list("/app/42/", { revision })).toEqual(["/app/42/a=old"]);
 });
 
-test("Deno KV loses the keys below some parts, or a whole database", async () => {
+slow.test("Deno KV loses the keys below some parts, or a whole database", async () => {
   await using node = await open({ http: { host: "127.0.0.1", port: 0 } });
   const printed = await inDeno(
     `

@@ -9,6 +9,7 @@ import { stateMachine } from "../../../../state-machine.ts";
 import { Cluster } from "../../../harness/cluster.ts";
 import { failure } from "../../../harness/failure.ts";
 import { reaching } from "../../../harness/marks.ts";
+import { slow } from "../../../harness/slow.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 import { hurried, kindsWith } from "../../storage/checkpoints/erasure_kit.ts";
 import { amounts, fill, prefix, start } from "./kit.ts";
@@ -55,7 +56,7 @@ test(
   }),
 );
 
-test("every entrance refuses a prefix that may take more than one tenant", async () => {
+slow.test("every entrance refuses a prefix that may take more than one tenant", async () => {
   await using cluster = await start({ fra: 1, sin: 1 });
   const [node, client] = [cluster.node(1), await cluster.client(2)];
   await fill(node, prefix);
@@ -154,7 +155,7 @@ test("it needs a right of its own, and is audited once", async () => {
   ]);
 });
 
-test("global data is erased too, and the placement stays unless asked", async () => {
+slow.test("global data is erased too, and the placement stays unless asked", async () => {
   await using cluster = await start({ fra: 1, iad: 1, sin: 1 });
   const db = cluster.node("iad-1");
   await db.place(prefix, "sin");

@@ -2,13 +2,14 @@
 import { expect, spyOn, test } from "bun:test";
 import { failure } from "../../../harness/failure.ts";
 import { reaching } from "../../../harness/marks.ts";
+import { slow } from "../../../harness/slow.ts";
 import { until } from "../../../harness/until.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 import { amounts, fill, prefix, start } from "./kit.ts";
 
 onVirtualTime();
 
-test(
+slow.test(
   "another node finishes the erase of one that has crashed",
   reaching(["erase: is taken over"], async () => {
     await using cluster = await start({ fra: 3 }, { durability: "async" });
@@ -41,7 +42,7 @@ test("a single node resumes an erase after its restart", async () => {
   expect(await amounts(cluster.node(1))).toEqual([0, 0]);
 });
 
-test("a late step deletes nothing that is written after the erase", async () => {
+slow.test("a late step deletes nothing that is written after the erase", async () => {
   await using cluster = await start({ fra: 3 });
   const [db, late] = [cluster.node(1), cluster.at(3)];
   const log = late.log(`${prefix}events`);
@@ -76,7 +77,7 @@ test("a late step deletes nothing that is written after the erase", async () => 
   }
 });
 
-test("a writer neither blocks an erase nor goes unnoticed, and keeps its region", async () => {
+slow.test("a writer neither blocks an erase nor goes unnoticed, and keeps its region", async () => {
   await using cluster = await start({ fra: 1, sin: 1 }, { delayMs: () => 5 });
   const db = cluster.node(1);
   await db.place(prefix, "sin");
@@ -96,7 +97,7 @@ test("a writer neither blocks an erase nor goes unnoticed, and keeps its region"
   expect((await db.locate(prefix)).region).toBe("sin");
 });
 
-test("a tenant that is moving does not come back", async () => {
+slow.test("a tenant that is moving does not come back", async () => {
   await using cluster = await start({ fra: 1, sin: 1 }, { delayMs: () => 5 });
   const db = cluster.node(1);
   for (const [at, afterMs] of [0, 20, 60, 120].entries()) {
@@ -108,7 +109,7 @@ test("a tenant that is moving does not come back", async () => {
   }
 });
 
-test("an erase that waits for a region says so, becomes overdue, and ends without its caller", async () => {
+slow.test("an erase that waits for a region says so, becomes overdue, and ends without its caller", async () => {
   await using cluster = await start({ fra: 1, iad: 1, sin: 1 });
   const [db, client] = [cluster.node(1), await cluster.client(1)];
   await fill(db, prefix);

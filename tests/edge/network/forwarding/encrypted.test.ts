@@ -1,9 +1,10 @@
 /** Whole nodes forward requests over their links: what is visible on the way, and who is called. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { createServer } from "node:net";
 import { newNodeKey, open } from "../../../../mod.ts";
 import { freePorts } from "../../../harness/ports.ts";
 import { ask, forwardedRequests, secrets, secretsIn, startForwarding } from "../../../harness/forwarding.ts";
+import { slow } from "../../../harness/slow.ts";
 import { until } from "../../../harness/until.ts";
 import { Wiretap } from "./wiretap.ts";
 
@@ -30,7 +31,7 @@ async function record(driver: "auto" | "udp", isEncrypted: boolean): Promise<Wir
 }
 
 for (const [driver, wires] of [["auto", ["link tcp", "link udp"]], ["udp", ["link udp"]]] as const) {
-  test(`with the driver ${driver}, no token, key or value is visible between nodes`, async () => {
+  slow.test(`with the driver ${driver}, no token, key or value is visible between nodes`, async () => {
     const tap = await record(driver, true);
     expect([secretsIn(tap.flows), tap.wires]).toEqual([[], [...wires]]);
     // The tap does see them if the simulation leaves out the encryption.
@@ -38,7 +39,7 @@ for (const [driver, wires] of [["auto", ["link tcp", "link udp"]], ["udp", ["lin
   });
 }
 
-test("an invitation does not make a node call the invited addresses", async () => {
+slow.test("an invitation does not make a node call the invited addresses", async () => {
   const [mockPort, link] = await freePorts(2);
   let connections = 0;
   const mock = createServer((socket) => {

@@ -4,6 +4,7 @@ import { withMeta } from "../../../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../../../edge/cluster/regions/input.ts";
 import { Cluster, type ClusterOptions } from "../../../harness/cluster.ts";
 import { settled } from "../../../harness/regional_cluster.ts";
+import { slow } from "../../../harness/slow.ts";
 import { until } from "../../../harness/until.ts";
 import { protocols } from "../../../world/work/adapters.ts";
 
@@ -74,7 +75,7 @@ async function nearest(cluster: Cluster): Promise<string> {
   return (await fetch(`${cluster.url(entry)}/v1/kv/http`)).headers.get("carillon-served-by")!;
 }
 
-test("a frozen replica leaves a put's outcome unknown, and later puts avoid it", async () => {
+slow.test("a frozen replica leaves a put's outcome unknown, and later puts avoid it", async () => {
   await using cluster = await start();
   cluster.pause(await nearest(cluster));
   // Both adapters add an idempotency key, so they can go on to the next replica.
@@ -82,7 +83,7 @@ test("a frozen replica leaves a put's outcome unknown, and later puts avoid it",
   expect(await puts(cluster)).toEqual(succeeded);
 });
 
-test("a put with an idempotency key goes on from a frozen replica to the next", async () => {
+slow.test("a put with an idempotency key goes on from a frozen replica to the next", async () => {
   await using cluster = await start();
   cluster.pause(await nearest(cluster));
   expect(await puts(cluster, entry, "once")).toEqual(succeeded);
@@ -95,7 +96,7 @@ test("a dead replica fails no put", async () => {
   expect(await puts(cluster)).toEqual(succeeded);
 });
 
-test("without a quorum, a put is refused, at a replica as at a node without one", async () => {
+slow.test("without a quorum, a put is refused, at a replica as at a node without one", async () => {
   await using cluster = await start();
   cluster.kill("home1", "home2");
   await cluster.sleep(10_000);
@@ -103,7 +104,7 @@ test("without a quorum, a put is refused, at a replica as at a node without one"
   expect(await puts(cluster, "home3")).toEqual(noQuorum);
 });
 
-test("a node that is cut off from all replicas refuses puts, until the network heals", async () => {
+slow.test("a node that is cut off from all replicas refuses puts, until the network heals", async () => {
   await using cluster = await start();
   const heal = cluster.partition([entry]);
   await cluster.sleep(15_000);
@@ -113,7 +114,7 @@ test("a node that is cut off from all replicas refuses puts, until the network h
   expect(await puts(cluster)).toEqual(succeeded);
 });
 
-test("a replica with a full disk refuses puts, and other nodes do once no quorum has room", async () => {
+slow.test("a replica with a full disk refuses puts, and other nodes do once no quorum has room", async () => {
   await using cluster = await start({ durability: "sync", segmentBytes: 64 << 10 });
   const fill = async (name: string): Promise<void> => {
     cluster.machine(name).disk.full = true;
@@ -131,7 +132,7 @@ test("a replica with a full disk refuses puts, and other nodes do once no quorum
   expect(await puts(cluster)).toEqual(diskFull);
 });
 
-test("no put or transaction fails while a policy gives a node a replica and takes it away", async () => {
+slow.test("no put or transaction fails while a policy gives a node a replica and takes it away", async () => {
   // The distance keeps transactions in progress at the moment when the replica goes.
   await using cluster = await start({
     delayMs: (from, to) => Math.max(from, to) > replicas.length ? 15 : 0.25,

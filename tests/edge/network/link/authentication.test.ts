@@ -15,6 +15,7 @@ import type { Sealer } from "../../../../edge/network/link/http2/records.ts";
 import { streamPath } from "../../../../edge/network/link/http2/server.ts";
 import type { OutgoingStream } from "../../../../edge/runtime.ts";
 import { testKey } from "../../../harness/identity.ts";
+import { slow } from "../../../harness/slow.ts";
 import { ask, closing, joinUp, node, prepare, propose, release, stepped, type TestNode } from "./kit.ts";
 import { until } from "../../../harness/until.ts";
 
@@ -181,7 +182,7 @@ describe("authentication", () => {
     });
   });
 
-  test("logs a refusal once on each side, and the initiator keeps retrying", async () => {
+  slow.test("logs a refusal once on each side, and the initiator keeps retrying", async () => {
     const [a, b] = [await node(1, { identity: identity(1, [9]) }), await node(2)];
     a.link.open(2, b.link.address);
     await until("both have said it", () => a.notices.length > 0 && b.notices.length > 0);
@@ -217,7 +218,7 @@ describe("authentication", () => {
     expect([bytes, a.link.stats()[0]!.connectedSince, a.link.stats()[0]!.sent]).toEqual([0, null, 0]);
   });
 
-  test("rate-limits a flood of failing handshakes without affecting open streams", async () => {
+  slow.test("rate-limits a flood of failing handshakes without affecting open streams", async () => {
     // The clocks are stopped, so however long this takes, the token bucket does not refill and no peer counts as silent.
     const { runtime: stopped } = stepped();
     const [a, b] = [await node(1, { runtime: stopped }), await node(2, { runtime: stopped })];
@@ -431,7 +432,7 @@ describe("when keys change", () => {
     await until("it has come", () => a.heard.length === 2);
   });
 
-  test("of several keys listed for a peer, the one it has is found", async () => {
+  slow.test("of several keys listed for a peer, the one it has is found", async () => {
     const [a] = await both(identity(1, [1], listing([1], [22, 23, 2], [3])), identity(2));
     expect(a.link.stats()[0]!.connectedSince).not.toBe(null);
   });

@@ -7,6 +7,7 @@ import { headerNames } from "../../../../edge/network/link/requests.ts";
 import type { LinkDriver } from "../../../../edge/network/link/open.ts";
 import type { OutgoingStream, Runtime } from "../../../../edge/runtime.ts";
 import { testIdentity } from "../../../harness/identity.ts";
+import { slow } from "../../../harness/slow.ts";
 import { ask, closing, joinUp, node, propose, release, stepped, tick, topology } from "./kit.ts";
 import { elapse, until } from "../../../harness/until.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
@@ -176,7 +177,7 @@ describe("over h2", () => {
     expect(a.link.stats()[0]!.reconnects).toBe(before);
   });
 
-  test("a stalled peer costs at most 32 MiB and does not affect others", async () => {
+  slow.test("a stalled peer costs at most 32 MiB and does not affect others", async () => {
     const server = await runtime.serveHttp({ host: "127.0.0.1", port: 0 }, ({ headers }) => {
       const message = headers.get(headerNames.handshake);
       if (message === null) return new Response("", { status: 401, headers: { [headerNames.nonce]: "n" } });

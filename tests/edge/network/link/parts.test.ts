@@ -17,6 +17,7 @@ import {
 } from "../../../../edge/network/link/http2/records.ts";
 import type { Runtime } from "../../../../edge/runtime.ts";
 import { Random, randomMessage } from "../../../fuzz/random.ts";
+import { slow } from "../../../harness/slow.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 import { testSeed } from "../../../harness/seed.ts";
 
@@ -119,7 +120,7 @@ describe("the outgoing queue", () => {
     expect([queue.clear(), queue.bytes, queue.take()]).toEqual([1, 0, null]);
   });
 
-  test("any mixture comes out whole and in order", () => {
+  slow.test("any mixture comes out whole and in order", () => {
     const random = new Random(17);
     const queue = new Queue(1 << 30);
     const put: Uint8Array[] = [];
@@ -199,7 +200,7 @@ describe("records", () => {
     );
   });
 
-  test("both ends rekey at the same record, without signalling", () => {
+  slow.test("both ends rekey at the same record, without signalling", () => {
     const [sealer, ours] = [new Sealer(cryptography, key), opener()];
     const plain = Uint8Array.of(1, 2, 3);
     for (let count = 1; count <= 2 * recordsPerKey + 1; count++) {

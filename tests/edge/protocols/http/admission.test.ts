@@ -2,6 +2,7 @@
 import { describe, expect, test } from "bun:test";
 import { Admission, type AdmissionLimits } from "../../../../edge/access/admission.ts";
 import { runtime } from "#runtime";
+import { slow } from "../../../harness/slow.ts";
 import { startNodes, type TestCluster, type TestNode } from "./nodes.ts";
 import type { ClusterOptions } from "../../../harness/cluster.ts";
 import { elapse, until } from "../../../harness/until.ts";
@@ -283,7 +284,7 @@ describe("a deadline", () => {
   });
 });
 
-test("a body that evicts itself releases all its bytes", async () => {
+slow.test("a body that evicts itself releases all its bytes", async () => {
   const admission = new Admission(runtime.clock, { requestBytesMax: 100 });
   const admitted = admission.enter(0);
   const body = admitted.body(new Promise<never>(() => {}));

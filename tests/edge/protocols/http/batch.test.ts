@@ -11,6 +11,7 @@ import { cborItems } from "../../../../edge/formats/cbor_items.ts";
 import { newToken } from "../../../../edge/security/credentials/secret.ts";
 import { CredentialStore } from "../../../../edge/security/credentials/store.ts";
 import { PeerNetwork } from "../../../harness/peer_network.ts";
+import { slow } from "../../../harness/slow.ts";
 import { until } from "../../../harness/until.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 import { grants } from "../../security/credentials/callers.ts";
@@ -124,7 +125,7 @@ test("a CBOR batch of another encoder gets a CBOR sequence", async () => {
   expect((await send(get.slice(0, -1))).status).toBe(400);
 });
 
-test("the CBOR reader agrees with the general decoder, waits for the rest, and survives any bytes", () => {
+slow.test("the CBOR reader agrees with the general decoder, waits for the rest, and survives any bytes", () => {
   const hasOddKey = (value: unknown): boolean => JSON.stringify(value).includes("__proto__");
   const numbers = (_: string, part: unknown): unknown => typeof part === "number" ? part % 1e9 + 0.5 : part;
   fc.assert(fc.property(fc.jsonValue({ maxDepth: 4, stringUnit: "binary" }), (value) => {
@@ -213,7 +214,7 @@ test("results stream past a blocked read, which fails if its token is revoked me
   }
 });
 
-test("calls for other nodes are served by those nodes", async () => {
+slow.test("calls for other nodes are served by those nodes", async () => {
   const nodes = ["n1", "n2"].map((name) => ({ name, http: `http://${name}` }));
   const groups = [
     { name: "eu", acceptors: ["n1"], learners: ["n1"], keys: [{ to: "m" }] },

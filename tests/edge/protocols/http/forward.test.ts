@@ -5,6 +5,7 @@ import { CarillonError } from "../../../../core/errors.ts";
 import { Admission } from "../../../../edge/access/admission.ts";
 import { PeerNetwork } from "../../../harness/peer_network.ts";
 import { type Server, startServer } from "../../../harness/server.ts";
+import { slow } from "../../../harness/slow.ts";
 import { elapse, until } from "../../../harness/until.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 import { startNodes, type TestCluster } from "./nodes.ts";
@@ -177,7 +178,7 @@ describe("when a node that has the data fails", () => {
     expect(await doubtful.json()).toMatchObject({ code: "unreachable", outcome: "unknown", retryable: true });
   });
 
-  test("a refusal by the second node does not undo the doubt about the first", async () => {
+  slow.test("a refusal by the second node does not undo the doubt about the first", async () => {
     for (const code of ["overloaded", "bad-request"] as const) {
       const peers = new PeerNetwork();
       await using cluster = await start(peers);
@@ -242,7 +243,7 @@ describe("when a node that has the data fails", () => {
     return { method: "PUT", body, headers, duplex: "half" } as RequestInit;
   }
 
-  test.each([
+  slow.test.each([
     ["?timeout=1s", {}],
     ["", { "carillon-timeout": "1s" }],
   ])("the serving node is given the time that is left after the upload: %j %j", async (query, headers) => {

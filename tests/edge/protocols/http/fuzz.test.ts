@@ -3,8 +3,9 @@
  * with a success or a problem document, and never with a mistake of ours. Prints its seed;
  * CARILLON_SEED repeats a run.
  */
-import { afterAll, beforeAll, expect, test } from "bun:test";
+import { afterAll, beforeAll, expect } from "bun:test";
 import { Prng } from "../../../../core/prng.ts";
+import { slow } from "../../../harness/slow.ts";
 import { startNodes, type TestCluster } from "./nodes.ts";
 import { until } from "../../../harness/until.ts";
 
@@ -220,7 +221,7 @@ function randomRequest(random: Prng): Request {
 /** Responses that are ours to give when something is in the way; anything else above 499 is a mistake. */
 const declared = new Set(["timeout", "behind", "unreachable", "no-quorum", "overloaded"]);
 
-test("every request gets a response, and none is an internal error", async () => {
+slow.test("every request gets a response, and none is an internal error", async () => {
   console.log(`seed ${seed}`);
   const random = new Prng(seed);
   const statuses = new Map<number, number>();

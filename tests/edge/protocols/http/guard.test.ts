@@ -6,6 +6,7 @@ import { Access } from "../../../../edge/access/access.ts";
 import { Tokens } from "../../../../edge/access/tokens.ts";
 import { authenticate, hostNames } from "../../../../edge/protocols/http/guard.ts";
 import { type LocalCarillon, open } from "../../../../mod.ts";
+import { slow } from "../../../harness/slow.ts";
 import type { AppContext } from "./nodes.ts";
 
 /** "fine", or `code: message`. */
@@ -68,7 +69,7 @@ test("a node on loopback accepts its own names, configured names, and IP address
   );
 });
 
-test("a node on other addresses accepts any name, unless some are listed", async () => {
+slow.test("a node on other addresses accepts any name, unless some are listed", async () => {
   const http = { host: "0.0.0.0", port: 0 };
   await using reached = await open({ http });
   await using listing = await open({ http, hosts: ["kv.example"] });

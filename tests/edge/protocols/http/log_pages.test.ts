@@ -1,6 +1,7 @@
 /** The list of logs, where there are many. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { decodeCbor } from "../../../../edge/codec/cbor.ts";
+import { slow } from "../../../harness/slow.ts";
 import { startNodes } from "./nodes.ts";
 
 interface Page {
@@ -8,7 +9,7 @@ interface Page {
   readonly cursor?: string | null;
 }
 
-test("eight thousand logs are a list in JSON, as ever, and pages in CBOR or where they are asked for", async () => {
+slow.test("eight thousand logs are a list in JSON, as ever, and pages in CBOR or where they are asked for", async () => {
   await using cluster = await startNodes({ nodes: [{ name: "n1" }] });
   const { request, services } = cluster.nodes[0]!;
   const names = Array.from({ length: 8_000 }, (_, index) => `log-${String(index).padStart(4, "0")}`);

@@ -3,6 +3,7 @@ import { registerSchema, type SchemaObject, validate } from "@hyperjump/json-sch
 import { expect, test } from "bun:test";
 import { examples } from "../../../../edge/protocols/http/api/examples.ts";
 import { mediaTypeOf } from "../../../../edge/protocols/http/negotiate.ts";
+import { slow } from "../../../harness/slow.ts";
 import { startNodes, type TestNode, udpLink } from "./nodes.ts";
 import { described, requestFor } from "./requests.ts";
 
@@ -12,7 +13,7 @@ async function textOf({ request }: TestNode, path: string, init?: RequestInit): 
   return await (await request(path, init)).text();
 }
 
-test("it is an OpenAPI document", async () => {
+slow.test("it is an OpenAPI document", async () => {
   await using cluster = await startNodes({ nodes: [{ name: "n1" }] });
   const document = json(await textOf(cluster.nodes[0]!, "/openapi.json")) as object;
   const output = await validate("https://spec.openapis.org/oas/3.1/schema-base", document as never, "BASIC");
@@ -37,7 +38,7 @@ function closed(schema: unknown): unknown {
   return "properties" in schema ? { additionalProperties: false, ...parts } : parts;
 }
 
-test("responses have the fields that the schemas name, and no others", async () => {
+slow.test("responses have the fields that the schemas name, and no others", async () => {
   await using cluster = await startNodes(
     { nodes: [{ name: "n1", link: "n1:4101" }, { name: "n2" }] },
     () => ({

@@ -13,6 +13,7 @@ import { sendBy } from "../../../../edge/requests/send.ts";
 import type { Carillon } from "../../../../services/api.ts";
 import { Requests } from "../../../../services/replica/requests.ts";
 import type { Services } from "../../../../services/services.ts";
+import { slow } from "../../../harness/slow.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 import { unbatched } from "./batches.ts";
 import { type AppContext, startNodes, type TestCluster, type TestNode } from "./nodes.ts";
@@ -104,7 +105,7 @@ const longer: Readonly<Record<string, (scene: Scene) => Additions>> = {
   settleRecords: ({ jobs }) => ({ body: JSON.stringify({ done: [jobs[0]], fail: [jobs[1]] }) }),
 };
 
-test("no writing route reports the outcome none after it has changed something", async () => {
+slow.test("no writing route reports the outcome none after it has changed something", async () => {
   const late: string[] = [];
   for (const write of writes) {
     const { id } = write.operation;
@@ -144,7 +145,7 @@ const calls: Readonly<Record<string, (carillon: Library, scene: Scene) => Promis
 const outcomeOf = (call: Promise<unknown>): Promise<string | null> =>
   call.then(() => null, (error: CarillonError) => error.outcome);
 
-test("no embedded call reports the outcome none after it has changed something", async () => {
+slow.test("no embedded call reports the outcome none after it has changed something", async () => {
   const late: string[] = [];
   for (const [name, call] of Object.entries(calls)) {
     const count = await failEachStep(name, (scene) => outcomeOf(call(scene.node.services, scene)));
@@ -175,7 +176,7 @@ function problem(error: CarillonError): Response {
   return new Response(body as string, { status, headers });
 }
 
-test("a transaction whose response finds no room is applied once, and its result is sent", async () => {
+slow.test("a transaction whose response finds no room is applied once, and its result is sent", async () => {
   const responses = new LargeResponses(runtime.clock, 2 << 20);
   await using made = await scene({ responses });
   const { services, request, unchecked } = made.node;

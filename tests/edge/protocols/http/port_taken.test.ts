@@ -1,12 +1,13 @@
 /** A node that cannot listen leaves nothing behind. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { slow } from "../../../harness/slow.ts";
 
 const root = join(import.meta.dir, "../../../..");
 
-test("a program whose node finds its port taken reports that, and exits", async () => {
+slow.test("a program whose node finds its port taken reports that, and exits", async () => {
   const data = await mkdtemp(join(tmpdir(), "carillon-port-"));
   using taken = Bun.serve({ port: 0, hostname: "127.0.0.1", fetch: () => new Response() });
   const options = { data, http: { host: "127.0.0.1", port: taken.port } };

@@ -2,10 +2,11 @@
  * No spelling of a key, range, cursor, import, transaction or lock reads or changes anything outside a caller's grants.
  * Two nodes differ only in the entries that the caller may not read, so any difference in their responses is a leak.
  */
-import { afterAll, beforeAll, expect, test } from "bun:test";
+import { afterAll, beforeAll, expect } from "bun:test";
 import fc from "fast-check";
 import { connect } from "../../../../edge/client.ts";
 import { type Grant, type LocalCarillon, open } from "../../../../mod.ts";
+import { slow } from "../../../harness/slow.ts";
 import { root, sender } from "./callers.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 
@@ -193,7 +194,7 @@ beforeAll(async () => {
 });
 afterAll(() => Promise.all(nodes.map((node) => node.close())));
 
-test("responses do not depend on unreadable entries, and unwritable entries do not change", async () => {
+slow.test("responses do not depend on unreadable entries, and unwritable entries do not change", async () => {
   const [full, bare] = nodes as [LocalCarillon, LocalCarillon];
   const grant = fc.record({
     stem: fc.constantFrom(...stems.slice(1)),

@@ -25,6 +25,7 @@ import {
 import { loadCertificate } from "../../../../edge/security/tls/load.ts";
 import { certificatesIn, privateKeyIn } from "../../../../edge/security/tls/pem.ts";
 import { serialOf, testAuthority } from "../../../harness/certificates.ts";
+import { slow } from "../../../harness/slow.ts";
 
 const dayMs = 86_400_000;
 const folder = mkdtempSync(join(tmpdir(), "carillon-tls-"));
@@ -102,7 +103,7 @@ test("a client that cannot use a CA refuses it", async () => {
   await expect(open("https://localhost:1", { ca, send })).rejects.toThrow("Cannot use the option ca");
 });
 
-test("a node without a token accepts the names of its certificate as Host, and no others", async () => {
+slow.test("a node without a token accepts the names of its certificate as Host, and no others", async () => {
   const tls = await issue({ hosts: ["localhost", "n1.example", "*.pods.example"] });
   await using node = await open({ http: { host: "127.0.0.1", port: 0 }, tls });
   const statusFor = async (host: string): Promise<number> =>

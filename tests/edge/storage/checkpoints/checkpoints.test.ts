@@ -6,6 +6,7 @@ import { join } from "node:path";
 import { runtime } from "#runtime";
 import type { Disk, Runtime } from "../../../../edge/runtime.ts";
 import { reaching } from "../../../harness/marks.ts";
+import { slow } from "../../../harness/slow.ts";
 import { until } from "../../../harness/until.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 import {
@@ -22,7 +23,7 @@ import {
 
 onVirtualTime({ stepMs: 2 });
 
-test("a standalone node trims its log after checkpoints, and restarts from them", async () => {
+slow.test("a standalone node trims its log after checkpoints, and restarts from them", async () => {
   await inDirectory(async (directory) => {
     const topology = await topologyOf(1);
     const first = await Node.start(topology, 1, directory, "sync");
@@ -85,7 +86,7 @@ test("soon after a checkpoint, the next one needs four times as many writes", as
 }, 60_000);
 
 for (const durability of ["sync", "memory"] as const) {
-  test(
+  slow.test(
     `a node that was down for longer than the log is kept installs a checkpoint (${durability})`,
     async () => {
       await inDirectory(async (directory) => {
@@ -125,7 +126,7 @@ for (const durability of ["sync", "memory"] as const) {
   );
 }
 
-test(
+slow.test(
   "an acceptor without a replica resumes from a checkpoint's metadata, and stores none of its state",
   reaching(["checkpoint transfer: an acceptor without a replica resumes"], async () => {
     await inDirectory(async (directory) => {
@@ -161,7 +162,7 @@ test(
   60_000,
 );
 
-test(
+slow.test(
   "a node with a damaged journal quarantines it, recovers from its peers, and then votes",
   async () => {
     await inDirectory(async (directory) => {
@@ -312,7 +313,7 @@ test("a standalone node with damaged data files recovers fully once they are res
   });
 }, 60_000);
 
-test("a damaged checkpoint is skipped in favour of the previous one, or a peer's", async () => {
+slow.test("a damaged checkpoint is skipped in favour of the previous one, or a peer's", async () => {
   await inDirectory(async (directory) => {
     const topology = await topologyOf(3);
     const nodes = await Promise.all([1, 2, 3].map((self) => Node.start(topology, self, directory, "sync")));
@@ -396,7 +397,7 @@ test("a slow scrub of data files does not block checkpoints", async () => {
   });
 }, 60_000);
 
-test("a scrub survives a full disk, and repairs the damaged file once there is space", async () => {
+slow.test("a scrub survives a full disk, and repairs the damaged file once there is space", async () => {
   await inDirectory(async (directory) => {
     let isFull = false;
     const machine: Runtime = {
@@ -435,7 +436,7 @@ test("a scrub survives a full disk, and repairs the damaged file once there is s
   });
 }, 60_000);
 
-test(
+slow.test(
   "a node whose damaged data file no peer has installs a peer's checkpoint",
   reaching(["repair: no peer has a damaged data file"], async () => {
     await inDirectory(async (directory) => {

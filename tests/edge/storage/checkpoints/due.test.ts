@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { runtime } from "#runtime";
 import { CarillonError } from "../../../../core/errors.ts";
 import type { Disk } from "../../../../edge/runtime.ts";
+import { slow } from "../../../harness/slow.ts";
 import { until } from "../../../harness/until.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 import { inDirectory, Node, topologyOf } from "./kit.ts";
@@ -68,7 +69,7 @@ async function start(directory: string, everyBytes: number, dataFileBytes: numbe
   };
 }
 
-test(
+slow.test(
   "a checkpoint starts as soon as a data file is full, and holds almost nothing of the next one",
   async () => {
     await inDirectory(async (directory) => {
@@ -82,7 +83,7 @@ test(
   60_000,
 );
 
-test("a checkpoint that has missed the end of a data file waits for the end of the next", async () => {
+slow.test("a checkpoint that has missed the end of a data file waits for the end of the next", async () => {
   await inDirectory(async (directory) => {
     const { node, write, made, hold, held, release } = await start(directory, 64 * mebibyte, 16 * mebibyte);
     hold(0);
@@ -98,7 +99,7 @@ test("a checkpoint that has missed the end of a data file waits for the end of t
   });
 }, 60_000);
 
-test("writes continue while a small checkpoint waits for the disk", async () => {
+slow.test("writes continue while a small checkpoint waits for the disk", async () => {
   await inDirectory(async (directory) => {
     const { node, write, hold, held, release } = await start(directory, 4 * mebibyte, 4 * mebibyte);
     hold(0);

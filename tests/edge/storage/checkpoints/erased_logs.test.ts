@@ -15,6 +15,7 @@ import { namedIn } from "../../../../services/machines/log/named_in.ts";
 import { Cluster } from "../../../harness/cluster.ts";
 import { failure } from "../../../harness/failure.ts";
 import { startRegional } from "../../../harness/regional_cluster.ts";
+import { slow } from "../../../harness/slow.ts";
 import { stallMovesAt } from "../../../harness/stalled_moves.ts";
 import { until } from "../../../harness/until.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
@@ -66,7 +67,7 @@ async function remainingOf(cluster: Cluster, id: string | undefined): Promise<st
   return remaining.map(({ kind, node = "" }) => `${kind} ${node}`.trim());
 }
 
-test("a purge erases the records of deleted, recreated and trimmed logs, in any group", async () => {
+slow.test("a purge erases the records of deleted, recreated and trimmed logs, in any group", async () => {
   await using cluster = await start({ eu: 1 });
   await (await written(cluster, "t/deleted")).delete();
   await (await written(cluster, "t/elsewhere", "side")).delete();
@@ -89,7 +90,7 @@ test("a purge erases the records of deleted, recreated and trimmed logs, in any 
   }
 });
 
-test("one log's trimmed records leave the active data file, and its replica stays equal", async () => {
+slow.test("one log's trimmed records leave the active data file, and its replica stays equal", async () => {
   await using cluster = await startRegional({ regions: { eu: 1 }, durability: "async", options: hurried() });
   const log = cluster.node("eu1").log("audit");
   await log.create();
@@ -129,7 +130,7 @@ test("a purge erases the ids, reasons and schedules of a deleted queue", async (
   await expectErased(cluster, (await cluster.node("eu1").kv.purge({ key: "t/jobs" })).erasure, "eu1");
 });
 
-test("silence and copies count only at nodes that have or had a role in a group with the data", async () => {
+slow.test("silence and copies count only at nodes that have or had a role in a group with the data", async () => {
   await using cluster = await start({ eu: 2, us: 3, za: 1 });
   const { kv, admin, place } = cluster.node("eu1");
   await kv.put("t/a", secret);
@@ -149,7 +150,7 @@ test("silence and copies count only at nodes that have or had a role in a group 
   }
 });
 
-test("an erasure keeps its age across restarts that keep it from finishing", async () => {
+slow.test("an erasure keeps its age across restarts that keep it from finishing", async () => {
   await using cluster = await start({ eu: 1 });
   const { erasure } = await cluster.node("eu1").kv.purge({ prefix: "t/" });
   for (let restarts = 0; restarts < 3; restarts++) {
@@ -164,7 +165,7 @@ test("an erasure keeps its age across restarts that keep it from finishing", asy
   expect(pendingAt(cluster, "eu1")?.forMs).toBeLessThan(2_000);
 });
 
-test("a tenant without keys that leaves the region takes its deleted logs along, unasked", async () => {
+slow.test("a tenant without keys that leaves the region takes its deleted logs along, unasked", async () => {
   await using cluster = await start({ eu: 1, us: 1 });
   await (await written(cluster, "t/chat")).delete();
   await (await written(cluster, "t/elsewhere", "side")).delete();
@@ -179,7 +180,7 @@ test("a tenant without keys that leaves the region takes its deleted logs along,
   expect(await remainingOf(cluster, erasure)).toEqual(["superseded"]);
 });
 
-test("a purge reaches the logs of a spanned group, and the journals of the spanning one", async () => {
+slow.test("a purge reaches the logs of a spanned group, and the journals of the spanning one", async () => {
   const nodes = [{ name: "eu1" }, { name: "eu2" }];
   const own = { acceptors: ["eu1"], learners: ["eu1"] };
   const groups = [{ name: "eu", keys: [{}], ...own }, { name: "side", ...own }, {
@@ -202,7 +203,7 @@ test("a purge reaches the logs of a spanned group, and the journals of the spann
   await expectErased(cluster, (await cluster.node("eu1").kv.purge({ prefix: "t/" })).erasure, "eu1", "eu2");
 });
 
-test("an erasure that waits for store.history says so", async () => {
+slow.test("an erasure that waits for store.history says so", async () => {
   const options = hurried({ store: { history: "1h" } });
   await using cluster = await startRegional({ regions: { eu: 1, us: 1 }, durability: "async", options });
   await cluster.node("eu1").kv.put("t/a", secret);
@@ -214,7 +215,7 @@ test("an erasure that waits for store.history says so", async () => {
   ]);
 });
 
-test("a purge waits for a move that has copied records before their trim", async () => {
+slow.test("a purge waits for a move that has copied records before their trim", async () => {
   await using cluster = await start({ eu: 1 });
   const log = await written(cluster, "t/chat");
   const { apply } = LogMoves.prototype;
@@ -238,7 +239,7 @@ test("a purge waits for a move that has copied records before their trim", async
   expect(await moving).toMatchObject({ code: 0, stderr: expect.stringContaining("complete on every node") });
 });
 
-test("an upgraded node erases the records that its earlier purges have left", async () => {
+slow.test("an upgraded node erases the records that its earlier purges have left", async () => {
   await using cluster = await startRegional({
     regions: { eu: 1 },
     durability: "async",
@@ -260,7 +261,7 @@ test("an upgraded node erases the records that its earlier purges have left", as
   await expectErased(cluster, erasure, "eu1");
 });
 
-test("a log that moves leaves no earlier generation behind", async () => {
+slow.test("a log that moves leaves no earlier generation behind", async () => {
   await using cluster = await start({ eu: 1, us: 1 });
   await (await written(cluster, "chat")).delete();
   await written(cluster, "chat");
@@ -268,7 +269,7 @@ test("a log that moves leaves no earlier generation behind", async () => {
   await expectErased(cluster, erasure, "eu1");
 });
 
-test("an erasure is incomplete while a node is down, or has the values in its journal or in a copy", async () => {
+slow.test("an erasure is incomplete while a node is down, or has the values in its journal or in a copy", async () => {
   await using cluster = await start({ eu: 3 });
   const client = await cluster.client("eu1");
   await client.kv.put("t/a", secret);
@@ -297,7 +298,7 @@ test("an erasure is incomplete while a node is down, or has the values in its jo
   expect(await remainingOf(cluster, unordered)).toEqual(["lost eu1"]);
 });
 
-test("later purges and the reverts of others do not postpone an erasure", async () => {
+slow.test("later purges and the reverts of others do not postpone an erasure", async () => {
   await using cluster = await start({ eu: 2, us: 1 });
   const { kv, admin } = cluster.node("eu1");
   await kv.put("first", "1");

@@ -7,6 +7,7 @@ import { exhaustiveTest } from "../../../harness/exhaustive.ts";
 import { failure } from "../../../harness/failure.ts";
 import { reaching } from "../../../harness/marks.ts";
 import { type RegionalOptions, startRegional } from "../../../harness/regional_cluster.ts";
+import { slow } from "../../../harness/slow.ts";
 import { stallMovesAt } from "../../../harness/stalled_moves.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 import { hurried, kindsWith, pendingAt } from "./erasure_kit.ts";
@@ -59,7 +60,7 @@ async function reportsAt(cluster: Cluster, name: string): Promise<number> {
   return (await cluster.node(name).admin.events()).events.filter(({ kind }) => kind === "erased").length;
 }
 
-test("leaving a region erases at every former owner, and nobody else's history", async () => {
+slow.test("leaving a region erases at every former owner, and nobody else's history", async () => {
   await using cluster = await start({ eu: 2, us: 1 });
   const at = await fill(cluster);
   await cluster.node("eu1").place("tenant/", "eu2");
@@ -84,7 +85,7 @@ test("leaving a region erases at every former owner, and nobody else's history",
   expect([(await kv.get("other/a"))?.text(), (await kv.get("tenant/a"))?.text()]).toEqual(["old", "current"]);
 });
 
-test("a purge refuses readers immediately, and erases at former owners, whatever `store.history` says", async () => {
+slow.test("a purge refuses readers immediately, and erases at former owners, whatever `store.history` says", async () => {
   await using cluster = await start({ eu: 1, us: 1 }, { options: hurried({ store: { history: "1h" } }) });
   const at = await fill(cluster);
   await cluster.node("eu1").place("tenant/", "eu2");
@@ -119,7 +120,7 @@ test("a purge refuses readers immediately, and erases at former owners, whatever
 });
 
 for (const [side, stalled] of [["target", opHandOver], ["source", opClear]] as const) {
-  test(`a purge erases the outdated copy at the ${side} of a move that outlasts its erasure`, async () => {
+  slow.test(`a purge erases the outdated copy at the ${side} of a move that outlasts its erasure`, async () => {
     await using cluster = await start({ eu: 1 });
     const { kv, admin } = cluster.node("eu1");
     await kv.put("tenant/a", secret);

@@ -1,14 +1,15 @@
 /** An erasure that begins again after a restart, before the node knows every group in its journal. */
-import { expect, spyOn, test } from "bun:test";
+import { expect, spyOn } from "bun:test";
 import { parseTopology } from "../../../../core/topology.ts";
 import { ConfigEntries } from "../../../../edge/cluster/store/config_entries.ts";
 import { ConfigFile } from "../../../../edge/cluster/store/config_file.ts";
 import { withMeta } from "../../../../edge/cluster/document/document.ts";
 import { Cluster } from "../../../harness/cluster.ts";
+import { slow } from "../../../harness/slow.ts";
 import { until } from "../../../harness/until.ts";
 import { hurried, kindsWith, pendingAt } from "./erasure_kit.ts";
 
-test("an erasure ends although its first purge has missed a group", async () => {
+slow.test("an erasure ends although its first purge has missed a group", async () => {
   const topology = withMeta(parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }] }));
   await using cluster = await Cluster.start(topology, { durability: "sync", options: hurried() });
   await cluster.settled();

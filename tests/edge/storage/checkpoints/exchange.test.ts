@@ -20,6 +20,7 @@ import type { DataStore } from "../../../../edge/storage/data/store.ts";
 import { encodePut } from "../../../../services/machines/kv/command.ts";
 import { kvService } from "../../../../services/machines/command.ts";
 import { reaching } from "../../../harness/marks.ts";
+import { slow } from "../../../harness/slow.ts";
 import { storeOn, Written } from "../data/kit.ts";
 import { HandClock } from "../journal/kit.ts";
 
@@ -295,7 +296,7 @@ test("two different checkpoints of the same position and size are not mixed repe
 });
 
 // Otherwise a response that takes longer than the timeout is requested again forever.
-test("a piece that exceeds the response timeout is fetched in smaller parts", async () => {
+slow.test("a piece that exceeds the response timeout is fetched in smaller parts", async () => {
   const there: SlowLink = new SlowLink(2_000, (message) => has.exchange.onMessage(2, message));
   const back: SlowLink = new SlowLink(2_000, (message) => wants.exchange.onMessage(1, message));
   const has = exchange(1, (message) => back.send(message));

@@ -6,6 +6,7 @@ import { DiskJournal } from "../../../../edge/storage/journal/disk_journal.ts";
 import type { Cluster } from "../../../harness/cluster.ts";
 import { reaching } from "../../../harness/marks.ts";
 import { startRegional } from "../../../harness/regional_cluster.ts";
+import { slow } from "../../../harness/slow.ts";
 import { until } from "../../../harness/until.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 import { hurried, kindsWith, pendingAt } from "./erasure_kit.ts";
@@ -43,7 +44,7 @@ async function erasedAt(cluster: Cluster, ...nodes: string[]): Promise<void> {
   expect(left()).toEqual([]);
 }
 
-test(
+slow.test(
   "an acceptor that returns after the others have trimmed its next entries leaves, and erases",
   reaching(["checkpoint transfer: an acceptor without a replica resumes"], async () => {
     await using cluster = await start();
@@ -89,7 +90,7 @@ test("a node that crashes just after it has left erases when it returns", async 
   await erasedAt(cluster, "eu3");
 });
 
-test("a node whose last save finds that it has left erases when it returns", async () => {
+slow.test("a node whose last save finds that it has left erases when it returns", async () => {
   await using cluster = await start();
   {
     using collect = spyOn(ErasureLedger.prototype, "collect").mockReturnValue();
@@ -107,7 +108,7 @@ test("a node whose last save finds that it has left erases when it returns", asy
   await erasedAt(cluster, "eu3");
 });
 
-test("a node that crashes just after it has saved the removal of a group erases when it returns", async () => {
+slow.test("a node that crashes just after it has saved the removal of a group erases when it returns", async () => {
   await using cluster = await startRegional({
     regions: { eu: 2 },
     durability: "sync",

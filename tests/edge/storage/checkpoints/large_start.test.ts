@@ -11,12 +11,13 @@ import { track } from "../../../../edge/storage/checkpoints/tracked.ts";
 import { DataDirectory } from "../../../../edge/storage/data/directory.ts";
 import { CheckpointLoader } from "../../../../services/machines/checkpoint.ts";
 import { Cluster } from "../../../harness/cluster.ts";
+import { slow } from "../../../harness/slow.ts";
 import { elapse, until } from "../../../harness/until.ts";
 import { storeOn, Written } from "../data/kit.ts";
 
 const topology = withMeta(parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }, { name: "n3" }] }));
 
-test.each([
+slow.test.each([
   ["has missed some writes builds its index once", "before", 1],
   ["loads while the others write and trim builds its index once", "during", 1],
   ["cannot fetch a peer's checkpoint starts from its own", "failing", 2],

@@ -6,6 +6,7 @@ import { withMeta } from "../../../../edge/cluster/document/document.ts";
 import { removeGroup } from "../../../../edge/cluster/changes/removal.ts";
 import { Cluster, wipe } from "../../../harness/cluster.ts";
 import { reaching } from "../../../harness/marks.ts";
+import { slow } from "../../../harness/slow.ts";
 import { until } from "../../../harness/until.ts";
 
 async function start(learners: string[]): Promise<Cluster> {
@@ -40,7 +41,7 @@ test(
   }),
 );
 
-test(
+slow.test(
   "a wiped node whose file names no other replica waits for a checkpoint",
   reaching(["checkpoint transfer: a wiped node knows no other replica"], async () => {
     await using cluster = await start(["n1"]);

@@ -3,6 +3,7 @@ import { expect, spyOn, test } from "bun:test";
 import { parseTopology } from "../../../../core/topology.ts";
 import { CheckpointStore } from "../../../../edge/storage/checkpoints/store.ts";
 import { Cluster } from "../../../harness/cluster.ts";
+import { slow } from "../../../harness/slow.ts";
 import { until } from "../../../harness/until.ts";
 
 const topology = parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }, { name: "n3" }] });
@@ -45,7 +46,7 @@ async function reopenSlowly(cluster: Cluster): Promise<string[][]> {
 const local = { consistency: "local" } as const;
 const agreed = Array(3).fill(["kept", "last", "later"]);
 
-test("the journal has what a checkpoint covers, so the node rolls the write back and reports it", async () => {
+slow.test("the journal has what a checkpoint covers, so the node rolls the write back and reports it", async () => {
   await using cluster = await Cluster.start(topology, { durability: "async", hasPageCache: true });
   await loseCheckpointedWrite(cluster);
   expect(await reopenSlowly(cluster)).toEqual(agreed);

@@ -7,6 +7,7 @@ import { defaultCheckpointLimits as limits } from "../../../../edge/storage/chec
 import { anyPosition, pieceBytes } from "../../../../edge/storage/checkpoints/provider.ts";
 import { Puller } from "../../../../edge/storage/checkpoints/puller.ts";
 import type { PartialFile } from "../../../../edge/storage/data/partial_file.ts";
+import { slow } from "../../../harness/slow.ts";
 import { HandClock } from "../journal/kit.ts";
 
 const piece = new Uint8Array(pieceBytes);
@@ -54,7 +55,7 @@ test.each([[[160], 1], [[160], 16], [[10, 160], 1]])(
   },
 );
 
-test.each([1, 16])(
+slow.test.each([1, 16])(
   "%p files fill a bottleneck of 10 MiB/s, and queue for less than half the timeout",
   async (files) => {
     const { ms, queueMsMax } = await fetched([160], 10, files);

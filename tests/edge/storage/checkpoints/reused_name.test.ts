@@ -4,6 +4,7 @@ import { copyFileSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import { parseTopology } from "../../../../core/topology.ts";
 import type { CheckpointLimits } from "../../../../edge/storage/checkpoints/limits.ts";
+import { slow } from "../../../harness/slow.ts";
 import { until } from "../../../harness/until.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 import { again, checkpointFiles, inDirectory, Node, topologyOf } from "./kit.ts";
@@ -61,7 +62,7 @@ function withLaggingNode(
   });
 }
 
-test("states of two groups with the same name are not compared", () =>
+slow.test("states of two groups with the same name are not compared", () =>
   withLaggingNode({ stateCheckMs: 100 }, async (nodes) => {
     const states = () => nodes.map((node) => node.checkpoints.states()[0]!);
     await until("the nodes are linked", () => nodes[0]!.running.checkpointing.isReachable(3));

@@ -9,6 +9,7 @@ import { CheckpointStore } from "../../../../edge/storage/checkpoints/store.ts";
 import { DataDirectory } from "../../../../edge/storage/data/directory.ts";
 import { type Files, PartialFile } from "../../../../edge/storage/data/partial_file.ts";
 import { Cluster } from "../../../harness/cluster.ts";
+import { slow } from "../../../harness/slow.ts";
 import { until } from "../../../harness/until.ts";
 import { hurried, kindsWith, pendingAt } from "./erasure_kit.ts";
 
@@ -44,7 +45,7 @@ test("a partly fetched checkpoint is removed with its replica", async () => {
   ]);
 });
 
-test.each([["checkpoint", "could not be"], ["journal", "is being"]])(
+slow.test.each([["checkpoint", "could not be"], ["journal", "is being"]])(
   "an erasure ends only when an old file is gone: a %s that %s removed",
   async (kind) => {
     const topology = withMeta(parseTopology({ nodes: [{ name: "n1" }] }));

@@ -9,6 +9,7 @@ import { encodeDelete, encodePut } from "../../../../services/machines/kv/comman
 import { encodeAppend, encodeTrim } from "../../../../services/machines/log/command.ts";
 import { kvService, logService } from "../../../../services/machines/command.ts";
 import { failure } from "../../../harness/failure.ts";
+import { slow } from "../../../harness/slow.ts";
 import { all, pause, storeOn, Written } from "./kit.ts";
 
 /** Mostly deletions and overwrites, so that much of each full file is soon dead. */
@@ -39,7 +40,7 @@ async function content({ kv, logs }: Written): Promise<unknown> {
 const sweep = (store: DataStore, written: Written): Promise<void> => store.sweep(() => new Set(written.ids));
 const options = (store: DataStore) => ({ store, pause, pace: pause });
 
-test.each([1, 2, 3])(
+slow.test.each([1, 2, 3])(
   "a replica that is written while its files are rewritten loses nothing (%i)",
   async (seed) => {
     const random = new Prng(seed);
@@ -75,7 +76,7 @@ test.each([1, 2, 3])(
   20_000,
 );
 
-test(
+slow.test(
   "a compaction that fails midway is retried, and completed jobs are not repeated",
   async () => {
     const files = memoryFiles();

@@ -2,7 +2,7 @@
  * The history of a KV machine against a plain list, on the real store: random commands, parked commands, moves, purges and erasures, with
  * checkpoints, restores, compaction and eviction in between. Whatever the history claims to retain must equal the model.
  */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { comparePositions, type Position, start } from "../../../../core/position.ts";
 import { compact } from "../../../../edge/storage/data/compactor.ts";
 import { headerBytes } from "../../../../services/machines/command.ts";
@@ -27,6 +27,7 @@ import type { Stored } from "../../../../services/machines/kv/outcome.ts";
 import { keyClaim } from "../../../../services/machines/parking/claims.ts";
 import { Reader } from "../../../../services/memory/bytes.ts";
 import { sample } from "../../../harness/exhaustive.ts";
+import { slow } from "../../../harness/slow.ts";
 import { Prng } from "../../../sim/prng.ts";
 import { all, changesOf, checkpointOf, install, pause, storeOn, Written } from "./kit.ts";
 
@@ -334,7 +335,7 @@ class Trial {
 
 const seeds = Array.from({ length: 90 }, (_, seed) => seed);
 
-test.each(sample(6, seeds))("watches and reads equal the model, with seed %d", async (seed) => {
+slow.test.each(sample(6, seeds))("watches and reads equal the model, with seed %d", async (seed) => {
   const trial = new Trial(seed, [1_500, 12_000, 1 << 24][seed % 3]!);
   trial.erases = seed % 6 >= 3;
   for (let step = 1; step <= 400; step++) {

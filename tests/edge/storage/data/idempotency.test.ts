@@ -7,6 +7,7 @@ import { DataStore } from "../../../../edge/storage/data/store.ts";
 import { StateHasher } from "../../../../services/integrity/state_hash.ts";
 import { keyedBit, kvService, withKey } from "../../../../services/machines/command.ts";
 import { encodePut } from "../../../../services/machines/kv/command.ts";
+import { slow } from "../../../harness/slow.ts";
 import { fra, iad, move, twoSites } from "../../cluster/two_sites.ts";
 import { checkpointOf, install, pause, storeOn, Written } from "./kit.ts";
 
@@ -27,7 +28,7 @@ async function recordsOf({ replica }: Written): Promise<object[]> {
   return (await Array.fromAsync(replica.idempotency.from(start))).flat();
 }
 
-test("a checkpoint only names the records, which survive a compaction and a restore", async () => {
+slow.test("a checkpoint only names the records, which survive a compaction and a restore", async () => {
   const store = storeOn();
   const [node, other] = [replicaOn(store), replicaOn(store)];
   write(node, 2_500);
@@ -76,7 +77,7 @@ test("after a checkpoint with whole records, a replica soon writes the same file
   expect(other.ids.slice(-10)).toEqual(node.ids.slice(-10));
 });
 
-test("retries get their results from the disk, in one group and in several, and after a move", async () => {
+slow.test("retries get their results from the disk, in one group and in several, and after a move", async () => {
   await using cluster = await twoSites({
     durability: "sync",
     serviceLimits: { dataFileBytes: 4_000 },

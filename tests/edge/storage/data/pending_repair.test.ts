@@ -6,6 +6,7 @@ import { parseTopology } from "../../../../core/topology.ts";
 import { withMeta } from "../../../../edge/cluster/document/document.ts";
 import { repairFile } from "../../../../edge/storage/checkpoints/file_repair.ts";
 import { Cluster } from "../../../harness/cluster.ts";
+import { slow } from "../../../harness/slow.ts";
 
 const topology = withMeta(parseTopology({
   nodes: [{ name: "n1" }, { name: "n2" }, { name: "n3" }],
@@ -35,7 +36,7 @@ async function damagedAt(nodes: readonly number[]): Promise<Cluster> {
   return cluster;
 }
 
-test("a job keeps its attempts until the replica with the intact copy returns", async () => {
+slow.test("a job keeps its attempts until the replica with the intact copy returns", async () => {
   await using cluster = await damagedAt([1]);
   const queue = cluster.node(1).log("jobs").consumer("worker");
   cluster.kill(2);

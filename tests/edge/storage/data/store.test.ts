@@ -11,6 +11,7 @@ import type { DiskFile } from "../../../../edge/runtime.ts";
 import { fullDisk } from "../../../../edge/runtime/system_errors.ts";
 import { encodeDelete, encodePut } from "../../../../services/machines/kv/command.ts";
 import { kvService } from "../../../../services/machines/command.ts";
+import { slow } from "../../../harness/slow.ts";
 import { pause, storeOn, Written } from "./kit.ts";
 
 const value = (n: number) => new Uint8Array(100).fill(n);
@@ -174,7 +175,7 @@ test("sequential reads are read ahead, but not two that happen to be near each o
   expect(store.stats().misses - misses).toBeLessThanOrEqual(7);
 });
 
-test("garbage is collected each time that 64 MiB have been written", async () => {
+slow.test("garbage is collected each time that 64 MiB have been written", async () => {
   let collected = 0;
   const store = storeOn(memoryFiles(), { collectGarbage: () => collected++ });
   const written = new Written(store, 8 << 20);
@@ -282,7 +283,7 @@ function storeWith(change: (file: DiskFile) => Partial<DiskFile>) {
   });
 }
 
-test("data files keep up with a node that ingests half a megabyte per tick", async () => {
+slow.test("data files keep up with a node that ingests half a megabyte per tick", async () => {
   const store = storeWith((file) => ({
     write: (offset, bytes, done) => void setImmediate(() => file.write(offset, bytes, done)),
     sync: (done) => void setImmediate(() => file.sync(done)),

@@ -12,6 +12,7 @@ import { compareHashes } from "../../../../edge/storage/integrity/comparison.ts"
 import { stateHashVersion } from "../../../../services/integrity/state_hash.ts";
 import { KvMachine } from "../../../../services/machines/kv/machine.ts";
 import { reaching } from "../../../harness/marks.ts";
+import { slow } from "../../../harness/slow.ts";
 import { until } from "../../../harness/until.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 import { again, digests, inDirectory, Node, topologyOf, write } from "../checkpoints/kit.ts";
@@ -96,7 +97,7 @@ async function restartSpoiled(restart: Cluster["restart"], limits: Partial<Check
   return await restart(3, limits);
 }
 
-test(
+slow.test(
   "the minority takes the state of the majority, without any further write",
   reaching(
     ["repair: a diverged replica is replaced"],
@@ -119,7 +120,7 @@ test(
   ),
 );
 
-test("a diverged replica serves no requests and offers no checkpoints, also after a restart", () =>
+slow.test("a diverged replica serves no requests and offers no checkpoints, also after a restart", () =>
   withCluster(3, unhelpful, async ({ nodes, directory, restart }) => {
     const { services } = await restartSpoiled(restart, unhelpful);
     const watched = (async () => {
@@ -178,7 +179,7 @@ for (const count of [2, 3]) {
 }
 
 for (const merge of ["ts", "rr"] as const) {
-  test(`checks complete under load, and find no difference (${merge})`, () =>
+  slow.test(`checks complete under load, and find no difference (${merge})`, () =>
     withCluster(3, often, async ({ nodes }) => {
       const before = nodes.map((node) => state(node).checks);
       for (let at = 0; nodes.some((node, index) => state(node).checks < before[index]! + 3); at += 20) {

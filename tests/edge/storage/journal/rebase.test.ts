@@ -7,6 +7,7 @@ import { inspect } from "../../../../edge/storage/journal/inspect.ts";
 import { openJournal } from "../../../../edge/storage/journal/open.ts";
 import { spareMs } from "../../../../edge/storage/journal/spares.ts";
 import { FaultyDisk } from "../../../harness/faulty_disk.ts";
+import { slow } from "../../../harness/slow.ts";
 import {
   accept,
   append,
@@ -93,7 +94,7 @@ test("a rebase does not wait long for a journal that fills slowly", async () => 
   await journal.close();
 });
 
-test("a crash at any point of a rebase falls back to the previous bases", async () => {
+slow.test("a crash at any point of a rebase falls back to the previous bases", async () => {
   const before = new FaultyDisk();
   const { journal } = await open(before, how);
   for (const instance of span(1, 12)) await append(journal, accept(1, instance, 1, 1_000));

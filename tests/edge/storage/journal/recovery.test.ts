@@ -4,6 +4,7 @@ import type { JournalRecord } from "../../../../core/effects.ts";
 import { CarillonError } from "../../../../core/errors.ts";
 import { FaultyDisk } from "../../../harness/faulty_disk.ts";
 import { reaching } from "../../../harness/marks.ts";
+import { slow } from "../../../harness/slow.ts";
 import { accept, append, base, entry, everyKind, install, open, random, rebase } from "./kit.ts";
 
 const segment = "journal-00000001";
@@ -48,7 +49,7 @@ test("records of every kind are recovered in order, after a kill and after a clo
   await third.journal.close();
 });
 
-test(
+slow.test(
   "a last batch torn at any byte is truncated and overwritten",
   reaching(["repair: the journal has a torn tail"], async () => {
     const whole = await written([[accept(1, 1), accept(1, 2)], [
@@ -111,7 +112,7 @@ test("a write torn within a sector does no harm once the segment precedes the ba
   await second.journal.close();
 });
 
-test("a flipped bit in durable data fails recovery, with file and offset", async () => {
+slow.test("a flipped bit in durable data fails recovery, with file and offset", async () => {
   const whole = await written([[accept(1, 1)], [accept(1, 2), accept(1, 3)], [accept(1, 4)]]);
   const original = whole.bytes(segment).slice();
   let refused = 0;
@@ -198,7 +199,7 @@ test("a segment that was being created during a crash is harmless", async () => 
   expect((await open(disk)).records.length).toBe(2);
 });
 
-test("a power failure loses no acknowledged record, whichever sectors survive", async () => {
+slow.test("a power failure loses no acknowledged record, whichever sectors survive", async () => {
   for (let seed = 1; seed <= 40; seed++) {
     const next = random(seed);
     let disk = new FaultyDisk();
@@ -239,7 +240,7 @@ test("data left in the page cache by a failed sync is rewritten during recovery"
   expect(third.records).toEqual(second.records);
 });
 
-test("garbage in any file is either recovered from or rejected with a CarillonError", async () => {
+slow.test("garbage in any file is either recovered from or rejected with a CarillonError", async () => {
   const whole = await written([[...everyKind], [accept(1, 7)], [install(1, 6, 9, 3)]]);
   for (let seed = 1; seed <= 300; seed++) {
     const next = random(seed);

@@ -8,6 +8,7 @@ import { adoptDirectory, find, openSuperblock, read } from "../../../../edge/sto
 import { decodeCopy, encodeCopy } from "../../../../edge/storage/journal/superblock_codec.ts";
 import type { Disk, DiskFile } from "../../../../edge/runtime.ts";
 import { FaultyDisk } from "../../../harness/faulty_disk.ts";
+import { slow } from "../../../harness/slow.ts";
 import { accept, append, open, random } from "./kit.ts";
 
 const sectorBytes = 4_096;
@@ -60,7 +61,7 @@ test("a foreign sector is ignored", async () => {
   await expect(open(disk)).rejects.toThrow("no two of its four copies agree");
 });
 
-test("a power failure during an update leaves the old or the new state, also with copies already damaged", async () => {
+slow.test("a power failure during an update leaves the old or the new state, also with copies already damaged", async () => {
   const seen = { old: 0, new: 0 };
   for (let seed = 1; seed <= 300; seed++) {
     const next = random(seed);
@@ -90,7 +91,7 @@ test("a power failure during an update leaves the old or the new state, also wit
   expect(Math.min(seen.old, seen.new)).toBeGreaterThan(50);
 });
 
-test("a superblock left in the page cache by a killed process is synced before it is used", async () => {
+slow.test("a superblock left in the page cache by a killed process is synced before it is used", async () => {
   for (let seed = 1; seed <= 200; seed++) {
     const next = random(seed);
     const disk = await made();

@@ -5,6 +5,7 @@ import { Prng } from "../../../../core/prng.ts";
 import { encodeDelete, encodePut } from "../../../../services/machines/kv/command.ts";
 import { KvMachine } from "../../../../services/machines/kv/machine.ts";
 import { kvService } from "../../../../services/machines/command.ts";
+import { slow } from "../../../harness/slow.ts";
 import { drained, Holder, joined, Shelf } from "./kit.ts";
 
 const at = (major: number): Position => ({ major, group: 1, minor: 0 });
@@ -15,7 +16,7 @@ function holder(shelf?: Shelf, fileBytes?: number): Holder<KvMachine> {
 
 const put = (n: number, fill: number) => encodePut(`${n}`, "", new Uint8Array(100).fill(fill), "always");
 
-test("snapshots keep the values that are overwritten while they are read", () => {
+slow.test("snapshots keep the values that are overwritten while they are read", () => {
   const kv = holder(undefined, 32 << 20);
   const random = new Prng(1);
   const count = 20_000;

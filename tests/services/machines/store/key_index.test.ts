@@ -4,6 +4,7 @@ import { binaryBytes, positionBytes, Writer } from "../../../../services/memory/
 import { KeyIndex } from "../../../../services/machines/store/key_index.ts";
 import { IndexBuilder, mergedBytesPerStep } from "../../../../services/machines/store/key_index/builder.ts";
 import type { Page } from "../../../../services/machines/store/key_index/page.ts";
+import { slow } from "../../../harness/slow.ts";
 
 type Below = (end: number) => number;
 type Model = Map<string, { readonly number: number; readonly deadline: number | null }>;
@@ -63,7 +64,7 @@ const shapes: readonly [string, number, (below: Below, n: number) => string][] =
   ["few", 1, () => "a"],
 ];
 
-test.each([...shapes])(
+slow.test.each([...shapes])(
   "an index of %s keys has every entry and deadline, as built and after changes",
   (_, count, keyOf) => {
     const below = random();

@@ -2,6 +2,7 @@
 import { describe, expect, test } from "bun:test";
 import { FairShare } from "../../../../../edge/network/link/udp/bbr/fair_share.ts";
 import { LossSignal } from "../../../../../edge/network/link/udp/bbr/loss_signal.ts";
+import { slow } from "../../../../harness/slow.ts";
 import { Prng } from "../../../../sim/prng.ts";
 import { Bottleneck } from "../../../../wire/bottleneck.ts";
 import { makeBusy } from "../../../../wire/busy.ts";
@@ -20,7 +21,7 @@ function bottleneck(conditions: Partial<Conditions>): Bottleneck {
 }
 
 describe.each(Object.entries(bottlenecks))("at %s, a link", (_, conditions) => {
-  test("alone uses the path, with little loss and a short queue", () => {
+  slow.test("alone uses the path, with little loss and a short queue", () => {
     const path = bottleneck(conditions);
     const link = path.bulk();
     path.run(2_000);
@@ -30,7 +31,7 @@ describe.each(Object.entries(bottlenecks))("at %s, a link", (_, conditions) => {
     expect(queueMs).toBeLessThan(30);
   });
 
-  test.each(["cubic", "reno", "link"] as const)("shares the path with a later %s flow", (kind) => {
+  slow.test.each(["cubic", "reno", "link"] as const)("shares the path with a later %s flow", (kind) => {
     const path = bottleneck(conditions);
     const link = path.bulk();
     path.run(2_000);
@@ -42,7 +43,7 @@ describe.each(Object.entries(bottlenecks))("at %s, a link", (_, conditions) => {
   });
 });
 
-test.each([
+slow.test.each([
   [10, 60],
   [40, 200],
   [40, 40],
@@ -63,7 +64,7 @@ test.each([
   60_000,
 );
 
-test("three links share a bottleneck with random loss", () => {
+slow.test("three links share a bottleneck with random loss", () => {
   const path = bottleneck({ bytesPerMs: 2_500, queue: 60, loss: 0.01 });
   const links = [path.bulk(), path.bulk(), path.bulk()];
   path.run(12_000);
@@ -71,7 +72,7 @@ test("three links share a bottleneck with random loss", () => {
 }, 60_000);
 
 describe("a link", () => {
-  test.each([[40, 1], [80, 3]])(
+  slow.test.each([[40, 1], [80, 3]])(
     "does not probe at the rate of a burst that a policer has let through (%d ms, %d MB)",
     (delayMs, megabytes) => {
       const policer = { bytesPerMs: 1_250, burstBytes: megabytes * 1_000_000 };
@@ -109,21 +110,21 @@ describe("a link", () => {
     expect(path.run(300, [link]).shares[0]).toBeGreaterThan(0.9);
   });
 
-  test.each([0.005, 0.02])("is not slowed by a random loss of %d", (loss) => {
+  slow.test.each([0.005, 0.02])("is not slowed by a random loss of %d", (loss) => {
     const path = bottleneck({ bytesPerMs: 2_500, queue: 100, loss });
     const link = path.bulk();
     path.run(1_000);
     expect(path.run(6_000, [link]).shares[0]).toBeGreaterThan(0.8);
   });
 
-  test("is not slowed by random loss between busy hosts, which delay packets as a queue does", () => {
+  slow.test("is not slowed by random loss between busy hosts, which delay packets as a queue does", () => {
     const path = bottleneck({ bytesPerMs: 2_500, queue: 200, loss: 0.01, jitterMs: 40 });
     const link = path.bulk();
     path.run(1_000);
     expect(path.run(8_000, [link]).shares[0]).toBeGreaterThan(0.8);
   });
 
-  test("learns of random loss that begins later", () => {
+  slow.test("learns of random loss that begins later", () => {
     const path = bottleneck({ bytesPerMs: 2_500, queue: 100 });
     const link = path.bulk();
     path.run(4_000);
@@ -132,20 +133,23 @@ describe("a link", () => {
     expect(path.run(4_000, [link]).shares[0]).toBeGreaterThan(0.75);
   });
 
-  test.each([8, 300])("follows the capacity down to a fifth and up again, with a buffer of %d", (queue) => {
-    const path = bottleneck({ bytesPerMs: 2_500, queue });
-    const link = path.bulk();
-    path.run(3_000);
-    path.change({ bytesPerMs: 500 });
-    path.run(queue === 8 ? 4_000 : 12_000);
-    const { shares, dropped, queueMs } = path.run(5_000, [link]);
-    expect(shares[0]).toBeGreaterThan(0.8);
-    expect(dropped).toBeLessThan(0.05);
-    expect(queueMs).toBeLessThan(60);
-    path.change({ bytesPerMs: 2_500 });
-    path.run(4_000);
-    expect(path.run(2_000, [link]).shares[0]).toBeGreaterThan(0.7);
-  });
+  slow.test.each([8, 300])(
+    "follows the capacity down to a fifth and up again, with a buffer of %d",
+    (queue) => {
+      const path = bottleneck({ bytesPerMs: 2_500, queue });
+      const link = path.bulk();
+      path.run(3_000);
+      path.change({ bytesPerMs: 500 });
+      path.run(queue === 8 ? 4_000 : 12_000);
+      const { shares, dropped, queueMs } = path.run(5_000, [link]);
+      expect(shares[0]).toBeGreaterThan(0.8);
+      expect(dropped).toBeLessThan(0.05);
+      expect(queueMs).toBeLessThan(60);
+      path.change({ bytesPerMs: 2_500 });
+      path.run(4_000);
+      expect(path.run(2_000, [link]).shares[0]).toBeGreaterThan(0.7);
+    },
+  );
 
   test("follows a route that has become longer", () => {
     const path = bottleneck({ queue: 100 });
@@ -228,7 +232,7 @@ describe("on a LAN between hosts that are busy for up to 10 ms at a time, a link
     return { path, two };
   }
 
-  test.each([150, 3_000])("fills the path, with socket buffers of %d packets", (datagramsMax) => {
+  slow.test.each([150, 3_000])("fills the path, with socket buffers of %d packets", (datagramsMax) => {
     const { path, two } = lan(datagramsMax);
     const link = path.bulk(two);
     path.run(200);

@@ -2,6 +2,7 @@
 import { describe, expect, test } from "bun:test";
 import { idleMs } from "../../../../../edge/network/link/udp/connection.ts";
 import { qlogHead, qlogRecord, type TraceEvent } from "../../../../../edge/network/link/udp/trace.ts";
+import { slow } from "../../../../harness/slow.ts";
 import { referenceCubic } from "../../../../wire/reference.ts";
 import { Pair } from "./pair.ts";
 import { testSeed } from "../../../../harness/seed.ts";
@@ -20,7 +21,7 @@ describe("streams", () => {
   });
 
   for (const seed of [1, 2, 3, 4]) {
-    test(`arrive whole where packets are lost, doubled, reordered and damaged, seed ${seed}`, () => {
+    slow.test(`arrive whole where packets are lost, doubled, reordered and damaged, seed ${seed}`, () => {
       const bad = { loss: 0.05, duplicate: 0.05, reorder: 0.1, reorderMs: 30, corrupt: 0.03 };
       const pair = new Pair({ seed, there: bad });
       for (let stream = 0; stream < 8; stream += 1) {
@@ -41,7 +42,7 @@ describe("streams", () => {
     expect(pair.b.received).toEqual(pair.a.written);
   });
 
-  test("survive outages: 5 s with a path, 2 s without", () => {
+  slow.test("survive outages: 5 s with a path, 2 s without", () => {
     const pair = new Pair({ seed: 6, there: { blackOut: { everyMs: 7_000, darkMs: 2_000 } } });
     pair.a.send(2, 8_000_000);
     expect(pair.finish(60_000)).toBe(true);
@@ -65,7 +66,7 @@ describe("streams", () => {
 
 describe("congestion control", () => {
   for (const seed of [1, 2, 3]) {
-    test(`gets five times as much as a CUBIC flow with 1 % loss at 150 ms, seed ${seed}`, () => {
+    slow.test(`gets five times as much as a CUBIC flow with 1 % loss at 150 ms, seed ${seed}`, () => {
       const path = { loss: 0.01, delayMs: 75, queue: 200 };
       const pair = new Pair({ seed, there: path, back: { delayMs: 75 }, mtuMax: 1_200 });
       pair.a.send(2, 100_000_000);
@@ -76,7 +77,7 @@ describe("congestion control", () => {
     });
   }
 
-  test("tolerates a path that reorders a tenth of the packets by up to 20 ms", () => {
+  slow.test("tolerates a path that reorders a tenth of the packets by up to 20 ms", () => {
     const pair = new Pair({ seed: 5, there: { delayMs: 40, queue: 100, reorder: 0.1, reorderMs: 20 } });
     pair.a.send(2, 100_000_000);
     pair.net.run(8_000);
@@ -84,7 +85,7 @@ describe("congestion control", () => {
     expect(pair.b.receivedBytes / 8).toBeGreaterThan(1_000_000);
   });
 
-  test("fills a clean path without losing more than one window", () => {
+  slow.test("fills a clean path without losing more than one window", () => {
     const pair = new Pair({ seed: 4, there: { queue: 100 } });
     pair.a.send(2, 8_000_000);
     expect(pair.finish(20_000)).toBe(true);
@@ -136,7 +137,7 @@ describe("a connection", () => {
   });
 
   for (const address of [{ port: 5_001 }, { host: "10.0.9.9", port: 5_001 }]) {
-    test(`continues when the ${address.host === undefined ? "port" : "host"} of a peer changes, on either side`, () => {
+    slow.test(`continues when the ${address.host === undefined ? "port" : "host"} of a peer changes, on either side`, () => {
       const pair = new Pair({ seed: 9 });
       pair.a.send(2, 3_000_000);
       pair.b.send(2, 3_000_000);
@@ -171,7 +172,7 @@ describe("a connection", () => {
     expect(sent.reduce((sum, bytes) => sum + bytes, 0)).toBeLessThanOrEqual(3 * packets.at(-1)!.byteLength);
   });
 
-  test("finds the longest packet of a path, and falls back when long packets vanish", () => {
+  slow.test("finds the longest packet of a path, and falls back when long packets vanish", () => {
     const pair = new Pair({
       seed: 11,
       mtuMax: 8_900,

@@ -4,6 +4,7 @@ import { FrameWriter, readFrames } from "../../../../../edge/network/link/udp/fr
 import { ParityReceiver, ParitySender } from "../../../../../edge/network/link/udp/parity.ts";
 import { type Piece, SendStream } from "../../../../../edge/network/link/udp/send_stream.ts";
 import { Random } from "../../../../fuzz/random.ts";
+import { slow } from "../../../../harness/slow.ts";
 import { deaf } from "../../../../wire/attacker.ts";
 import { Pair } from "./pair.ts";
 
@@ -120,12 +121,12 @@ describe("a link with redundancy", () => {
     expect(cost(asked(), 2, 100_000)).toBeGreaterThan(1.1);
   });
 
-  test("sends none for bulk lanes, and little for a lane that saturates the path", () => {
+  slow.test("sends none for bulk lanes, and little for a lane that saturates the path", () => {
     expect(cost(asked(), 3, 100_000)).toBeLessThan(1.05);
     expect(cost(asked(), 2, 10_000_000)).toBeLessThan(1.06);
   });
 
-  test.each([1, 2, 3])(
+  slow.test.each([1, 2, 3])(
     "delivers every byte over a path that loses, repeats and reorders, seed %d",
     (seed) => {
       const there = {

@@ -2,6 +2,7 @@
 import { describe, expect, test } from "bun:test";
 import { TailDrops } from "../../../../../edge/network/link/udp/bbr/tail_drops.ts";
 import { sample } from "../../../../harness/exhaustive.ts";
+import { slow } from "../../../../harness/slow.ts";
 import { Prng } from "../../../../sim/prng.ts";
 import { Bottleneck, type Sender, type Usage } from "../../../../wire/bottleneck.ts";
 import { makeBusy } from "../../../../wire/busy.ts";
@@ -50,7 +51,7 @@ const crowds: readonly (readonly [string, number, number, Kind, Partial<Conditio
   ["a buffer of 8 packets, 60 ms", 6, 2, "reno", { delayMs: 30, queue: 8 }],
 ];
 
-test.each(sample(2, crowds))(
+slow.test.each(sample(2, crowds))(
   "at %s, %d links and %d %s flows each get a third of what TCP gets among its own kind",
   (_, links, flows, kind, conditions) => {
     const mixed = usage(conditions, [...times(links, "link"), ...times(flows, kind)]);
@@ -62,13 +63,13 @@ test.each(sample(2, crowds))(
   60_000,
 );
 
-test("a link alone fills a policer whose rate is below its smallest window, and loses little", () => {
+slow.test("a link alone fills a policer whose rate is below its smallest window, and loses little", () => {
   const { shares, dropped } = usage(policer(1, 25), ["link"]);
   expect(shares[0]).toBeGreaterThan(0.8);
   expect(dropped).toBeLessThan(0.05);
 }, 60_000);
 
-test("a link takes the capacity when a policer is removed", () => {
+slow.test("a link takes the capacity when a policer is removed", () => {
   const path = new Bottleneck(1, policer(60, 25));
   const links = start(path, ["link"]);
   path.run(6_000);
@@ -77,7 +78,7 @@ test("a link takes the capacity when a policer is removed", () => {
   expect(path.run(1_000, links).shares[0]).toBeGreaterThan(0.8);
 }, 60_000);
 
-test("a caller's writes keep completing at a policer that links and TCP flows saturate", () => {
+slow.test("a caller's writes keep completing at a policer that links and TCP flows saturate", () => {
   const path = new Bottleneck(1, policer(60, 25));
   start(path, [...times(6, "link"), ...times(2, "cubic")]);
   const caller = path.callers(4, 1_000);
@@ -86,7 +87,7 @@ test("a caller's writes keep completing at a policer that links and TCP flows sa
   expect(Math.min(...shares)).toBeGreaterThan(0);
 }, 60_000);
 
-test.each([[1.25, 2], [2.25, 3]])(
+slow.test.each([[1.25, 2], [2.25, 3]])(
   "at %d ms, a caller's writes keep completing beside %d TCP flows that fill a buffer of four packets",
   (rttMs, flows) => {
     const path = new Bottleneck(1, { delayMs: rttMs / 2, queue: 4 });
@@ -99,7 +100,7 @@ test.each([[1.25, 2], [2.25, 3]])(
   60_000,
 );
 
-test("a receiver whose pauses overflow its socket buffer is not taken for a policer", () => {
+slow.test("a receiver whose pauses overflow its socket buffer is not taken for a policer", () => {
   const path = new Bottleneck(2, { delayMs: 2, bytesPerMs: 12_500, queue: 1_000 });
   const two = path.link();
   for (const { host } of [two.a, two.b]) {

@@ -1,11 +1,12 @@
 /** Deno and `@deno/kv` against a node in this process. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { open } from "../../../../../mod.ts";
+import { slow } from "../../../../harness/slow.ts";
 import { inDeno, output } from "./kit.ts";
 
 const http = { host: "127.0.0.1", port: 0 };
 
-test("an unchanged program works with a scoped token: expiry, counters, and nothing outside its database", async () => {
+slow.test("an unchanged program works with a scoped token: expiry, counters, and nothing outside its database", async () => {
   await using node = await open({ http, token: "root-token-of-this-test" });
   const grants = [{ kind: "keys", prefix: "deno/app/", rights: ["read", "write"] }] as const;
   const { token } = await node.admin.createToken("app", { grants });
@@ -33,7 +34,7 @@ test("an unchanged program works with a scoped token: expiry, counters, and noth
   expect([counter.json(), counter.expiresAtMs]).toEqual([-15, undefined]);
 });
 
-test("@deno/kv on Node reads, lists, commits, sums and watches", async () => {
+slow.test("@deno/kv on Node reads, lists, commits, sums and watches", async () => {
   await using node = await open({ http });
   const printed = await output([
     "node",

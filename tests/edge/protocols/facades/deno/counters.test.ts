@@ -8,6 +8,7 @@ import { atomicWrite } from "../../../../../edge/protocols/facades/deno/write.ts
 import * as pb from "../../../../../edge/protocols/facades/protobuf.ts";
 import { type Carillon, open } from "../../../../../mod.ts";
 import { Cluster } from "../../../../harness/cluster.ts";
+import { slow } from "../../../../harness/slow.ts";
 import { onVirtualTime } from "../../../../harness/virtual_time.ts";
 import { packed } from "./kit.ts";
 
@@ -122,7 +123,7 @@ test("empty commits get increasing versionstamps, and write nothing", async () =
   expect((await node.kv.scan()).entries.length).toBe(1);
 });
 
-test("a far follower needs one round trip, while others set, sum and increment the key", async () => {
+slow.test("a far follower needs one round trip, while others set, sum and increment the key", async () => {
   const topology = parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }, { name: "n3" }] });
   await using cluster = await Cluster.start(withMeta(topology), {
     delayMs: (a, b) => a === b ? 0 : a === 3 || b === 3 ? farMs : 0.25,
@@ -150,7 +151,7 @@ test("a far follower needs one round trip, while others set, sum and increment t
   expect([await numberAt(near, "max"), await numberAt(near, "sum")]).toEqual([59n, 1_140n]);
 });
 
-test("writes from two regions to busy keys of both overlap, and none is lost", async () => {
+slow.test("writes from two regions to busy keys of both overlap, and none is lost", async () => {
   const groupOf = (name: string, from: string, to: string | null) => (
     { name: `g${name}`, acceptors: [name], learners: [name], keys: [{ from, to }] }
   );

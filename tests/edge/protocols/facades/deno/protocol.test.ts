@@ -15,6 +15,7 @@ import {
 import { atomicWrite } from "../../../../../edge/protocols/facades/deno/write.ts";
 import * as pb from "../../../../../edge/protocols/facades/protobuf.ts";
 import { type Carillon, open, type PurgingKv } from "../../../../../mod.ts";
+import { slow } from "../../../../harness/slow.ts";
 import { packed, sumOf, writeStatus } from "./kit.ts";
 import { Cluster } from "../../../../harness/cluster.ts";
 import { onVirtualTime } from "../../../../harness/virtual_time.ts";
@@ -117,7 +118,7 @@ test("unsupported and oversized calls get a status and plain text, and write not
   expect((await node.kv.count()).count).toBe(0);
 });
 
-test("damaged bodies succeed or get a 4xx, and stay within their database", async () => {
+slow.test("damaged bodies succeed or get a 4xx, and stay within their database", async () => {
   const notices: string[] = [];
   await using node = await open({ onNotice: (notice) => notices.push(notice) });
   const value = { data: Uint8Array.of(49), encoding: 3 };

@@ -6,6 +6,7 @@ import { waitingMax, WaitingRoom } from "../../../../../edge/protocols/facades/e
 import { globalPlatform } from "../../../../../edge/requests/platform.ts";
 import { decodeCounter } from "../../../../../services/machines/kv/etcd_layout.ts";
 import { Cluster } from "../../../../harness/cluster.ts";
+import { slow } from "../../../../harness/slow.ts";
 import { elapse, until } from "../../../../harness/until.ts";
 import { onVirtualTime } from "../../../../harness/virtual_time.ts";
 
@@ -35,7 +36,7 @@ async function post(cluster: Cluster, node: string, path: string, request: objec
   return await (await fetch(`${cluster.node(node).etcdUrl}/v3/${path}`, options)).json();
 }
 
-test("no write and no expiry takes its revision ahead of a parked transaction", async () => {
+slow.test("no write and no expiry takes its revision ahead of a parked transaction", async () => {
   await using cluster = await start(200);
   const { kv } = cluster.node("n1");
   const { revision: first } = (await post(cluster, "n1", "kv/range", { key })).header;
@@ -64,7 +65,7 @@ test("no write and no expiry takes its revision ahead of a parked transaction", 
   expect(revisions.length).toBeGreaterThan(45);
 });
 
-test("a burst beyond the node's room waits, also at a node without the replica, and leaves room for others", async () => {
+slow.test("a burst beyond the node's room waits, also at a node without the replica, and leaves room for others", async () => {
   await using cluster = await start();
   const count = defaultAdmissionLimits.requestsMax + 100;
   const puts = Array.from(

@@ -1,12 +1,13 @@
 /** The probes of a drained node's etcd port. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { parseTopology } from "../../../../../core/topology.ts";
 import { withMeta } from "../../../../../edge/cluster/document/document.ts";
 import { HealthRequest, HealthResponse } from "../../../../../edge/protocols/facades/etcd/messages.ts";
 import { Cluster } from "../../../../harness/cluster.ts";
+import { slow } from "../../../../harness/slow.ts";
 import { Client } from "./kit.ts";
 
-test("a drained node is live and serves, but fails every other probe until it is undrained", async () => {
+slow.test("a drained node is live and serves, but fails every other probe until it is undrained", async () => {
   // The gRPC client needs a real socket.
   await using cluster = await Cluster.start(
     withMeta(parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }] })),

@@ -1,8 +1,9 @@
 /** The entries of leases and compaction: who reaches them, and what invalid ones do. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { hopHeader } from "../../../../../edge/protocols/http/guard.ts";
 import { atomicKeyBytesMax } from "../../../../../edge/protocols/facades/etcd/leases.ts";
 import { open } from "../../../../../mod.ts";
+import { slow } from "../../../../harness/slow.ts";
 import { until } from "../../../../harness/until.ts";
 import { root, sender, statusOf, tokenFor } from "../../../security/credentials/callers.ts";
 import { anyPort, bytes, Client, openWithEtcd } from "./kit.ts";
@@ -10,7 +11,7 @@ import { anyPort, bytes, Client, openWithEtcd } from "./kit.ts";
 const documented = ["keys etcd/keys/app/*=write", "keys etcd/leases/*=write", "keys etcd/compacted=write"];
 const record = "etcd/leases/granted/0000000000000007";
 
-test("grants on leases and compaction hold on the etcd port, and on no route of the HTTP port", async () => {
+slow.test("grants on leases and compaction hold on the etcd port, and on no route of the HTTP port", async () => {
   await using node = await openWithEtcd({ token: root, http: anyPort });
   const token = await tokenFor(node, "app", documented);
   using etcd = new Client(node.etcdUrl, { token });
@@ -51,7 +52,7 @@ test("grants on leases and compaction hold on the etcd port, and on no route of 
   expect(await statusOf(owner("DELETE /v1/kv/etcd/compacted"))).toBe(204);
 });
 
-test("a lease with another client's key is not revoked, not even in steps, and the key is not named", async () => {
+slow.test("a lease with another client's key is not revoked, not even in steps, and the key is not named", async () => {
   await using node = await openWithEtcd({ token: root });
   using admin = new Client(node.etcdUrl, { token: root });
   using app = new Client(node.etcdUrl, { token: await tokenFor(node, "app", documented) });
@@ -68,7 +69,7 @@ test("a lease with another client's key is not revoked, not even in steps, and t
   expect([await app.list("app/"), await admin.list("other")]).toEqual([[], ["other=2"]]);
 });
 
-test("invalid entries are reported once, and stop neither expiry nor calls", async () => {
+slow.test("invalid entries are reported once, and stop neither expiry nor calls", async () => {
   const notices: string[] = [];
   await using node = await openWithEtcd({ onNotice: (text) => notices.push(text) });
   using etcd = new Client(node.etcdUrl);

@@ -3,6 +3,7 @@ import { afterAll, expect, test } from "bun:test";
 import * as m from "../../../../../edge/protocols/facades/etcd/messages.ts";
 import { timestampOf } from "../../../../../edge/protocols/facades/etcd/layout.ts";
 import { atomicKeysMax } from "../../../../../edge/protocols/facades/etcd/leases.ts";
+import { slow } from "../../../../harness/slow.ts";
 import { until } from "../../../../harness/until.ts";
 import { bytes, Client, eventsOf, openWithEtcd, shown, span, text } from "./kit.ts";
 
@@ -168,7 +169,7 @@ test("revisions of another history, and compacted ones, are refused with one tha
   expect(await resumeAt(second)).toBe(0);
 });
 
-test("a revocation deletes the keys that still have the lease, at one revision", async () => {
+slow.test("a revocation deletes the keys that still have the lease, at one revision", async () => {
   const [lease, other] = [await etcd.grant(600), await etcd.grant(600)];
   await etcd.fill("l/", 1_200, lease);
   await etcd.put("l/0", "kept");
@@ -191,7 +192,7 @@ test("a revocation deletes the keys that still have the lease, at one revision",
   await expect(etcd.call("Lease/LeaseRevoke", { ID: other })).rejects.toThrow("lease not found");
 });
 
-test("a lease with more keys than one command can delete leaves nothing behind", async () => {
+slow.test("a lease with more keys than one command can delete leaves nothing behind", async () => {
   const lease = await etcd.grant(600);
   await etcd.fill("many/", atomicKeysMax + 10, lease);
   // On a busy machine the steps outlast the call, and the node's expiry completes them.
@@ -206,7 +207,7 @@ test("a lease with more keys than one command can delete leaves nothing behind",
   expect((await node.kv.count({ prefix: "etcd/leases/attached/" })).count).toBe(0);
 });
 
-test("a lease expires unless it is renewed, and never early", async () => {
+slow.test("a lease expires unless it is renewed, and never early", async () => {
   const renewed = await etcd.grant(3);
   const grantedAt = performance.now();
   await etcd.put("e/renewed", "", { lease: renewed });

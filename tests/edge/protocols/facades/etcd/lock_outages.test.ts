@@ -2,6 +2,7 @@
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../../../core/topology.ts";
 import { Cluster } from "../../../../harness/cluster.ts";
+import { slow } from "../../../../harness/slow.ts";
 import { until } from "../../../../harness/until.ts";
 import { onVirtualTime } from "../../../../harness/virtual_time.ts";
 
@@ -55,7 +56,7 @@ async function get(cluster: Cluster, node: string, path: string): Promise<string
   return `${response.status} ${await response.text()}`;
 }
 
-test("waiters keep their order through the loss of a quorum, also at a node without a replica", async () => {
+slow.test("waiters keep their order through the loss of a quorum, also at a node without a replica", async () => {
   await using cluster = await start();
   const second = lock(cluster, "n4", 2);
   await contending(cluster, 2);
@@ -92,7 +93,7 @@ test("a waiter whose node stops keeps its place, and one whose lease has ended g
   });
 });
 
-test("the late withdrawal of a cancelled call does not take the lock from its retry", async () => {
+slow.test("the late withdrawal of a cancelled call does not take the lock from its retry", async () => {
   await using cluster = await start();
   const cancelled = lock(cluster, "n4", 2);
   await contending(cluster, 2);
@@ -109,7 +110,7 @@ test("the late withdrawal of a cancelled call does not take the lock from its re
   await contending(cluster, 1);
 });
 
-test("nor does it take the lock from an earlier call with the same lease", async () => {
+slow.test("nor does it take the lock from an earlier call with the same lease", async () => {
   await using cluster = await start();
   const earlier = lock(cluster, "n1", 2);
   await contending(cluster, 2);
@@ -151,7 +152,7 @@ test("waiters take no request slot", async () => {
   ]);
 });
 
-test("without a quorum, nodes are live but not ready, and the probes take etcd's options", async () => {
+slow.test("without a quorum, nodes are live but not ready, and the probes take etcd's options", async () => {
   await using cluster = await start();
   const all = (node: string, ...paths: string[]) =>
     Promise.all(paths.map((path) => get(cluster, node, path)));

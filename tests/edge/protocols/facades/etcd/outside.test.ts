@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { counterKey, encodeCounter, revisionGap } from "../../../../../services/machines/kv/etcd_layout.ts";
 import { KvMachine } from "../../../../../services/machines/kv/machine.ts";
 import { keyClaim } from "../../../../../services/machines/parking/claims.ts";
+import { slow } from "../../../../harness/slow.ts";
 import { root, tokenFor } from "../../../security/credentials/callers.ts";
 import { anyPort, Client, eventsOf, openWithEtcd, span } from "./kit.ts";
 
@@ -12,7 +13,7 @@ function counterAt(revision: number, writtenAt = 0): Uint8Array {
   return encodeCounter({ revision, writtenAt, first: 1, origin: 1, beganAt: 0 });
 }
 
-test.each([["before", false], ["after", true]])(
+slow.test.each([["before", false], ["after", true]])(
   "no value that is written to the counter %s the first call stops the counting",
   async (_, hasCounted) => {
     for (const revision of [2 ** 50 - 1, Number.MAX_SAFE_INTEGER]) {
@@ -67,7 +68,7 @@ test("a counter that arrives in a parked step leaves the claims of other parked 
   expect([30, 50].map((major) => revisions.claims(at(major), claims).length)).toEqual([1, 2]);
 });
 
-test("HTTP shows a value with a revision like any other, and sums continue", async () => {
+slow.test("HTTP shows a value with a revision like any other, and sums continue", async () => {
   await using node = await openWithEtcd({ http: anyPort });
   using etcd = new Client(node.etcdUrl);
   await etcd.put("began", "");

@@ -8,6 +8,7 @@ import type * as m from "../../../../../edge/protocols/facades/etcd/messages.ts"
 import type { LocalCarillon } from "../../../../../mod.ts";
 import { counterKey, revisionGap } from "../../../../../services/machines/kv/etcd_layout.ts";
 import { runProgram } from "../../../../harness/program.ts";
+import { slow } from "../../../../harness/slow.ts";
 import { until } from "../../../../harness/until.ts";
 import { anyPort, bytes, Client, openWithEtcd, span, type Stream, text } from "./kit.ts";
 import { Scratch } from "./programs.ts";
@@ -46,7 +47,7 @@ async function commandsAt(node: LocalCarillon, act: () => Promise<unknown>): Pro
   return order.split("etcd-put").length - 1;
 }
 
-test("every command that changes keys takes the next revision, through whichever API, and nothing else does", async () => {
+slow.test("every command that changes keys takes the next revision, through whichever API, and nothing else does", async () => {
   await using node = await openWithEtcd();
   using etcd = new Client(node.etcdUrl);
   const watch = etcd.watch().send({ create_request: span("k") });
@@ -84,7 +85,7 @@ test("a write of the counter from outside skips revisions, and compacts the earl
   await expect(etcd.list("k", { revision: 3 })).rejects.toThrow("compacted");
 });
 
-test("each revision can be read, however unevenly the writes were spread", async () => {
+slow.test("each revision can be read, however unevenly the writes were spread", async () => {
   await using node = await openWithEtcd();
   using etcd = new Client(node.etcdUrl);
   await revisionAt(etcd);
@@ -95,7 +96,7 @@ test("each revision can be read, however unevenly the writes were spread", async
   for (let at = 2; at <= revision; at++) expect(await etcd.list("k", { revision: at })).toEqual([`k=${at}`]);
 });
 
-test("concurrent writes of one key take one command each, also with compares that stay true", async () => {
+slow.test("concurrent writes of one key take one command each, also with compares that stay true", async () => {
   await using node = await openWithEtcd({ http: anyPort });
   using etcd = new Client(node.etcdUrl);
   const [key, lease] = [bytes("hot"), await etcd.grant(600)];
@@ -129,7 +130,7 @@ test("of many compare-and-sets with the same revision, one succeeds", async () =
   expect(results.filter(({ succeeded }) => succeeded).length).toBe(1);
 });
 
-test("a revocation is atomic while its keys are being written, and after many others have had the lease", async () => {
+slow.test("a revocation is atomic while its keys are being written, and after many others have had the lease", async () => {
   await using node = await openWithEtcd();
   using etcd = new Client(node.etcdUrl);
   const lease = await etcd.grant(600);
@@ -152,7 +153,7 @@ test("a revocation is atomic while its keys are being written, and after many ot
   expect((await node.kv.count({ prefix: "etcd/leases/attached/" })).count).toBe(0);
 });
 
-test("counting continues after a checkpoint and a restart, and after moves there and back", async () => {
+slow.test("counting continues after a checkpoint and a restart, and after moves there and back", async () => {
   using scratch = new Scratch();
   const options = {
     data: scratch.file("data"),
@@ -188,7 +189,7 @@ test("counting continues after a checkpoint and a restart, and after moves there
   expect(await eventsIn(watch, 2)).toEqual(["k@5", "k@6"]);
 });
 
-test.each([["has not", false], ["has", true]])(
+slow.test.each([["has not", false], ["has", true]])(
   "a restore leaves the revisions of the lost cluster behind, if the new one %s counted yet",
   async (_, hasCounted) => {
     using scratch = new Scratch();

@@ -1,13 +1,14 @@
 /** A call without a deadline whose request takes longer than the default timeout. */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { runtime } from "#runtime";
 import { openNode } from "../../../../../edge/node/open.ts";
 import { frame } from "../../../../../edge/protocols/facades/etcd/grpc.ts";
 import { PutRequest, PutResponse } from "../../../../../edge/protocols/facades/etcd/messages.ts";
+import { slow } from "../../../../harness/slow.ts";
 import { elapse } from "../../../../harness/until.ts";
 import { anyPort, bytes, Client } from "./kit.ts";
 
-test("it succeeds while its bytes keep arriving, and one that has stalled ends", async () => {
+slow.test("it succeeds while its bytes keep arriving, and one that has stalled ends", async () => {
   await using node = await openNode({ etcd: anyPort }, runtime, { serviceLimits: { timeoutMs: 2_000 } });
   using client = new Client(node.etcdUrl), other = new Client(node.etcdUrl);
   const [slow, stalled] = [client, other].map((one) => one.open("KV/Put", [PutRequest, PutResponse]));

@@ -2,6 +2,7 @@
 import { expect, spyOn, test } from "bun:test";
 import type * as m from "../../../../../edge/protocols/facades/etcd/messages.ts";
 import { EventReader } from "../../../../../edge/protocols/facades/etcd/watch_reader.ts";
+import { slow } from "../../../../harness/slow.ts";
 import { until } from "../../../../harness/until.ts";
 import { grants, root, tokenFor } from "../../../security/credentials/callers.ts";
 import { bytes, Client, eventsOf, openWithEtcd, span, type Stream } from "./kit.ts";
@@ -37,7 +38,7 @@ async function readersDuring(act: () => Promise<unknown>): Promise<number> {
   }
 }
 
-test("one read of an event and its previous value serves more watchers than the node admits requests", async () => {
+slow.test("one read of an event and its previous value serves more watchers than the node admits requests", async () => {
   await using node = await openWithEtcd();
   using etcd = new Client(node.etcdUrl);
   await etcd.put("config", "1");
@@ -59,7 +60,7 @@ test("one read of an event and its previous value serves more watchers than the 
   }
 });
 
-test("watches that start in the past while keys are written have no gap or repeat, and join the feed", async () => {
+slow.test("watches that start in the past while keys are written have no gap or repeat, and join the feed", async () => {
   await using node = await openWithEtcd();
   using etcd = new Client(node.etcdUrl);
   const keys = ["a", "b/1", "b/2", "c"];
@@ -92,7 +93,7 @@ test("watches that start in the past while keys are written have no gap or repea
   }
 });
 
-test("a client that does not read delays no other, and later gets every event before any progress", async () => {
+slow.test("a client that does not read delays no other, and later gets every event before any progress", async () => {
   await using node = await openWithEtcd();
   using etcd = new Client(node.etcdUrl), sleeper = new Client(node.etcdUrl);
   const fast = etcd.watch().send({ create_request: span("k") }), slow = sleeper.watch();
@@ -113,7 +114,7 @@ test("a client that does not read delays no other, and later gets every event be
   expect(slow.received.at(-1)!.watch_id).toBe(-1n);
 });
 
-test("a client that falls out of the history loses only the watches that had events", async () => {
+slow.test("a client that falls out of the history loses only the watches that had events", async () => {
   await using node = await openWithEtcd({ store: { historyMb: 1 } });
   using etcd = new Client(node.etcdUrl), sleeper = new Client(node.etcdUrl);
   const slow = sleeper.watch().send({ create_request: span("busy") }).send({ create_request: span("quiet") });

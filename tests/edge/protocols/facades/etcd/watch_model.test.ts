@@ -2,7 +2,7 @@
  * Random etcd watches on virtual time, compared with a model. Their clients stall, cancel and ask for progress, while keys
  * are written and a replica restarts. n4 has no replica.
  */
-import { expect, test } from "bun:test";
+import { expect } from "bun:test";
 import { parseTopology } from "../../../../../core/topology.ts";
 import { Deframer, frame } from "../../../../../edge/protocols/facades/etcd/grpc.ts";
 import * as m from "../../../../../edge/protocols/facades/etcd/messages.ts";
@@ -11,6 +11,7 @@ import type { Exchange } from "../../../../../edge/runtime/serve_rpc.ts";
 import { Random } from "../../../../fuzz/random.ts";
 import { Cluster } from "../../../../harness/cluster.ts";
 import { sample } from "../../../../harness/exhaustive.ts";
+import { slow } from "../../../../harness/slow.ts";
 import { until } from "../../../../harness/until.ts";
 import { bytes, text } from "./kit.ts";
 
@@ -114,7 +115,7 @@ function check({ received, asked, progress, hasEnded }: Stream, history: readonl
   expect([hasEnded, [...open.values()].flatMap(({ due }) => due)]).toEqual([false, []]);
 }
 
-test.each(sample(1, [1, 2, 3, 4, 5, 6, 7, 8]))(
+slow.test.each(sample(1, [1, 2, 3, 4, 5, 6, 7, 8]))(
   "watches have no gap or repeat, and progress is exact (seed %d)",
   async (seed) => {
     const random = new Random(seed), replicas = ["n1", "n2", "n3"];

@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { parseTopology } from "../../../../../core/topology.ts";
 import { progressMs } from "../../../../../edge/protocols/facades/etcd/watch.ts";
 import { Cluster } from "../../../../harness/cluster.ts";
+import { slow } from "../../../../harness/slow.ts";
 import { until } from "../../../../harness/until.ts";
 
 interface Result {
@@ -70,7 +71,7 @@ class Watch {
   }
 }
 
-test("open watches, and those that are being created, wait through an outage", async () => {
+slow.test("open watches, and those that are being created, wait through an outage", async () => {
   await using cluster = await start();
   const start_revision = await put(cluster, "n1", "k", "1");
   const request = { create_request: { key: btoa("k"), start_revision, prev_kv: true } };
@@ -105,7 +106,7 @@ test("at a node without the replica, a watch continues while each replica fails 
   expect(watch.events).toEqual(["0>1", "1>2", "2>3"]);
 });
 
-test.each(["n1", "n4"])(
+slow.test.each(["n1", "n4"])(
   "at %s, quiet watches are told of progress, but not without a quorum",
   async (node) => {
     await using cluster = await start();
