@@ -195,8 +195,7 @@ export const excuses = {
   },
   "async-dead-letter": {
     covers: "With `async`, a job may have several dead letters, or one besides its effect.",
-    page: "building/queues.md",
-    sentence: "With `async` durability, such dead-lettering is at-least-once instead of atomic.",
+    finding: "async-dead-letter-repeats",
   },
   "struck-workload": {
     covers:
@@ -289,8 +288,7 @@ export const excuses = {
   },
   "evicted-idempotency-keys": {
     covers: "A client does not retry once its idempotency key may have been evicted.",
-    page: "reference/limits.md",
-    sentence: "a retry is applied again",
+    finding: "transact-applies-twice",
   },
   "erasure-without-majority": {
     covers: "Disks are not searched for erased values while most replicas of a group stay broken.",
@@ -329,7 +327,7 @@ export const excuses = {
   "not-voting-yet": {
     covers:
       "No node fails for good while another, which is new or has lost data, needs all acceptors to gain its vote.",
-    ...oneLoss,
+    finding: "new-group-lacks-a-voter",
   },
   "departure-during-loss": {
     covers: "No node leaves in a plan whose nodes lose data, since the two together can cost a quorum.",
@@ -364,8 +362,7 @@ export const excuses = {
   "ordered-placement": {
     covers:
       "One host may get a quorum in the version in which an operator changes the members or a policy, or gives up a group.",
-    page: "design/placement.md",
-    sentence: "and prefers in this order: 1. a host that the group does not use yet;",
+    finding: "change-ignores-unknown-hosts",
   },
   "long-erase": {
     covers: "A timeout of `erase` after it has been recorded. It must still end after healing.",
@@ -402,8 +399,7 @@ export const excuses = {
   "unannounced-zone": {
     covers:
       "A region of two zones keeps its shape if a voter has died before it announced its zone, and the other two voters are in one zone each.",
-    page: "design/placement.md",
-    sentence: "It counts as a zone of its own, so beside two other zones its votes stay.",
+    finding: "unannounced-zone-blocks-repair",
   },
   "catalog-in-lost-region": {
     covers:
@@ -432,8 +428,7 @@ export const excuses = {
   "uncounted-idempotency-keys": {
     covers:
       "Workloads that use idempotency keys without counting them do not run with a small limit of those.",
-    page: "reference/limits.md",
-    sentence: "a retry is applied again",
+    finding: "transact-applies-twice",
   },
 } as const satisfies Record<string, Excuse>;
 

@@ -107,217 +107,334 @@ const seeds: readonly Finding[] = [{
 }];
 
 /** Calls, storage, recoveries and changes of the cluster. */
-// deno-fmt-ignore
 const cluster: readonly Finding[] = [{
   name: "transact-applies-twice",
-  summary: "The response to a commit is lost, and the group gets 100 000 other writes with idempotency keys before the client resends it. `transact` then applies its writes twice, and reports success. An evicted record counts as a first attempt.",
+  summary:
+    "The response to a commit is lost, and the group gets 100 000 other writes with idempotency keys before the client resends it. `transact` then applies its writes twice, and reports success. An evicted record counts as a first attempt. A leap of the clocks ages the records too.",
   harm: "wrong data",
   evidence: { kind: "test", file: "tests/library/transact_eviction.test.ts" },
 }, {
   name: "deno-stores-reset-upload",
-  summary: "A busy node on Deno can store part of a cancelled HTTP/2 upload that has no length. The wait for the reset counts turns of the event loop. Reproduced in 2 of 15 uploads, beside 600 cancelled watches.",
+  summary:
+    "A busy node on Deno can store part of a cancelled HTTP/2 upload that has no length. The wait for the reset counts turns of the event loop. Reproduced in 2 of 15 uploads, beside 600 cancelled watches.",
   harm: "wrong data",
   evidence: { kind: "code", file: "edge/runtime/late_resets.ts", quote: "const turnsMin = 64;" },
 }, {
   name: "file-edit-hides-keys",
-  summary: "If an edit of the configuration file assigns existing keys to another group, they read as absent. A create-if-absent succeeds, and `recover --repair` keeps the newer value.",
+  summary:
+    "If an edit of the configuration file assigns existing keys to another group, they read as absent. A create-if-absent succeeds, and `recover --repair` keeps the newer value.",
   harm: "lost data",
   evidence: { kind: "test", file: "tests/edge/node/edited_ranges.test.ts" },
 }, {
   name: "erasure-forgets-dropped-member",
-  summary: "An erasure reports `complete` while a member that an edit of the file has dropped still has the values. Only runtime changes record former roles. Reproduced.",
+  summary:
+    "An erasure reports `complete` while a member that an edit of the file has dropped still has the values. Only runtime changes record former roles. Reproduced.",
   harm: "wrong answer",
-  evidence: { kind: "code", file: "edge/cluster/document/former_roles.ts", quote: "export function mayStore(" },
+  evidence: {
+    kind: "code",
+    file: "edge/cluster/document/former_roles.ts",
+    quote: "export function mayStore(",
+  },
 }, {
   name: "recovery-splits-transaction",
-  summary: "One group of an acknowledged transaction is recovered from a lagging copy, while the disk of another stalls. Two intact groups then disagree about the transaction, and the check finds nothing. A group that has decided, but not logged that, still votes yes, and a vote counts as current after a second.",
+  summary:
+    "One group of an acknowledged transaction is recovered from a lagging copy, while the disk of another stalls. Two intact groups then disagree about the transaction, and the check finds nothing. A group that has decided, but not logged that, still votes yes, and a vote counts as current after a second.",
   harm: "wrong data",
   evidence: { kind: "test", file: "tests/edge/cluster/open_findings.long.test.ts" },
 }, {
   name: "recovery-returns-deleted-keys",
-  summary: "If the survivor of a recovery has missed the commit of a move, or runs an earlier release, moved keys that are deleted during the recovery return. The hand-over is not repeated then. The test imitates the missed commit.",
+  summary:
+    "If the survivor of a recovery has missed the commit of a move, or runs an earlier release, moved keys that are deleted during the recovery return. The hand-over is not repeated then. The test imitates the missed commit.",
   harm: "wrong data",
   evidence: { kind: "test", file: "tests/edge/cluster/open_findings.long.test.ts" },
 }, {
   name: "recovery-hides-skipped-hand-over",
-  summary: "`recover` neither reports a hand-over of logs that it has skipped, nor checks that a logged one took effect. Found by reading.",
+  summary:
+    "`recover` neither reports a hand-over of logs that it has skipped, nor checks that a logged one took effect. Found by reading.",
   harm: "usability",
-  evidence: { kind: "code", file: "edge/cluster/recovery/hand_overs.ts", quote: "if (error instanceof CarillonError) return [];" },
+  evidence: {
+    kind: "code",
+    file: "edge/cluster/recovery/hand_overs.ts",
+    quote: "if (error instanceof CarillonError) return [];",
+  },
 }, {
   name: "old-mover-trusts-repeated-hand-over",
-  summary: "If a node of 0.3.0 drives a move whose source is recovered, a watch of the moved keys can miss entries. That node takes the repeated hand-over for the original. Found by reading.",
+  summary:
+    "If a node of 0.3.0 drives a move whose source is recovered, a watch of the moved keys can miss entries. That node takes the repeated hand-over for the original. Found by reading.",
   harm: "wrong answer",
-  evidence: { kind: "code", file: "edge/cluster/recovery/hand_overs.ts", quote: "It names no source, so watches cannot follow it" },
+  evidence: {
+    kind: "code",
+    file: "edge/cluster/recovery/hand_overs.ts",
+    quote: "It names no source, so watches cannot follow it",
+  },
 }, {
   name: "erasure-trusts-later-purges",
-  summary: "With `async`, a purge that a power failure has undone can be reported as `complete` after 256 later purges. Found by reading.",
+  summary:
+    "With `async`, a purge that a power failure has undone can be reported as `complete` after 256 later purges. Found by reading.",
   harm: "wrong answer",
-  evidence: { kind: "code", file: "edge/storage/checkpoints/erasure_report.ts", quote: "purges.length === purgesMax" },
+  evidence: {
+    kind: "code",
+    file: "edge/storage/checkpoints/erasure_report.ts",
+    quote: "purges.length === purgesMax",
+  },
 }, {
   name: "contested-recovery-repeats-erase",
-  summary: "A contested recovery of the configuration group can repeat a finished `erase`, which deletes what the prefix has got since. Found by reading.",
+  summary:
+    "A contested recovery of the configuration group can repeat a finished `erase`, which deletes what the prefix has got since. Found by reading.",
   harm: "lost data",
-  evidence: { kind: "code", file: "edge/cluster/erase/runner.ts", quote: "stored.job.forcedEpoch < await this.forcedEpoch(" },
+  evidence: {
+    kind: "code",
+    file: "edge/cluster/erase/runner.ts",
+    quote: "stored.job.forcedEpoch < await this.forcedEpoch(",
+  },
 }, {
   name: "async-snapshot-trims-unsynced",
-  summary: "With `async`, a state machine trims its logs before its snapshot is synced. A power failure can then lose old commands. Found by reading.",
+  summary:
+    "With `async`, a state machine trims its logs before its snapshot is synced. A power failure can then lose old commands. Found by reading.",
   harm: "lost data",
-  evidence: { kind: "code", file: "edge/state_machine/snapshotter.ts", quote: "snapshots.trim(manifest.first" },
+  evidence: {
+    kind: "code",
+    file: "edge/state_machine/snapshotter.ts",
+    quote: "snapshots.trim(manifest.first",
+  },
 }, {
   name: "async-restore-misses-sync",
-  summary: "With `async`, an acceptor that has missed the closing of a group acknowledges restored data without a sync. After a power failure, the restore can succeed without that data. Found by reading.",
+  summary:
+    "With `async`, an acceptor that has missed the closing of a group acknowledges restored data without a sync. After a power failure, the restore can succeed without that data. Found by reading.",
   harm: "lost data",
   evidence: { kind: "code", file: "core/persistence.ts", quote: "const isRestoring =" },
 }, {
   name: "async-barrier-skips-sync",
-  summary: "With `async`, a change of the cluster skips the sync of an empty group that is electing a coordinator. A power failure can then undo commands that the change relies on. Found by reading.",
+  summary:
+    "With `async`, a change of the cluster skips the sync of an empty group that is electing a coordinator. A power failure can then undo commands that the change relies on. Found by reading.",
   harm: "lost data",
-  evidence: { kind: "code", file: "services/call/barrier.ts", quote: "return !isEmpty || orderer.coordinatorOf(group) !== 0;" },
+  evidence: {
+    kind: "code",
+    file: "services/call/barrier.ts",
+    quote: "return !isEmpty || orderer.coordinatorOf(group) !== 0;",
+  },
 }, {
   name: "async-dead-letter-repeats",
-  summary: "With `async` or spanned groups, a job whose dead-letter log is in another group can have both its effect and a dead letter.",
+  summary:
+    "With `async` or spanned groups, a job whose dead-letter log is in another group can have both its effect and a dead letter.",
   harm: "wrong data",
   evidence: { kind: "code", file: "services/queue/settle.ts", quote: "const isAtomic = canTransact &&" },
 }, {
   name: "async-voters-without-replica",
-  summary: "With `async`, a group whose quorum has no replica can stop serving after a power failure. Probably all checkpoints have entries that the quorum has lost.",
+  summary:
+    "With `async`, a group whose quorum has no replica can stop serving after a power failure. Probably all checkpoints have entries that the quorum has lost.",
   harm: "lasting",
   evidence: { kind: "test", file: "tests/edge/cluster/open_findings.long.test.ts" },
 }, {
   name: "stream-precedes-history-check",
-  summary: "After `async` has lost writes, a stream that resumes from a lost position at a lagging replica can emit events before it gets `compacted`. If it reconnects meanwhile, it is not told of the loss. Found by reading.",
+  summary:
+    "After `async` has lost writes, a stream that resumes from a lost position at a lagging replica can emit events before it gets `compacted`. If it reconnects meanwhile, it is not told of the loss. Found by reading.",
   harm: "wrong answer",
-  evidence: { kind: "code", file: "services/call/history_check.ts", quote: "cancel = replica.confirm(replica.groups, () => check(replica));" },
+  evidence: {
+    kind: "code",
+    file: "services/call/history_check.ts",
+    quote: "cancel = replica.confirm(replica.groups, () => check(replica));",
+  },
 }, {
   name: "watch-reports-stale-renewal",
-  summary: "A watch with `renewals` may report one outdated expiry time during a state transfer. Found by reading.",
+  summary:
+    "A watch with `renewals` may report one outdated expiry time during a state transfer. Found by reading.",
   harm: "wrong answer",
   evidence: { kind: "code", file: "services/kv/renewed.ts", quote: "const step = this.#round?.next();" },
 }, {
   name: "closing-group-acknowledges-multicast",
-  summary: "A node that returns during the removal of a group, and wins two elections, can still acknowledge a multicast to that group. Found by reading.",
+  summary:
+    "A node that returns during the removal of a group, and wins two elections, can still acknowledge a multicast to that group. Found by reading.",
   harm: "lost data",
-  evidence: { kind: "code", file: "edge/cluster/controllers/group_remover.ts", quote: "function mayOrderMessages(" },
+  evidence: {
+    kind: "code",
+    file: "edge/cluster/controllers/group_remover.ts",
+    quote: "function mayOrderMessages(",
+  },
 }, {
   name: "retried-place-places-again",
-  summary: "If the first response to `place` is lost, and the move ends before the retry, the prefix is placed again. That can undo a later placement. Found by reading.",
+  summary:
+    "If the first response to `place` is lost, and the move ends before the retry, the prefix is placed again. That can undo a later placement. Found by reading.",
   harm: "wrong data",
-  evidence: { kind: "code", file: "edge/client/placement.ts", quote: "const namesJob = knowsJobs && job !== undefined;" },
+  evidence: {
+    kind: "code",
+    file: "edge/client/placement.ts",
+    quote: "const namesJob = knowsJobs && job !== undefined;",
+  },
 }, {
   name: "stalled-watchers-kill-node",
-  summary: "Watchers that stop reading can take a node beyond its memory limit. With 300 of them, 25 to 40 puts of 900 kB get a node of 256 MiB killed. Each stream may hold one item beyond the limit. Reproduced.",
+  summary:
+    "Watchers that stop reading can take a node beyond its memory limit. With 300 of them, 25 to 40 puts of 900 kB get a node of 256 MiB killed. Each stream may hold one item beyond the limit. Reproduced.",
   harm: "lasting",
   evidence: { kind: "code", file: "edge/protocols/http/streams/readers.ts", quote: "room(bytes: number)" },
 }, {
   name: "range-deletion-spreads-outage",
-  summary: "A range deletion in the first second of another region's outage can queue behind an undecided transaction. Its whole range is then blocked until the outage ends. `refuseBlocked` refuses it only later.",
+  summary:
+    "A range deletion in the first second of another region's outage can queue behind an undecided transaction. Its whole range is then blocked until the outage ends. `refuseBlocked` refuses it only later.",
   harm: "lasting",
   evidence: { kind: "test", file: "tests/edge/cluster/open_findings.long.test.ts" },
 }, {
   name: "wide-transactions-starve",
-  summary: "A node with a third of a core, and 64 callers that retried multi-group transactions of many keys, committed none for minutes. Seen once, and not traced: the place is where they are admitted. Its link kept changing drivers.",
+  summary:
+    "A node with a third of a core, and 64 callers that retried multi-group transactions of many keys, committed none for minutes. Seen once, and not traced: the place is where they are admitted. Its link kept changing drivers.",
   harm: "lasting",
   evidence: { kind: "code", file: "services/call/order.ts", quote: "context.keySpace.reserveParked(" },
 }, {
   name: "hold-refuses-transact",
-  summary: "During a held upgrade, `transact` gets `too-large` once idempotency records take an eighth of the memory budget, however much is free. The error first advises finishing the upgrade, which cannot be undone.",
+  summary:
+    "During a held upgrade, `transact` gets `too-large` once idempotency records take an eighth of the memory budget, however much is free. The error first advises finishing the upgrade, which cannot be undone.",
   harm: "broken program",
   evidence: { kind: "test", file: "tests/upgrade/sustained_programs.long.test.ts" },
 }, {
   name: "embedded-burst-overloaded",
-  summary: "An embedded burst of multi-group transactions of many keys gets `overloaded`, where 0.3.0 committed all.",
+  summary:
+    "An embedded burst of multi-group transactions of many keys gets `overloaded`, where 0.3.0 committed all.",
   harm: "broken program",
   evidence: { kind: "test", file: "tests/upgrade/sustained_programs.long.test.ts" },
 }, {
   name: "free-space-uses-bsize",
-  summary: "On Docker Desktop's bind mounts, a node reports 256 times its free space, so its guards against a full disk act too late. Blocks are counted in `frsize`, not `bsize`. Found by reading.",
+  summary:
+    "On Docker Desktop's bind mounts, a node reports 256 times its free space, so its guards against a full disk act too late. Blocks are counted in `frsize`, not `bsize`. Found by reading.",
   harm: "wrong answer",
   evidence: { kind: "code", file: "edge/runtime/disk.ts", quote: "found.bavail * found.bsize" },
 }, {
   name: "second-cluster-raises-no-alert",
-  summary: "If empty nodes have begun a new cluster, it can fail to raise an alert when a survivor of the old one appears. Not traced: `OtherCluster` is meant for this.",
+  summary:
+    "If empty nodes have begun a new cluster, it can fail to raise an alert when a survivor of the old one appears. Not traced: `OtherCluster` is meant for this.",
   harm: "usability",
   evidence: { kind: "code", file: "edge/network/link/cluster_gate.ts", quote: "export class ClusterGate" },
 }, {
   name: "change-ignores-unknown-hosts",
-  summary: "A drain or a change of policy before all nodes have announced their hosts can give one host a quorum. An unknown host counts as a separate one. Seen in seeds, which `ordered-placement` excuses.",
+  summary:
+    "A drain or a change of policy before all nodes have announced their hosts can give one host a quorum. An unknown host counts as a separate one. Seen in seeds, which `ordered-placement` excuses.",
   harm: "lasting",
   evidence: { kind: "code", file: "edge/cluster/document/domains.ts", quote: "host = name }: Node" },
 }, {
   name: "unannounced-zone-blocks-repair",
-  summary: "In a region of two zones, a voter that dies before it has announced its zone is not replaced. Seen in seeds, which `unannounced-zone` excuses.",
+  summary:
+    "In a region of two zones, a voter that dies before it has announced its zone is not replaced. Seen in seeds, which `unannounced-zone` excuses.",
   harm: "lasting",
-  evidence: { kind: "code", file: "edge/cluster/document/domains.ts", quote: "the host is alone in its zone" },
+  evidence: {
+    kind: "code",
+    file: "edge/cluster/document/domains.ts",
+    quote: "the host is alone in its zone",
+  },
 }, {
   name: "new-group-lacks-a-voter",
-  summary: "A group that is added while an acceptor is down can lack a quorum even after that one returns, if a second dies before it has rejoined. Its incarnation was unknown. Seen in seeds, which `not-voting-yet` excuses.",
+  summary:
+    "A group that is added while an acceptor is down can lack a quorum even after that one returns, if a second dies before it has rejoined. Its incarnation was unknown. Seen in seeds, which `not-voting-yet` excuses.",
   harm: "lasting",
-  evidence: { kind: "code", file: "edge/cluster/changes/new_groups.ts", quote: "lastKnown(incarnations, node)" },
+  evidence: {
+    kind: "code",
+    file: "edge/cluster/changes/new_groups.ts",
+    quote: "lastKnown(incarnations, node)",
+  },
 }, {
   name: "unvoted-outcome-awaits-replica",
-  summary: "An undecided transaction of 0.1.1 blocks its group while the nodes with all its groups are down, even if a former replica knows the outcome. Found by reading.",
+  summary:
+    "An undecided transaction of 0.1.1 blocks its group while the nodes with all its groups are down, even if a former replica knows the outcome. Found by reading.",
   harm: "lasting",
-  evidence: { kind: "code", file: "services/replica/unvoted/outcome_queries.ts", quote: "return able.length > 0 ? able : others;" },
+  evidence: {
+    kind: "code",
+    file: "services/replica/unvoted/outcome_queries.ts",
+    quote: "return able.length > 0 ? able : others;",
+  },
 }, {
   name: "diverged-node-blocks-ring",
-  summary: "A diverged node can be cleared before it has rolled back, and blocks a `ring` group until it does. Found by reading.",
+  summary:
+    "A diverged node can be cleared before it has rolled back, and blocks a `ring` group until it does. Found by reading.",
   harm: "transient",
   evidence: { kind: "code", file: "core/group/history.ts", quote: "isSame ? this.#divergent.delete(from)" },
 }, {
   name: "diverged-catalog-serves-reads",
-  summary: "Until it rolls back, a diverged replica of the configuration group serves weak reads of the catalog of logs from its lost history. Found by reading.",
+  summary:
+    "Until it rolls back, a diverged replica of the configuration group serves weak reads of the catalog of logs from its lost history. Found by reading.",
   harm: "wrong answer",
-  evidence: { kind: "code", file: "services/call/ready.ts", quote: "home !== metaId && orderer.isUnreliable(home)" },
+  evidence: {
+    kind: "code",
+    file: "services/call/ready.ts",
+    quote: "home !== metaId && orderer.isUnreliable(home)",
+  },
 }, {
   name: "rollback-event-starts-late",
-  summary: "If the log was trimmed, the `gave-up` event names too late a start, and so too few lost writes. Found by reading.",
+  summary:
+    "If the log was trimmed, the `gave-up` event names too late a start, and so too few lost writes. Found by reading.",
   harm: "wrong answer",
-  evidence: { kind: "code", file: "core/group/history.ts", quote: "log.summary(first - 1) ?? log.indexedSummary(first)" },
+  evidence: {
+    kind: "code",
+    file: "core/group/history.ts",
+    quote: "log.summary(first - 1) ?? log.indexedSummary(first)",
+  },
 }, {
   name: "rollback-drops-good-checkpoint",
-  summary: "A diverged node that crashes during its rollback may discard a correct checkpoint at startup, and has to fetch it again. Found by reading.",
+  summary:
+    "A diverged node that crashes during its rollback may discard a correct checkpoint at startup, and has to fetch it again. Found by reading.",
   harm: "transient",
-  evidence: { kind: "code", file: "edge/storage/checkpoints/restorer.ts", quote: "own && !this.#started && tracked.members.length > 1" },
+  evidence: {
+    kind: "code",
+    file: "edge/storage/checkpoints/restorer.ts",
+    quote: "own && !this.#started && tracked.members.length > 1",
+  },
 }, {
   name: "dead-node-stays-sick",
-  summary: "A node that died while sick lengthens the wait for the group's next repair, and counts as overload if it is drained. Symptoms lapse only in the repairer, not in `MemberHealth`. Found by reading.",
+  summary:
+    "A node that died while sick lengthens the wait for the group's next repair, and counts as overload if it is drained. Symptoms lapse only in the repairer, not in `MemberHealth`. Found by reading.",
   harm: "transient",
-  evidence: { kind: "code", file: "edge/cluster/controllers/repairer.ts", quote: "A node that dies while sick never loses them" },
+  evidence: {
+    kind: "code",
+    file: "edge/cluster/controllers/repairer.ts",
+    quote: "A node that dies while sick never loses them",
+  },
 }, {
   name: "read-restarts-after-transfer",
-  summary: "After any state transfer, a poll of a log repeats its quorum check and its timeout. A session read without a generation can then get `compacted`, if a recovery has lost its position. Found by reading.",
+  summary:
+    "After any state transfer, a poll of a log repeats its quorum check and its timeout. A session read without a generation can then get `compacted`, if a recovery has lost its position. Found by reading.",
   harm: "transient",
   evidence: { kind: "code", file: "services/log.ts", quote: "if (isRestored()) return await readAgain();" },
 }, {
   name: "restart-leaves-clock-ahead",
-  summary: "A quick restart leaves clocks up to 1 s ahead, so a transaction of two regions can take that long. Reproduced.",
+  summary:
+    "A quick restart leaves clocks up to 1 s ahead, so a transaction of two regions can take that long. Reproduced.",
   harm: "transient",
   evidence: { kind: "code", file: "core/ceiling.ts", quote: "A crash advances the clock to its ceiling" },
 }, {
   name: "stalling-node-excuses-dead-peer",
-  summary: "A node that stalls repeatedly keeps excusing a dead peer, so calls time out instead of failing fast. Found by reading.",
+  summary:
+    "A node that stalls repeatedly keeps excusing a dead peer, so calls time out instead of failing fast. Found by reading.",
   harm: "transient",
   evidence: { kind: "code", file: "core/peers.ts", quote: "Math.max(peer.lastSeenAt, peer.excusedAt)" },
 }, {
   name: "create-compares-moved-retention",
-  summary: "If a log has just moved, `create` compares its retention with the former group's, and can fail with `exists-differently`. Found by reading.",
+  summary:
+    "If a log has just moved, `create` compares its retention with the former group's, and can fail with `exists-differently`. Found by reading.",
   harm: "transient",
-  evidence: { kind: "code", file: "services/log/retain.ts", quote: "const existing = retentionOf(context, log);" },
+  evidence: {
+    kind: "code",
+    file: "services/log/retain.ts",
+    quote: "const existing = retentionOf(context, log);",
+  },
 }, {
   name: "borrowed-position-is-forgotten",
-  summary: "The valid position of a command that one group has missed is forgotten after 4 096 others. A reader that resumes there gets `compacted`. Found by reading.",
+  summary:
+    "The valid position of a command that one group has missed is forgotten after 4 096 others. A reader that resumes there gets `compacted`. Found by reading.",
   harm: "usability",
   evidence: { kind: "code", file: "services/replica/borrowed.ts", quote: "const positionsMax = 4_096;" },
 }, {
   name: "clearing-moved-log-stalls",
-  summary: "The source clears a moved log in one step, which blocks the event loop for a time that grows with the log.",
+  summary:
+    "The source clears a moved log in one step, which blocks the event loop for a time that grows with the log.",
   harm: "transient",
   evidence: { kind: "code", file: "services/machines/log/moves.ts", quote: "this.#leave(batch, 1);" },
 }, {
   name: "slow-read-fails-on-node",
-  summary: "On Node, a complete response of 64 KiB or more can fail if it is read slowly and the server closes the connection. The client should not pause on the last byte. Reproduced.",
+  summary:
+    "On Node, a complete response of 64 KiB or more can fail if it is read slowly and the server closes the connection. The client should not pause on the last byte. Reproduced.",
   harm: "transient",
-  evidence: { kind: "code", file: "edge/requests/dispatched.ts", quote: "Returns false to pause the connection" },
+  evidence: {
+    kind: "code",
+    file: "edge/requests/dispatched.ts",
+    quote: "Returns false to pause the connection",
+  },
 }, {
   name: "socket-error-shows-code",
   summary: "On Node, the error for a closed connection shows `UND_ERR_SOCKET` instead of words.",
@@ -325,22 +442,26 @@ const cluster: readonly Finding[] = [{
   evidence: { kind: "code", file: "edge/requests/failure.ts", quote: "const code = (reason as Error" },
 }, {
   name: "erasure-refuses-long-timeout",
-  summary: "The client's `erasure(id, { timeoutMs: 120_000 })` is refused for a `node-timeout` that the caller never named.",
+  summary:
+    "The client's `erasure(id, { timeoutMs: 120_000 })` is refused for a `node-timeout` that the caller never named.",
   harm: "usability",
   evidence: { kind: "code", file: "edge/client/erasure.ts", quote: '"node-timeout"' },
 }, {
   name: "recover-misleads",
-  summary: "If the status request after a give-up fails, the error does not say that the give-up was applied. `recover` also prints `--lose` for a group that never began. A refused retry of `finishRecovery` can say that nothing was changed, although the first call applied. Found by reading.",
+  summary:
+    "If the status request after a give-up fails, the error does not say that the give-up was applied. `recover` also prints `--lose` for a group that never began. A refused retry of `finishRecovery` can say that nothing was changed, although the first call applied. Found by reading.",
   harm: "usability",
   evidence: { kind: "code", file: "edge/cli/cluster/recover.ts", quote: "async function checkGivenUp(" },
 }, {
   name: "restore-refuses-staging-clone",
-  summary: "A restore refuses a staging clone that has production's cluster and node names, since it takes that for a loss.",
+  summary:
+    "A restore refuses a staging clone that has production's cluster and node names, since it takes that for a loss.",
   harm: "usability",
   evidence: { kind: "code", file: "edge/cli/backup/restore.ts", quote: "hasIdentityOf(target, head);" },
 }, {
   name: "partial-backup-shows-empty-log",
-  summary: "A partial backup shows a log of a missing group as empty instead of missing, if it is deleted and created in another group meanwhile. Found by reading.",
+  summary:
+    "A partial backup shows a log of a missing group as empty instead of missing, if it is deleted and created in another group meanwhile. Found by reading.",
   harm: "wrong answer",
   evidence: { kind: "code", file: "services/backup/logs.ts", quote: "!byGroup.has(known.group);" },
 }, {
@@ -350,12 +471,14 @@ const cluster: readonly Finding[] = [{
   evidence: { kind: "code", file: "edge/client/token.ts", quote: "if (token === refused) throw error;" },
 }, {
   name: "revert-omits-warning",
-  summary: "`kv revert` omits its warning that the range was empty if the read for that fails. Found by reading.",
+  summary:
+    "`kv revert` omits its warning that the range was empty if the read for that fails. Found by reading.",
   harm: "usability",
   evidence: { kind: "code", file: "edge/cli/data/revert.ts", quote: "found.catch(() => true)" },
 }, {
   name: "native-marker-fails-silently",
-  summary: "A new standalone node that cannot write `commands/native` counts as upgraded, so its etcd revisions begin at a timestamp. Found by reading.",
+  summary:
+    "A new standalone node that cannot write `commands/native` counts as upgraded, so its etcd revisions begin at a timestamp. Found by reading.",
   harm: "usability",
   evidence: { kind: "code", file: "services/call/upgraded.ts", quote: "this.#noteNative({}).catch(" },
 }, {
@@ -365,106 +488,217 @@ const cluster: readonly Finding[] = [{
   evidence: { kind: "code", file: "edge/protocols/http/params.ts", quote: 'text === "" || text === "1"' },
 }, {
   name: "reused-segment-needs-space",
-  summary: "On a full copy-on-write file system, a write to a recycled journal segment can end the process instead of waiting for space. Found by reading.",
+  summary:
+    "On a full copy-on-write file system, a write to a recycled journal segment can end the process instead of waiting for space. Found by reading.",
   harm: "lasting",
-  evidence: { kind: "code", file: "edge/storage/journal/space.ts", quote: "reuse(this.#options.disk, spare, file, bytes)" },
+  evidence: {
+    kind: "code",
+    file: "edge/storage/journal/space.ts",
+    quote: "reuse(this.#options.disk, spare, file, bytes)",
+  },
 }, {
   name: "region-case-is-unchecked",
   summary: "`config check` passes a node's region `FRA` beside `[regions.fra]`.",
   harm: "usability",
   evidence: { kind: "code", file: "edge/cluster/regions/input.ts", quote: "export function parseCluster(" },
+}, {
+  name: "restart-shows-old-configuration",
+  summary:
+    "A node that is killed before it has saved a change of the cluster can be ready, and show the previous version in `/v1/config`, until it learns the change again. Seen in an earlier release, and unconfirmed since. The response still comes from the local copy.",
+  harm: "transient",
+  evidence: { kind: "code", file: "edge/admin/local.ts", quote: "resolve(control().config())" },
+}, {
+  name: "star-leaves-slow-replica-behind",
+  summary:
+    "In a `star` group that is saturated with entries of 32 KB, a slow replica can stay behind for as long as the load lasts. Seen in a benchmark of an earlier release, and unconfirmed since. Not traced: the place is where the shape is chosen.",
+  harm: "lasting",
+  evidence: { kind: "code", file: "core/topology.ts", quote: 'group.shape ?? "star"' },
+}, {
+  name: "etcd-port-aborts-deno",
+  summary:
+    "On Deno, an etcd client that sends GOAWAY with open streams may abort the node's process. Deno's `node:http2` has that defect. Unconfirmed on this port: 400 connections did not reproduce it.",
+  harm: "lasting",
+  evidence: { kind: "code", file: "edge/runtime/serve_rpc.ts", quote: 'server.http2.on("session"' },
+}, {
+  name: "restore-from-file-omits-warning",
+  summary:
+    "A restore from a file that was saved after a give-up does not warn that the file lacks the group's earlier data. Only stored backups are compared with their predecessors. Found by reading.",
+  harm: "usability",
+  evidence: {
+    kind: "code",
+    file: "edge/backups/stored/choice.ts",
+    quote: "was given up before this backup.",
+  },
+}, {
+  name: "election-delays-repair",
+  summary:
+    "A new coordinator counts a dead member's silence from zero, so each election postpones the repair. Found by reading.",
+  harm: "transient",
+  evidence: {
+    kind: "code",
+    file: "edge/cluster/controllers/repairer.ts",
+    quote: "for as long as this node has coordinated it",
+  },
+}, {
+  name: "get-many-overloads-small-node",
+  summary:
+    "With `backOff: false`, a node of 256 MiB refuses a `getMany` of 1 000 keys. Seen in an earlier release, and unconfirmed since. All gets still start at once.",
+  harm: "usability",
+  evidence: { kind: "code", file: "services/kv/get_many.ts", quote: "Promise.all(Array.from(keys, get))" },
+}, {
+  name: "outage-diagnostics-mislead",
+  summary:
+    "A client's timeout can name only the last attempt's duration, and the node that it called instead of the lost group. Beside a peer whose release is too old, `doctor` also suggests `recover`. `regions set --survive region` once logged false advice to restore a data directory. Seen in earlier releases, and unconfirmed since.",
+  harm: "usability",
+  evidence: { kind: "code", file: "edge/client/attempts.ts", quote: '"timeout" ? this.#reported' },
+}, {
+  name: "invite-times-out-after-join",
+  summary:
+    "`nodes invite` timed out just after a second node had joined. Seen once in an earlier release, not traced, and unconfirmed since.",
+  harm: "transient",
+  evidence: { kind: "code", file: "edge/cli/cluster/invite.ts", quote: "export function invite(" },
+}, {
+  name: "gateway-omits-content-length",
+  summary: "A gateway on Bun sends no `Content-Length`. Seen in an earlier release, and unconfirmed since.",
+  harm: "usability",
+  evidence: { kind: "code", file: "edge/client/passing.ts", quote: "const response = await pass(" },
+}, {
+  name: "left-group-keeps-records",
+  summary:
+    "After a restart, a node keeps the journal records of a group that it has left in memory and on disk. It cannot tell them from those of a group that it has yet to learn of. It trims the log when it leaves, so whether more than a few remain is unconfirmed.",
+  harm: "usability",
+  evidence: { kind: "code", file: "core/hosting.ts", quote: "else this.orphans.add(record);" },
 }];
 
 /** Queues, workers and schedules. */
-// deno-fmt-ignore
 const jobs: readonly Finding[] = [{
   name: "take-reads-other-history",
-  summary: "A take that reads from disk while its replica rolls back can hand out a job that the other history has finished.",
+  summary:
+    "A take that reads from disk while its replica rolls back can hand out a job that the other history has finished.",
   harm: "wrong answer",
   evidence: { kind: "test", file: "tests/services/queue/take_rollback.test.ts" },
 }, {
   name: "forget-reruns-finished-jobs",
-  summary: "After `queue forget`, a worker that still runs creates the consumer again. Finished jobs then have a second effect, even with `tx.done`. Reproduced.",
+  summary:
+    "After `queue forget`, a worker that still runs creates the consumer again. Finished jobs then have a second effect, even with `tx.done`. Reproduced.",
   harm: "wrong data",
-  evidence: { kind: "code", file: "services/machines/queue/take.ts", quote: "new Consumer(logs.extent(log).first)" },
+  evidence: {
+    kind: "code",
+    file: "services/machines/queue/take.ts",
+    quote: "new Consumer(logs.extent(log).first)",
+  },
 }, {
   name: "offset-key-drops-jobs",
-  summary: "The guide advises a job's offset as an idempotency key. Offsets repeat after a restore and across queues, so a receiver drops new jobs. `job.id` changes with each attempt. Reproduced.",
+  summary:
+    "The guide advises a job's offset as an idempotency key. Offsets repeat after a restore and across queues, so a receiver drops new jobs. `job.id` changes with each attempt. Reproduced.",
   harm: "lost data",
-  evidence: { kind: "code", file: "docs/building/queues.md", quote: "the record's offset as an idempotency key" },
+  evidence: {
+    kind: "code",
+    file: "docs/building/queues.md",
+    quote: "the record's offset as an idempotency key",
+  },
 }, {
   name: "restore-reruns-finished-jobs",
-  summary: "If a program creates a deleted queue again before it is restored with `--existing keep`, finished jobs run again. The restore reports success. Reproduced.",
+  summary:
+    "If a program creates a deleted queue again before it is restored with `--existing keep`, finished jobs run again. The restore reports success. Reproduced.",
   harm: "wrong data",
-  evidence: { kind: "code", file: "edge/backups/restore/restore_log.ts", quote: "const isPlaced = kept === null;" },
+  evidence: {
+    kind: "code",
+    file: "edge/backups/restore/restore_log.ts",
+    quote: "const isPlaced = kept === null;",
+  },
 }, {
   name: "restore-changes-due-times",
-  summary: "After a restore, a job's `dueAt` counts as a delay, which a leap of the clock extends. A new consumer can inherit the retry delay of another.",
+  summary:
+    "After a restore, a job's `dueAt` counts as a delay, which a leap of the clock extends. A new consumer can inherit the retry delay of another.",
   harm: "wrong data",
   evidence: { kind: "code", file: "services/queue/backup.ts", quote: "delayOf(due, times)" },
 }, {
   name: "export-omits-kept-jobs",
   summary: "An export with `log read` omits the waiting jobs that retention has passed.",
   harm: "lost data",
-  evidence: { kind: "code", file: "docs/operating/backup.md", quote: "carillon log read audit --ndjson" },
+  evidence: { kind: "test", file: "tests/upgrade/sustained_programs.long.test.ts" },
 }, {
   name: "old-backup-save-fails",
-  summary: "`backup save` of 0.3.0 saves nothing at upgraded nodes once retention has passed a delayed job, and says that the node stopped.",
+  summary:
+    "`backup save` of 0.3.0 saves nothing at upgraded nodes once retention has passed a delayed job, and says that the node stopped.",
   harm: "broken program",
   evidence: { kind: "test", file: "tests/upgrade/sustained_programs.long.test.ts" },
 }, {
   name: "poison-takes-healthy-jobs",
-  summary: "A job that kills its process also makes dead letters of long jobs and of other queues' jobs in that process. Reproduced.",
+  summary:
+    "A job that kills its process also makes dead letters of long jobs and of other queues' jobs in that process. Reproduced.",
   harm: "lasting",
   evidence: { kind: "code", file: "services/machines/queue/take.ts", quote: "function isSuspect(" },
 }, {
   name: "hung-job-is-unseen",
-  summary: "If a handler never returns, its lease is renewed for ever and retention stops. `doctor` reports nothing. Reproduced.",
+  summary:
+    "If a handler never returns, its lease is renewed for ever and retention stops. `doctor` reports nothing. Reproduced.",
   harm: "lasting",
   evidence: { kind: "code", file: "services/queue/worker.ts", quote: "void this.#renew(attempt, now)" },
 }, {
   name: "replaced-job-is-retried",
-  summary: "A job that is replaced while it runs, and then fails, is retried after its replacement. So the old value wins. Reproduced.",
+  summary:
+    "A job that is replaced while it runs, and then fails, is retried after its replacement. So the old value wins. Reproduced.",
   harm: "wrong data",
-  evidence: { kind: "code", file: "docs/building/queues.md", quote: "A running job is not affected, and is retried if it fails" },
+  evidence: {
+    kind: "code",
+    file: "docs/building/queues.md",
+    quote: "A running job is not affected, and is retried if it fails",
+  },
 }, {
   name: "set-back-repeats-slot",
   summary: "After all clocks are set back by over a day, a slot of a schedule that ran early can run again.",
   harm: "wrong data",
-  evidence: { kind: "code", file: "services/queue/schedule/scheduler.ts", quote: "If the clocks were set back by more than this" },
+  evidence: {
+    kind: "code",
+    file: "services/queue/schedule/scheduler.ts",
+    quote: "If the clocks were set back by more than this",
+  },
 }, {
   name: "new-retention-stops-start",
-  summary: "The guide calls `create` safe at every start, but a release that adds a retention to it gets `exists-differently`.",
+  summary:
+    "The guide calls `create` safe at every start, but a release that adds a retention to it gets `exists-differently`.",
   harm: "usability",
   evidence: { kind: "code", file: "docs/building/queues.md", quote: "are safe to call at every start" },
 }, {
   name: "waiting-jobs-are-invisible",
-  summary: "With jobs waiting behind the retention, the console says that the log has no records. No call shows one job, or all schedules.",
+  summary:
+    "With jobs waiting behind the retention, the console says that the log has no records. No call shows one job, or all schedules.",
   harm: "usability",
   evidence: { kind: "code", file: "edge/console/data/tail.tsx", quote: "This log has no records yet." },
 }, {
   name: "failed-worker-exits-with-0",
-  summary: "The guide's worker only warns, and exits with 0, if its token expires or its log does not exist yet.",
+  summary:
+    "The guide's worker only warns, and exits with 0, if its token expires or its log does not exist yet.",
   harm: "usability",
-  evidence: { kind: "code", file: "services/queue/worker.ts", quote: "One queue that is deleted must not end a process" },
+  evidence: {
+    kind: "code",
+    file: "services/queue/worker.ts",
+    quote: "One queue that is deleted must not end a process",
+  },
 }, {
   name: "attempts-end-early",
-  summary: "A worker with the default `maxTries` dead-letters, unrun, a job that another would try 25 times. Refusals at a tenant's quota use up attempts. The guide's first example gives up after 9 s, and never reaches its `maxMs`.",
+  summary:
+    "A worker with the default `maxTries` dead-letters, unrun, a job that another would try 25 times. Refusals at a tenant's quota use up attempts. The guide's first example gives up after 9 s, and never reaches its `maxMs`.",
   harm: "usability",
   evidence: { kind: "code", file: "services/machines/queue/take.ts", quote: "open.tries >= triesMax" },
 }, {
   name: "dead-letters-say-little",
-  summary: "Dead letters have no stack. A thrown `Response` becomes `{}`, and an `AggregateError` only its name. The right `consume` may replay dead letters, but not read them.",
+  summary:
+    "Dead letters have no stack. A thrown `Response` becomes `{}`, and an `AggregateError` only its name. The right `consume` may replay dead letters, but not read them.",
   harm: "usability",
   evidence: { kind: "code", file: "services/queue/worker.ts", quote: "function reasonOf(" },
 }, {
   name: "worker-awaits-frozen-node",
-  summary: "A worker whose node froze took no job for 28 s, although its renewals had failed over after 16 s. Seen once, and not traced.",
+  summary:
+    "A worker whose node froze took no job for 28 s, although its renewals had failed over after 16 s. Seen once, and not traced.",
   harm: "transient",
   evidence: { kind: "code", file: "services/queue/worker.ts", quote: "next = await this.#jobs.next();" },
 }, {
   name: "job-arguments-surprise",
-  summary: "`delayMs: null` is refused as delayMs 0. The schedule `0 12 * * ? *`, which is daily at Amazon, runs hourly. A schedule's name cannot contain `:` or `/`.",
+  summary:
+    "`delayMs: null` is refused as delayMs 0. The schedule `0 12 * * ? *`, which is daily at Amazon, runs hourly. A schedule's name cannot contain `:` or `/`.",
   harm: "usability",
   evidence: { kind: "code", file: "services/queue/times.ts", quote: "export function parseDelay(" },
 }, {
@@ -475,65 +709,80 @@ const jobs: readonly Finding[] = [{
 }];
 
 /** State machines, the SQLite adapter and tenants. */
-// deno-fmt-ignore
 const applications: readonly Finding[] = [{
   name: "forgotten-version-rewrites-the-past",
-  summary: "A lone replica with changed code and an unchanged `rulesVersion` replays acknowledged commands with other effects, without an error. A rollback then overwrites the last correct SQLite file. Reproduced.",
+  summary:
+    "A lone replica with changed code and an unchanged `rulesVersion` replays acknowledged commands with other effects, without an error. A rollback then overwrites the last correct SQLite file. Reproduced.",
   harm: "wrong data",
   evidence: { kind: "code", file: "edge/state_machine/comparison.ts", quote: "It may be the only replica." },
 }, {
   name: "unchecked-replay-reaches-snapshot",
-  summary: "Changed code with an unchanged `rulesVersion` can get its state into a snapshot even beside a correct replica, if that one is busy, slow or stopping. `share` drops a comparison while a snapshot is being written. A replay under `earlierVersions` alone is unchecked too. Reproduced.",
+  summary:
+    "Changed code with an unchanged `rulesVersion` can get its state into a snapshot even beside a correct replica, if that one is busy, slow or stopping. `share` drops a comparison while a snapshot is being written. A replay under `earlierVersions` alone is unchecked too. Reproduced.",
   harm: "wrong data",
   evidence: { kind: "code", file: "edge/state_machine/comparison.ts", quote: "await snapshotter.share(" },
 }, {
   name: "snapshot-awaits-comparison",
-  summary: "`snapshot()` during a replay waits behind a blocked exchange, and on an idle partition whose note a rollback has lost.",
+  summary:
+    "`snapshot()` during a replay waits behind a blocked exchange, and on an idle partition whose note a rollback has lost.",
   harm: "transient",
   evidence: { kind: "code", file: "edge/state_machine/comparison.ts", quote: "isUnchecked(next: number)" },
 }, {
   name: "equal-calls-share-exchange",
-  summary: "Under the merge `rr`, calls of two credentials with the same idempotency key and command can share one exchange, if over 100 such calls lie between them.",
+  summary:
+    "Under the merge `rr`, calls of two credentials with the same idempotency key and command can share one exchange, if over 100 such calls lie between them.",
   harm: "wrong data",
   evidence: { kind: "code", file: "edge/state_machine/twins.ts", quote: "const rememberedMax = 100;" },
 }, {
   name: "serve-precedes-new-rules",
-  summary: "After `await serve()` of a new version with `earlierVersions`, the next calls can still get the old rules, although no old replica runs.",
+  summary:
+    "After `await serve()` of a new version with `earlierVersions`, the next calls can still get the old rules, although no old replica runs.",
   harm: "usability",
-  evidence: { kind: "code", file: "edge/state_machine/versions.ts", quote: "context.earlierVersions.includes(version)" },
+  evidence: {
+    kind: "code",
+    file: "edge/state_machine/versions.ts",
+    quote: "context.earlierVersions.includes(version)",
+  },
 }, {
   name: "mirror-update-fires-delete-triggers",
-  summary: "If an update trigger on a mirror's table uses `INSERT OR IGNORE`, the mirror deletes and inserts the row instead. Delete triggers then remove the program's own rows. Reproduced.",
+  summary:
+    "If an update trigger on a mirror's table uses `INSERT OR IGNORE`, the mirror deletes and inserts the row instead. Delete triggers then remove the program's own rows. Reproduced.",
   harm: "lost data",
   evidence: { kind: "code", file: "edge/sqlite/sink.ts", quote: "write(sql, table, deletingFirst(changes))" },
 }, {
   name: "failed-migration-empties-table",
-  summary: "On Bun 1.4.2, a SQLite migration continues after a failed statement, and can leave an empty table. Reproduced.",
+  summary:
+    "On Bun 1.4.2, a SQLite migration continues after a failed statement, and can leave an empty table. Reproduced.",
   harm: "lost data",
   evidence: { kind: "code", file: "edge/sqlite/store.ts", quote: "this.#sql.exec(migration)" },
 }, {
   name: "mirror-empty-after-new-table",
-  summary: "If a mirror's table is dropped and created again, `sync()` succeeds with all earlier keys missing. Reproduced.",
+  summary:
+    "If a mirror's table is dropped and created again, `sync()` succeeds with all earlier keys missing. Reproduced.",
   harm: "wrong answer",
   evidence: { kind: "code", file: "edge/sqlite/sink.ts", quote: "if (!sql.has(name)) save(null);" },
 }, {
   name: "mirror-stuck-on-deleted-value",
-  summary: "A value that a JSON index refuses, such as a lock, stops a mirror even after its key is gone. The error does not name the key. Reproduced.",
+  summary:
+    "A value that a JSON index refuses, such as a lock, stops a mirror even after its key is gone. The error does not name the key. Reproduced.",
   harm: "lasting",
   evidence: { kind: "code", file: "edge/sqlite/sink.ts", quote: "apply: (changes, cursor) =>" },
 }, {
   name: "snapshot-cannot-be-restored",
-  summary: "If a full-text table takes its columns from a content table whose name sorts after its own, snapshots are taken, and none can be restored. Reproduced.",
+  summary:
+    "If a full-text table takes its columns from a content table whose name sorts after its own, snapshots are taken, and none can be restored. Reproduced.",
   harm: "lost data",
   evidence: { kind: "code", file: "edge/sqlite/schema.ts", quote: "ORDER BY instr(" },
 }, {
   name: "guide-migration-stops-the-partition",
-  summary: "The SQLite guide's migration adds a column, which stops the guide's own state machine, also after a rollback. Reproduced.",
+  summary:
+    "The SQLite guide's migration adds a column, which stops the guide's own state machine, also after a rollback. Reproduced.",
   harm: "lasting",
   evidence: { kind: "code", file: "docs/building/sqlite.md", quote: "INSERT INTO votes VALUES (?, 1)" },
 }, {
   name: "sqlite-replicas-differ",
-  summary: "One command stores `42.0` with Node's SQLite driver, and `42` with Bun's. `lastInsertRowid` after an ignored insert differs after a crash, which stops the replica. Reproduced.",
+  summary:
+    "One command stores `42.0` with Node's SQLite driver, and `42` with Bun's. `lastInsertRowid` after an ignored insert differs after a crash, which stops the replica. Reproduced.",
   harm: "wrong data",
   evidence: { kind: "code", file: "edge/sqlite/connection.ts", quote: "this.db = db;" },
 }, {
@@ -545,20 +794,27 @@ const applications: readonly Finding[] = [{
   name: "edited-migration-is-skipped",
   summary: "After a rollback, an edited migration does not run, and nothing warns.",
   harm: "usability",
-  evidence: { kind: "code", file: "edge/sqlite/store.ts", quote: "const returned: unknown = typeof migration" },
+  evidence: {
+    kind: "code",
+    file: "edge/sqlite/store.ts",
+    quote: "const returned: unknown = typeof migration",
+  },
 }, {
   name: "leaked-tails-stop-all-workers",
-  summary: "A tenant that leaks tails or watches takes all of a node's streams. No worker there gets a job, or no client a new watch, and `doctor` names no credential. Reproduced.",
+  summary:
+    "A tenant that leaks tails or watches takes all of a node's streams. No worker there gets a job, or no client a new watch, and `doctor` names no credential. Reproduced.",
   harm: "lasting",
   evidence: { kind: "code", file: "edge/access/open_streams.ts", quote: "this.#streams < streamsMax" },
 }, {
   name: "leaked-etcd-leases-stop-all",
-  summary: "An etcd tenant that leaks leases fills the quota that all leases share. Everyone's leases and locks are refused, while its usage is 0. Reproduced.",
+  summary:
+    "An etcd tenant that leaks leases fills the quota that all leases share. Everyone's leases and locks are refused, while its usage is 0. Reproduced.",
   harm: "lasting",
   evidence: { kind: "code", file: "edge/protocols/facades/etcd/layout.ts", quote: "etcd/leases/granted/ID" },
 }, {
   name: "full-tenant-cannot-make-room",
-  summary: "Above its quota, a transaction that deletes 100 kB and appends 30 bytes is refused, with the advice to delete keys. A plain deletion passes.",
+  summary:
+    "Above its quota, a transaction that deletes 100 kB and appends 30 bytes is refused, with the advice to delete keys. A plain deletion passes.",
   harm: "usability",
   evidence: { kind: "code", file: "services/call/quotas/verdict.ts", quote: "if (room < 0) return" },
 }, {
@@ -568,19 +824,25 @@ const applications: readonly Finding[] = [{
   evidence: { kind: "code", file: "services/call/quotas/rules.ts", quote: "export function parsePattern(" },
 }, {
   name: "erase-ends-neighbours-history",
-  summary: "Erasing a tenant that is larger than the history, 64 MiB by default, evicts the history of its neighbours. Their current values stay. Reproduced.",
+  summary:
+    "Erasing a tenant that is larger than the history, 64 MiB by default, evicts the history of its neighbours. Their current values stay. Reproduced.",
   harm: "lost data",
   evidence: { kind: "code", file: "edge/cluster/erase/sweep.ts", quote: "async function deletePage(" },
 }, {
   name: "erased-tenant-stalls-its-partner",
-  summary: "If a tenant is erased during a call that it shares with another partition, that state machine stalls. The dry run shows nothing. Reproduced.",
+  summary:
+    "If a tenant is erased during a call that it shares with another partition, that state machine stalls. The dry run shows nothing. Reproduced.",
   harm: "lasting",
   evidence: { kind: "code", file: "edge/state_machine/exchange.ts", quote: 'also: ["not-found"]' },
 }, {
   name: "replica-recreates-erased-logs",
   summary: "A restarted replica of an erased tenant's state machine creates its logs again. Reproduced.",
   harm: "wrong data",
-  evidence: { kind: "code", file: "edge/state_machine/start.ts", quote: "log.create({ ...settings, signal })" },
+  evidence: {
+    kind: "code",
+    file: "edge/state_machine/start.ts",
+    quote: "log.create({ ...settings, signal })",
+  },
 }, {
   name: "erasure-becomes-incomplete",
   summary: "An erasure that was `complete` is reported as incomplete while a node is stopped. Reproduced.",
@@ -589,82 +851,103 @@ const applications: readonly Finding[] = [{
 }];
 
 /** Deployments, installers, hints and the manual. */
-// deno-fmt-ignore
 const operations: readonly Finding[] = [{
   name: "upgrade-forgets-namespace",
-  summary: "`deploy --force` drops edits of generated files, such as a namespace, volume sizes or mounts. Without the namespace, `rollout up` finds no pod, removes `cluster.id`, and starts an empty cluster with production's tokens. Reproduced.",
+  summary:
+    "`deploy --force` drops edits of generated files, such as a namespace, volume sizes or mounts. Without the namespace, `rollout up` finds no pod, removes `cluster.id`, and starts an empty cluster with production's tokens. Reproduced.",
   harm: "wrong answer",
   evidence: { kind: "code", file: "edge/cli/rollout.ts", quote: "await directory.setClusterId(undefined);" },
 }, {
   name: "fsgroup-locks-node-out",
-  summary: "When the kubelet applies `fsGroup` again, `node.key` gets the mode 0660, and the node refuses to start. Reproduced.",
+  summary:
+    "When the kubelet applies `fsGroup` again, `node.key` gets the mode 0660, and the node refuses to start. Reproduced.",
   harm: "lasting",
-  evidence: { kind: "code", file: "edge/cli/deploy/kubernetes.ts", quote: "fsGroupChangePolicy: OnRootMismatch" },
+  evidence: {
+    kind: "code",
+    file: "edge/cli/deploy/kubernetes.ts",
+    quote: "fsGroupChangePolicy: OnRootMismatch",
+  },
 }, {
   name: "drained-machine-cannot-be-evicted",
-  summary: "After `nodes drain` says that a machine with two pods may stop, the disruption budget lets Kubernetes evict neither. Drained pods are not ready. Reproduced.",
+  summary:
+    "After `nodes drain` says that a machine with two pods may stop, the disruption budget lets Kubernetes evict neither. Drained pods are not ready. Reproduced.",
   harm: "lasting",
   evidence: { kind: "code", file: "edge/cli/deploy/kubernetes.ts", quote: "maxUnavailable: 1" },
 }, {
   name: "added-pod-cannot-rejoin",
-  summary: "A pod that was added to a cluster keeps exiting after it loses its volume, and advises `nodes invite`. Reproduced.",
+  summary:
+    "A pod that was added to a cluster keeps exiting after it loses its volume, and advises `nodes invite`. Reproduced.",
   harm: "lasting",
   evidence: { kind: "code", file: "edge/node/join.ts", quote: "Print a new one there with" },
 }, {
   name: "health-check-leaves-zombies",
-  summary: "With TLS, the image's health check starts a second `carillon` every 10 s, and each timeout leaves a zombie process. Reproduced.",
+  summary:
+    "With TLS, the image's health check starts a second `carillon` every 10 s, and each timeout leaves a zombie process. Reproduced.",
   harm: "lasting",
   evidence: { kind: "code", file: "edge/cli/deploy/image.ts", quote: "plan.isTls ? readyOverTls : ready" },
 }, {
   name: "docker-run-fails",
-  summary: "`docker run IMAGE` exits with 2. With `dev`, a published port resets connections. The manual has no `docker run` line.",
+  summary:
+    "`docker run IMAGE` exits with 2. With `dev`, a published port resets connections. The manual has no `docker run` line.",
   harm: "usability",
   evidence: { kind: "code", file: "edge/cli/deploy/image.ts", quote: 'CMD ["start"]' },
 }, {
   name: "platforms-refuse-generated-files",
-  summary: "The fixed limit of open files stops a container whose engine cannot raise its own. Kubernetes refuses the edit that the manual advises to grow a volume. The pod that asks an image for its version states no resources.",
+  summary:
+    "The fixed limit of open files stops a container whose engine cannot raise its own. Kubernetes refuses the edit that the manual advises to grow a volume. The pod that asks an image for its version states no resources.",
   harm: "usability",
   evidence: { kind: "code", file: "edge/cli/deploy/compose.ts", quote: "nofile:" },
 }, {
   name: "rollout-diagnostics-mislead",
-  summary: "A rollout waits two minutes for a pod that Kubernetes cannot schedule, without that reason. It needs a newer kubectl than Debian 12's, and names no version. `doctor` prints three errors for a drained machine that is stopped as planned.",
+  summary:
+    "A rollout waits two minutes for a pod that Kubernetes cannot schedule, without that reason. It needs a newer kubectl than Debian 12's, and names no version. `doctor` prints three errors for a drained machine that is stopped as planned.",
   harm: "usability",
   evidence: { kind: "code", file: "edge/cli/rollout/survey.ts", quote: 'return "is not running";' },
 }, {
+  name: "added-region-ignores-keys",
+  summary:
+    "A rollout passes only a new region's first prefix to `regions add`. One with `prefixes = []` and `keys` may therefore get the default prefix instead of its ranges. Found by reading, and unconfirmed.",
+  harm: "usability",
+  evidence: { kind: "code", file: "edge/cli/rollout/up.ts", quote: "const [first] = region.prefixes ?? [];" },
+}, {
   name: "first-npm-publish-fails",
-  summary: "npm ends publishing by token in January 2027, and trusted publishing cannot create a package. The first tarball has to be published by hand. Found by reading.",
+  summary:
+    "npm ends publishing by token in January 2027, and trusted publishing cannot create a package. The first tarball has to be published by hand. Found by reading.",
   harm: "usability",
   evidence: { kind: "code", file: ".github/workflows/release.yml", quote: "secrets.NPM_TOKEN" },
 }, {
   name: "installers-miss-local-release",
-  summary: "Windows PowerShell 5.1 leaves `$PSScriptRoot` empty in a parameter's default, so the manual's `install.ps1` command fails. `install.sh` decodes a file URL only if curl is installed. Found by reading.",
+  summary:
+    "Windows PowerShell 5.1 leaves `$PSScriptRoot` empty in a parameter's default, so the manual's `install.ps1` command fails. `install.sh` decodes a file URL only if curl is installed. Found by reading.",
   harm: "usability",
   evidence: { kind: "code", file: "install.ps1", quote: "(Join-Path $PSScriptRoot" },
 }, {
   name: "requirements-are-incomplete",
-  summary: "undici 7.30 wants Node 20.18.1, and the package promises 20.15. The manual names no oldest Bun or macOS, and omits macOS's quarantine. Only the reference says that Deno needs `--node-modules-dir=manual` beside a checkout.",
+  summary:
+    "undici 7.30 wants Node 20.18.1, and the package promises 20.15. The manual names no oldest Bun or macOS, and omits macOS's quarantine. Only the reference says that Deno needs `--node-modules-dir=manual` beside a checkout.",
   harm: "usability",
   evidence: { kind: "code", file: "package.json", quote: '">=20.15"' },
 }, {
   name: "hints-mislead",
-  summary: "A demo that gives up advises `carillon status`, when nothing runs. These mistakes get no useful hint: `multicast send` to a topic, `multicast listen --from`, `dev --listen.http`, `queue add`, `?ttl=5` on a put, and an `op` field in a transaction.",
+  summary:
+    "A demo that gives up advises `carillon status`, when nothing runs. These mistakes get no useful hint: `multicast send` to a topic, `multicast listen --from`, `dev --listen.http`, `queue add`, `?ttl=5` on a put, and an `op` field in a transaction.",
   harm: "usability",
   evidence: { kind: "code", file: "edge/cli/failure.ts", quote: '"carillon doctor" : "carillon status"' },
 }, {
   name: "readme-overstates-availability",
-  summary: "The README omits that an undecided message to a lost region stops a healthy region's listeners and messages. Its fail-over of under a second omits one-way partitions over a WAN, which took 1.2 to 1.3 s.",
+  summary:
+    "The README omits that an undecided message to a lost region stops a healthy region's listeners and messages. Its fail-over of under a second omits one-way partitions over a WAN, which took 1.2 to 1.3 s.",
   harm: "usability",
   evidence: { kind: "code", file: "README.md", quote: "**Independent regions.**" },
-}, {
-  name: "upgrading-omits-exported-id",
-  summary: "Upgrading omits that a file from `config export` has `cluster.id` since 0.4.0, and no longer begins a cluster.",
-  harm: "usability",
-  evidence: { kind: "code", file: "docs/operating/upgrading.md", quote: "carillon config export" },
 }, {
   name: "cognito-recipe-misses-host",
   summary: "The recipe for Cognito refuses issuers on the host `issuer-cognito-idp`. Found by reading.",
   harm: "usability",
-  evidence: { kind: "code", file: "docs/building/identity-providers.md", quote: "carillon issuer create cognito" },
+  evidence: {
+    kind: "code",
+    file: "docs/building/identity-providers.md",
+    quote: "carillon issuer create cognito",
+  },
 }];
 
 export const findings: readonly Finding[] = [...seeds, ...cluster, ...jobs, ...applications, ...operations];
