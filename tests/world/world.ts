@@ -20,6 +20,7 @@ import { describeHang, owedChanges } from "./check/changes.ts";
 import { checkBackupMatches, checkCluster, checkNoFailedMoves, checkOneId } from "./check/cluster.ts";
 import { Acknowledged } from "./check/durable.ts";
 import { Errors } from "./check/errors.ts";
+import { Holds } from "./check/holds.ts";
 import { checkIndependence } from "./check/independence.ts";
 import { checkCleanedUp, checkLogsCleanedUp } from "./check/leftovers.ts";
 import { checkHostLoss, checkMaintenance } from "./check/maintenance.ts";
@@ -78,6 +79,7 @@ export class World {
   readonly coverage = new Coverage(this);
   readonly errors = new Errors(this);
   readonly retention = new Retention(this);
+  readonly holds: Holds = new Holds();
   readonly shardChanges = new ShardChanges(this);
   readonly steps: ShardSteps;
   readonly upgrade: Upgrade;
@@ -473,6 +475,7 @@ export class World {
     this.residency.started(node, topology);
     this.losses.started(incarnation.machine.id, node, topology);
     if (this.plan.sharding !== undefined) this.shardChanges.started(incarnation.machine.id, node, topology);
+    this.holds.started(incarnation.machine.id, node.checkpointing);
     this.coverage.started(node);
     if (has(this.plan, "stream-resets")) resetStreams(this, incarnation, node);
     const { unvoted } = this.plan;

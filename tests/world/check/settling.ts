@@ -61,7 +61,8 @@ async function shape(world: World): Promise<void> {
   }
 }
 
-function flawOf(world: World): string | null {
+/** How the region differs from the shape that it should reach, or null. */
+export function flawOf(world: World): string | null {
   const document = world.topology as ClusterDocument;
   const { shards, spares = 0, emptying, balance, pinned } = document.regions!.find(({ name }) =>
     name === shardedRegion
@@ -87,7 +88,8 @@ function flawOf(world: World): string | null {
   const zoneOf = (node: NodeId): string | undefined => members.find(({ id }) => id === node)?.zone;
   // For the cluster, a voter that died before it announced its zone may be all of the third zone.
   const mayBeThirdZone = ({ acceptors }: GroupSpec, node: NodeId): boolean =>
-    broken.has(node) && acceptors.includes(node) && zoneOf(node) === undefined &&
+    broken.has(node) && acceptors.includes(node) &&
+    members.some(({ id, zone }) => id === node && zone === undefined) &&
     new Set(acceptors.map(zoneOf)).size === 3 &&
     home.every(({ zone }) => zone !== undefined && acceptors.map(zoneOf).includes(zone)) &&
     excused("unannounced-zone");
@@ -113,9 +115,9 @@ function flawOf(world: World): string | null {
       broken.has(node) && !learners.includes(node) && !next.ready.includes(node) &&
       !members.some(({ id }) => id === node)
     ) && excused("role-of-broken-node");
-  const keepsAll = (group: GroupSpec, at: number): boolean =>
-    replicas[at]!.length === home.length && group.acceptors.some((node) => mayBeThirdZone(group, node)) ||
-    awaitsVoter(group) || awaitsNewcomer(group);
+  const awaitsZone = (group: GroupSpec): boolean =>
+    home.every(({ id }) => group.learners.includes(id)) &&
+    group.acceptors.some((node) => mayBeThirdZone(group, node));
   const unrepaired = groups.flatMap((group) =>
     [...group.acceptors, ...awaitsVoter(group) ? [] : group.learners].filter((node) => !mustStay(group, node))
   )
@@ -144,21 +146,24 @@ function flawOf(world: World): string | null {
     );
     if (!(hasSilentReplica && excused("fill-awaits-replica"))) return flaw("a shard has no keys");
   }
-  if (groups.some(keepsAll)) return null;
+  // This excuses the surplus replicas of that shard, and nothing else.
+  const keepsAll = groups.map((group) => awaitsZone(group) || awaitsVoter(group) || awaitsNewcomer(group));
   // Only a spare takes the copy of a voter that stays.
   const isSpareLeft = home.some(({ id }) => !replicas.flat().includes(id));
   const mayLack = (group: GroupSpec): boolean =>
     !isSpareLeft && group.acceptors.some((node) => mustStay(group, node));
   if (
     replicas.some(({ length }, at) =>
-      length !== Math.min(3, home.length) && !(length === 2 && mayLack(groups[at]!))
+      !keepsAll[at] && length !== Math.min(3, home.length) && !(length === 2 && mayLack(groups[at]!))
     )
   ) {
     return flaw("a shard lacks three replicas");
   }
   if (!fit(groups.length)) return null;
-  if (new Set(replicas.flat()).size < replicas.flat().length) return flaw("a node has two shards");
-  return groups.every((group) => decisiveHost(world.plan.sharding!.domains, group) === undefined)
+  const placed = replicas.filter((_, at) => !keepsAll[at]).flat();
+  if (new Set(placed).size < placed.length) return flaw("a node has two shards");
+  // A voter that has announced no zone has announced no host either.
+  return groups.every((group) => decisiveHost(domains, group) === undefined || awaitsZone(group))
     ? null
     : flaw("a shard depends on one host");
 }

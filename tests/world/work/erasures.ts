@@ -5,11 +5,17 @@
 import type { NodeId } from "../../../core/ids.ts";
 import { hasRole, type Topology } from "../../../core/topology.ts";
 import type { LocalNode } from "../../../edge/node/node.ts";
+import type { ErasureStatus } from "../../../services/api.ts";
+import { parseErasureId } from "../../../services/call/erasure_id.ts";
+import { areShards } from "../../../services/call/residency.ts";
+import { selects } from "../../../services/log/selection.ts";
 import { contains, prefixEnd } from "../../../services/machines/keys.ts";
 import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
+import type { Remainder } from "../check/erasure_deadline.ts";
 import { ownerOf } from "../check/residency.ts";
 import { Client } from "../client.ts";
+import type { Order } from "../orders.ts";
 import type { Kit } from "./kit.ts";
 
 const endings = ["erase", "move", "purge"] as const;
@@ -47,13 +53,13 @@ export class Erasures {
     ];
   }
 
-  /** Describes an erasure that should be complete by now, or null. */
-  async incomplete(): Promise<string | null> {
+  /** What keeps erasures from being complete. */
+  async incomplete(): Promise<Remainder[]> {
     const { world, prng } = this.#kit;
     const client = new Client(world, "last auditor", prng.split("last auditor"), 9_000);
     client.moveOn();
-    let found: string | null = null;
-    for (const claim of this.#claims) found = await this.#ask(client, claim) ?? found;
+    const found: Remainder[] = [];
+    for (const claim of this.#claims) found.push(...await this.#remainders(client, claim));
     return found;
   }
 
@@ -127,27 +133,33 @@ export class Erasures {
     }
   }
 
-  /** Returns what remains, unless only the operator can remove that. */
-  async #ask(client: Client, claim: Claim): Promise<string | null> {
-    const { world } = this.#kit;
+  /** Searches the disks if the erasure is complete. Returns null if the call fails. */
+  async #ask(client: Client, claim: Claim): Promise<ErasureStatus | null> {
     const reply = await client.askEmbedded(async (node) => {
       const status = await node.erasure(claim.id, { timeoutMs: Math.ceil(client.timeoutMs / 3) });
       if (status.complete && this.#claims.delete(claim)) this.#search(claim);
       return status;
     });
+    return reply.ok ? reply.value : null;
+  }
+
+  /** Returns what remains, unless only the operator can remove that. */
+  async #remainders(client: Client, claim: Claim): Promise<Remainder[]> {
+    const { world } = this.#kit;
+    const status = await this.#ask(client, claim);
     const name = `the ${claim.ending} of ${claim.prefix}`;
     const isWhole = world.topology.nodes.every(({ id }) => world.reachable().includes(id));
-    if (!reply.ok) return isWhole ? `no node tells about ${name}` : null;
-    const obstacle = reply.value.remaining[0]?.kind;
-    if (this.#mayMoveAgain(claim) && obstacle === "move") return null;
-    if (obstacle === "superseded" && this.#mayBeSuperseded(claim)) return null;
+    if (status === null) return isWhole ? [{ text: `no node tells about ${name}` }] : [];
+    const obstacle = status.remaining[0]?.kind;
+    if (this.#mayMoveAgain(claim) && obstacle === "move") return [];
+    if (obstacle === "superseded" && await this.#isSuperseded(claim, client.node)) return [];
     const hasCopies = [...world.machines.values()].some(({ disk }) =>
       disk.names.some((name) => /^(aside|damaged)-/.test(name))
     );
-    const left = reply.value.remaining.filter(({ kind }) =>
+    const left = status.remaining.filter(({ kind }) =>
       (kind !== "copy" || !hasCopies) && (kind !== "unreachable" || isWhole)
     );
-    return left.length === 0 ? null : `${name} is not complete: ${JSON.stringify(left)}`;
+    return left.map((one) => ({ node: one.node, text: `${name} is not complete: ${JSON.stringify(one)}` }));
   }
 
   /** The operator's changes can take current values to further nodes. */
@@ -156,15 +168,13 @@ export class Erasures {
       this.#kit.world.plan.orders.some((order) => order.kind !== "move-keys" || contains(order, prefix));
   }
 
-  #mayBeSuperseded({ ending, prefix }: Claim): boolean {
-    return ending === "move" &&
-      this.#kit.world.plan.orders.some((order) =>
-        order.kind === "move-logs"
-          ? "prefix" in order.selection && prefix.startsWith(order.selection.prefix)
-          : order.kind === "move-keys" || order.kind === "shuttle"
-          ? contains(order, prefix)
-          : order.kind === "retire"
-      );
+  async #isSuperseded({ id, prefix }: Claim, node: NodeId): Promise<boolean> {
+    const { world, world: { operator } } = this.#kit;
+    const move = parseErasureId(id);
+    if (move.kind === "purge") return false;
+    const { homes } = await operator.until("the homes of a tenant", () => operator.at(node).locate(prefix));
+    world.coverage.add("erasures: superseded");
+    return hasMovedOn(world.topology, world.plan.orders, { prefix, target: move.target, homes });
   }
 
   #search(claim: Claim): void {
@@ -187,6 +197,31 @@ export class Erasures {
     coverage.add(`erasures: searched after a complete ${ending}`);
     if (!isHealed) coverage.add("erasures: complete before healing");
   }
+}
+
+interface Tenant {
+  readonly prefix: string;
+  /** The group in which it was placed. */
+  readonly target: string;
+  /** Where its keys and logs are now. */
+  readonly homes: readonly { readonly group: string }[];
+}
+
+/** Whether some of the tenant's data has really left its target, and an order explains that. */
+export function hasMovedOn(
+  topology: Topology,
+  orders: readonly Order[],
+  { prefix, target, homes }: Tenant,
+): boolean {
+  const idOf = (group: string): number => topology.groups.find(({ name }) => name === group)?.id ?? -1;
+  const isElsewhere = ({ group }: { readonly group: string }): boolean =>
+    group !== target && !areShards(topology, idOf(group), idOf(target));
+  // No shuttle has a tenant's keys, and a group that retires has got them by one of these orders.
+  return homes.some(isElsewhere) &&
+    orders.some((order) =>
+      order.kind === "move-keys" && contains(order, prefix) && isElsewhere(order) ||
+      order.kind === "move-logs" && selects(order.selection, `${prefix}log`) && isElsewhere(order)
+    );
 }
 
 /** Whether the node is in a region of the key's owner. Without regions, it needs a role in that group. */

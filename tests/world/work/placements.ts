@@ -6,10 +6,10 @@ import type { NodeId } from "../../../core/ids.ts";
 import { allGroups } from "../../../core/topology.ts";
 import type { ClusterDocument } from "../../../edge/cluster/document/document.ts";
 import { isGlobal } from "../../../edge/cluster/document/policy.ts";
-import { holdMs } from "../../../edge/storage/checkpoints/provider.ts";
 import { prefixEnd } from "../../../services/machines/keys.ts";
 import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
+import { ErasureDeadline, type Remainder } from "../check/erasure_deadline.ts";
 import { validReason } from "../check/refusals.ts";
 import { ownerOf } from "../check/residency.ts";
 import type { Client } from "../client.ts";
@@ -26,7 +26,6 @@ interface Written {
 const prefixes = ["b-home1/", "y-home2/"];
 /** It lies between those of other tenants. */
 const staying = "b-home2/k";
-const erasedWithinMs = 12_000;
 const stillMoving = / within [\d.]+ ms\. The move continues/;
 
 export class Placements implements Users {
@@ -174,36 +173,32 @@ export class Placements implements Users {
       excused("erasure-without-majority")
     ) return;
     this.counts.valuesLookedFor += this.#sent.size;
-    // A hold lasts for a time that does not shrink with that of an erasure.
-    const isHeld = [...world.machines.values()].some(({ incarnation }) =>
-      incarnation?.checkpoints?.mayHaveHeld
-    );
-    const deadline = world.loop.queue.now + erasedWithinMs + (isHeld ? holdMs : 0);
-    const find = async () => await this.#erasures.incomplete() ?? this.#left();
-    for (let left = await find(); left !== null; left = await find()) {
-      demand(world.loop.queue.now < deadline, "erasure", () => left!);
-      await world.loop.sleep(250);
+    const { loop, loop: { queue } } = world;
+    for (const deadline = new ErasureDeadline(queue.now);; await loop.sleep(250)) {
+      const incomplete = await this.#erasures.incomplete();
+      const left = [...incomplete, ...world.reachable().flatMap((node) => this.#leftAt(node) ?? [])];
+      if (left.length === 0) return;
+      deadline.check(queue.now, left, world.holds.delayed(world.topology, world.reachable()));
     }
   }
 
-  /** Describes a value that is on a disk where it must not stay. */
-  #left(): string | null {
-    const { world } = this.#kit;
-    const { topology } = world;
-    for (const node of world.reachable()) {
-      const { disk, incarnation } = world.machines.get(node)!;
-      const checkpoints = incarnation?.checkpoints;
-      // The operator deletes the others.
-      for (const file of disk.names.filter((name) => !/^(aside|damaged)-/.test(name))) {
-        for (const value of new Set(disk.text(file).match(/<home \d+>/g))) {
-          const key = this.#sent.get(value)!;
-          const owner = topology.groups.find(({ id }) => id === ownerOf(topology, key))!;
-          const isHome = isHomeOf(topology, key, node);
-          if (isHome && !this.#purged.has(value)) continue;
-          const why = isHome ? "was purged" : `has moved to ${owner.name}`;
-          const state = JSON.stringify(checkpoints?.erasure());
-          return `n${node} has ${value} of ${key}, which ${why}, in ${file}; its erasure: ${state}`;
-        }
+  /** A value that must not stay on this node's disk. */
+  #leftAt(node: NodeId): Remainder | null {
+    const { topology, machines } = this.#kit.world;
+    const { disk, incarnation } = machines.get(node)!;
+    // The operator deletes the others.
+    for (const file of disk.names.filter((name) => !/^(aside|damaged)-/.test(name))) {
+      for (const value of new Set(disk.text(file).match(/<home \d+>/g))) {
+        const key = this.#sent.get(value)!;
+        const owner = topology.groups.find(({ id }) => id === ownerOf(topology, key))!;
+        const isHome = isHomeOf(topology, key, node);
+        if (isHome && !this.#purged.has(value)) continue;
+        const why = isHome ? "was purged" : `has moved to ${owner.name}`;
+        const state = JSON.stringify(incarnation?.checkpoints?.erasure());
+        return {
+          node: `n${node}`,
+          text: `n${node} has ${value} of ${key}, which ${why}, in ${file}; its erasure: ${state}`,
+        };
       }
     }
     return null;
