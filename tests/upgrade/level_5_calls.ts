@@ -1,5 +1,6 @@
 /** Calls that are refused below command level 5. A cluster that is mixed with 0.4.0, or held at its level, must serve them. */
 import { expect } from "bun:test";
+import type { JobTxn } from "../../mod.ts";
 import type { Handle } from "./kit.ts";
 
 /** Leaves no key, log or quota with the prefix. */
@@ -18,7 +19,9 @@ export async function useLevel5(db: Handle, prefix: string): Promise<void> {
   expect(await log.replay("worker")).toMatchObject({ count: 1 });
   const job = await take();
   expect(job.text()).toBe("job");
-  expect(await db.txn().done(job).put(`${prefix}effect`, "once").commit()).toMatchObject({ ok: true });
+  expect(await db.txn<JobTxn>().done(job).put(`${prefix}effect`, "once").commit()).toMatchObject({
+    ok: true,
+  });
 
   await log.schedule("daily", { cron: "0 0 * * *" }, "report");
   expect(await log.unschedule("daily")).toMatchObject({ existed: true });

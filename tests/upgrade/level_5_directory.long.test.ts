@@ -7,7 +7,7 @@ import { Database } from "bun:sqlite";
 import { expect, test } from "bun:test";
 import { runtime } from "#runtime";
 import { openNode } from "../../edge/node/open.ts";
-import type { Carillon } from "../../mod.ts";
+import type { Carillon, JobLog } from "../../mod.ts";
 import { currentLevel } from "../../services/call/command_levels.ts";
 import { sqliteMachine } from "../../sqlite.ts";
 import { stateMachine } from "../../state-machine.ts";
@@ -35,7 +35,7 @@ test.each([false, true])("everything that 0.4.0 has stored is there (held: %p)",
       expect(await node.erase(`${when}/tenant/1/`, once)).toEqual(written.erased[when]);
       await expect(kv.put(`${when}/tenant/1/surplus`, "")).rejects.toThrow("quota");
       expect(await kv.increment(`${when}/moved/count`, 1, once)).toMatchObject({ value: 1 });
-      const log = node.log(`${when}/moved/jobs`);
+      const log = node.log(`${when}/moved/jobs`) as JobLog;
       expect(await log.info()).toMatchObject({ group: "asia", first: when === "early" ? 2 : 0, next: 3 });
       expect(await log.consumers()).toMatchObject([{ waiting: 1, delayed: 1, done: 1, deadLetters: 1 }]);
       expect(await log.schedules()).toMatchObject([{ cron: "0 0 1 7 *", timeZone: "Europe/Zurich" }]);

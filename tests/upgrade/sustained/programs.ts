@@ -3,7 +3,7 @@
  * second group below `index/` and `at`. Never adapt one to a later release: sustained_controls.release.test.ts runs it on its own.
  */
 import { deepStrictEqual, ok } from "node:assert/strict";
-import type { CarillonError } from "../../../mod.ts";
+import type { CarillonError, JobTxn } from "../../../mod.ts";
 import { until } from "../../harness/until.ts";
 import type { Handle } from "../kit.ts";
 
@@ -12,11 +12,11 @@ type Program = (db: Handle, at: string, isLong: boolean) => Promise<void>;
 const patient = { timeoutMs: 120_000 };
 
 /** By release, in the order in which they run. */
-export const programs = {
+export const programs: Readonly<Record<"0.3.0" | "0.4.0", Readonly<Record<string, Program>>>> = {
   "0.3.0": { sessions, transfers, consumer, "bulk load": bulkLoad((commit) => commit()), crawler },
   // That release tells embedded programs to retry `overloaded`.
   "0.4.0": { sessions, transfers, worker, "bulk load": bulkLoad(untilAdmitted), crawler },
-} as const satisfies Record<string, Record<string, Program>>;
+};
 
 /** Rewrites expiring keys, while a watch must see every write in order. */
 async function sessions({ kv }: Handle, at: string): Promise<void> {
@@ -99,7 +99,7 @@ async function worker(db: Handle, at: string): Promise<void> {
   await log.work("billing", async (job) => {
     const n = job.json<number>();
     if (n % 10 === 0 && job.tries === 1) return await job.retry(10, "declined");
-    const txn = db.txn().done(job).sum(`${at}shop/billed`, n);
+    const txn = db.txn<JobTxn>().done(job).sum(`${at}shop/billed`, n);
     await (n % 2 === 0 ? txn.cancel(log.name, `${n}`) : txn).commit(patient);
   }, { concurrency: 16, leaseMs: 120_000, limit: 220 }).stopped;
   const { done, delayed } = await log.consumer("billing").info();
