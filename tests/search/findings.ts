@@ -104,6 +104,30 @@ const seeds: readonly Finding[] = [{
       ],
     },
   },
+}, {
+  name: "hold-ignores-hosts",
+  summary:
+    "While an upgrade from 0.2.0 is held, the configuration cannot store hosts, and automatic changes do not wait for them. One can then give a host so many votes that its failure stops the group. tests/edge/cluster/member_health.test.ts shows the missing wait.",
+  harm: "lasting",
+  evidence: {
+    kind: "seed",
+    message: /an automatic change lets host \w+ stop .* before \w+ has announced its host/,
+    counted: ["features: upgrade", "marks: hosts: a change is planned while they cannot be stored"],
+    oracle: "hosts",
+    seen: {
+      commit: "337f80f8",
+      target: { simulator: "world", with: ["upgrade", "jobs"] },
+      seed: 314390319,
+      message:
+        "an automatic change lets host h0 stop +cluster: version 3 moves its votes from [1,2,3] to [1,4,5,6,7], before n1 has announced its host",
+      plan: [
+        "features: hosts,pipelines,routed,counts,backups,jobs,etcd,remote,batching,fail-over,large-values,tight-limits,default-timers,state-checks,range-layers,short-history,join,departure,drains,shards,opt-in,upgrade,at-step,skew,at-mark,slow-disk",
+        '0.0 at-step step="placement copy" skips=0 afterMs=0 victim="replica": crash how="power" target=marked downMs=1524.68',
+        '338.5 order {"kind":"drain","node":"n3","isDrained":true}',
+        "fails: an automatic change lets host h0 stop +cluster: version 3 moves its votes from [1,2,3] to [1,4,5,6,7], before n1 has announced its host",
+      ],
+    },
+  },
 }];
 
 /** Calls, storage, recoveries and changes of the cluster. */

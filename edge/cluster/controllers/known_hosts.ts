@@ -4,6 +4,7 @@
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Millis, NodeId } from "../../../core/ids.ts";
+import { mark } from "../../../core/mark.ts";
 import { allGroups } from "../../../core/topology.ts";
 import type { Context } from "../../../services/call/context.ts";
 import { peerCall } from "../../../services/call/peers/operations.ts";
@@ -46,7 +47,10 @@ export function knownHosts({ context, self, own, commandLevel }: KnownHostsOptio
     }
   };
   return async (before, after) => {
-    if (!canStoreDomains(before, commandLevel())) return true;
+    if (!canStoreDomains(before, commandLevel())) {
+      MARK: mark?.("hosts: a change is planned while they cannot be stored", hasDomains(own));
+      return true;
+    }
     const old = new Map(allGroups(before).map(({ id, acceptors }) => [id, acceptors.toSorted().join()]));
     const voters = allGroups(after).flatMap(({ id, acceptors }) =>
       old.get(id) === acceptors.toSorted().join() ? [] : acceptors
