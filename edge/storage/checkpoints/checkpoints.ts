@@ -298,11 +298,6 @@ export class Checkpoints {
     this.#erasure.onAdvisory(...args);
   }
 
-  /** Whether a state transfer or a large start may have pinned the log in this process. */
-  get mayHaveHeld(): boolean {
-    return this.#exchange.served > 0 || this.#restorer.largeStart.hasHeld;
-  }
-
   /** Starts checkpointing the replica. */
   add(replica: Replica): void {
     const { topology, clock } = this.#options;

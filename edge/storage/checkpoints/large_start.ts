@@ -38,11 +38,6 @@ export class LargeStart {
     this.#options = options;
   }
 
-  /** Whether this start has pinned the log. */
-  get hasHeld(): boolean {
-    return this.#isHolding;
-  }
-
   /** Call this before a checkpoint's files are loaded. The result tells whether to stop, and install a peer's instead. */
   watch(tracked: TrackedReplica, head: Head, { needed }: ReplicaRestore): () => boolean {
     this.#items += needed.reduce((sum, { count }) => sum + count, 0);
