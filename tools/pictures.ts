@@ -6,7 +6,7 @@ import { open } from "../edge/open.ts";
 import { Browser } from "../tests/console/browser.ts";
 import { DemoProcess } from "../tests/console/demo.ts";
 
-const folder = new URL("../docs/pictures/", import.meta.url).pathname;
+const folder = Bun.fileURLToPath(new URL("../docs/pictures/", import.meta.url));
 const view = { width: 1200, height: 720 };
 
 async function take(page: Browser, name: string): Promise<void> {

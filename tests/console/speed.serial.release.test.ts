@@ -13,7 +13,7 @@ const eventsPerSecond = 50;
 const seconds = 8;
 
 inChromium("100 000 keys and 50 events a second do not make the page slow", async () => {
-  const main = new URL("../../edge/main.ts", import.meta.url).pathname;
+  const main = Bun.fileURLToPath(new URL("../../edge/main.ts", import.meta.url));
   const node = Bun.spawn([process.execPath, main, "dev", "--port", "0", "--ndjson"], { stdin: "ignore" });
   try {
     const { value } = await node.stdout.getReader().read();

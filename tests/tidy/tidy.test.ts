@@ -7,7 +7,7 @@ import { parseSource, readTree, type Tree, type Violation } from "./sources.ts";
 import { edgeLayerOf, edgeLayers } from "./structure.ts";
 import { neverRun } from "./testing.ts";
 
-const root = new URL("../..", import.meta.url).pathname.replace(/\/$/, "");
+const root = Bun.fileURLToPath(new URL("../..", import.meta.url)).replace(/\/$/, "");
 const sentences = (violations: readonly Violation[]): string[] =>
   violations.map(({ path, line, sentence }) => `${path}:${line}: ${sentence}`);
 

@@ -41,11 +41,11 @@ suite("determinism", () => {
     for (const line of here) expect(line, "a run without a violation").toEndWith(" events");
     const folder = mkdtempSync(join(tmpdir(), "carillon-world-"));
     try {
-      const script = new URL("digest.ts", import.meta.url).pathname;
+      const script = Bun.fileURLToPath(new URL("digest.ts", import.meta.url));
       const bundle = await Bun.build({ entrypoints: [script], target: "node" });
       const file = join(folder, "digest.mjs");
       writeFileSync(file, await bundle.outputs[0]!.text());
-      const deno = new URL("../../node_modules/.bin/deno", import.meta.url).pathname;
+      const deno = Bun.fileURLToPath(new URL("../../node_modules/.bin/deno", import.meta.url));
       expect(await linesOf([deno, "run", "-A", script]), "Deno").toEqual(here);
       expect(await linesOf(["node", file]), "Node").toEqual(here);
     } finally {

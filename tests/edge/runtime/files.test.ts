@@ -36,7 +36,7 @@ class Limited implements AsyncDisposable {
   constructor(text = program) {
     const command = ["sh", "-c", 'ulimit -n 160 && exec "$0" -e "$1"', process.execPath, text];
     this.#process = Bun.spawn(command, {
-      cwd: new URL("../../..", import.meta.url).pathname,
+      cwd: Bun.fileURLToPath(new URL("../../..", import.meta.url)),
       stdin: "pipe",
       stdout: "pipe",
       stderr: "inherit",

@@ -243,7 +243,7 @@ test("before level 5, delays work as released and the new options are refused", 
 test("a backup with pages of jobs stays readable", async () => {
   await using cluster = await twoSites();
   const log = (await cluster.client(fra)).log("jobs");
-  const file = new URL("../../data/backup-jobs.carillon", import.meta.url).pathname;
+  const file = Bun.fileURLToPath(new URL("../../data/backup-jobs.carillon", import.meta.url));
   await run(cluster, "backup", "restore", file);
   expect(await log.consumer("w").info()).toMatchObject({ waiting: 1, delayed: 1, needed: 0, deadLetters: 1 });
   expect(await log.cancel("a")).toMatchObject({ cancelled: true });

@@ -11,7 +11,7 @@ import { fuzzOnNode } from "./on_node.ts";
 import { targets } from "./targets.ts";
 import { testSeed } from "../../harness/seed.ts";
 
-const root = new URL("../../..", import.meta.url).pathname;
+const root = Bun.fileURLToPath(new URL("../../..", import.meta.url));
 const seed = Number(process.env["FUZZ_SEED"] ?? testSeed);
 const reads = Number(process.env["FUZZ_READS"] ?? 3_000);
 console.log(`FUZZ_SEED=${seed} FUZZ_READS=${reads}`);

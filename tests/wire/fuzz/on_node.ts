@@ -23,7 +23,7 @@ export async function fuzzOnNode(
   const folder = mkdtempSync(join(tmpdir(), "carillon-wire-"));
   try {
     const [runner, code] = await Promise.all(["run.ts", parsers].map((file) => bundle(folder, file)));
-    const root = new URL("../../..", import.meta.url).pathname;
+    const root = Bun.fileURLToPath(new URL("../../..", import.meta.url));
     const args = [code!, root, String(inputs), String(seed), target, keep ? "keep" : ""];
     const child = Bun.spawn(["node", "--expose-gc", runner!, ...args], { stdout: output, stderr: output });
     const text = output === "pipe"
@@ -38,7 +38,10 @@ export async function fuzzOnNode(
 }
 
 async function bundle(folder: string, file: string): Promise<string> {
-  const made = await Bun.build({ entrypoints: [new URL(file, import.meta.url).pathname], target: "node" });
+  const made = await Bun.build({
+    entrypoints: [Bun.fileURLToPath(new URL(file, import.meta.url))],
+    target: "node",
+  });
   const path = join(folder, file.replace(".ts", ".mjs"));
   await Bun.write(path, await made.outputs[0]!.text());
   return path;
