@@ -146,7 +146,8 @@ const unknownYet = /yet: this node is still catching up with the cluster's confi
 /** Further explanations for errors that say more than their code, also through an adapter. */
 const byMessage: readonly (readonly [RegExp, readonly Explanation[]])[] = [
   [/others are waiting for the votes of other groups/, ["few parked commands"]],
-  [/yet: the upgrade is held at command level|need all nodes to run 0\.3\.0/, ["an upgrade"]],
+  // No feature needs level 6.
+  [/yet: the upgrade is held at command level [34];|need all nodes to run 0\.3\.0/, ["an upgrade"]],
   [unknownYet, ["a restart"]],
   [/^Cannot repair a damaged data file yet/, ["a damaged file"]],
   // A replica that a full disk has left behind refuses the read immediately.

@@ -68,7 +68,8 @@ function circumstances(
     host === undefined && group.acceptors.includes(id) && domains[id]?.host === decisiveHost(domains, group)
   );
   if (unknown !== undefined) {
-    return `before ${unknown.name} has announced its host`;
+    const hasNoHosts = nodes.every(({ host }) => host === undefined);
+    return `before ${unknown.name} has announced its host${hasNoHosts ? ", while no host is stored" : ""}`;
   }
   const others = nodes.filter((node) =>
     node.id in domains && !group.acceptors.includes(node.id) && !failed.has(node.id) &&

@@ -146,7 +146,7 @@ export function flawOf(world: World): string | null {
     );
     if (!(hasSilentReplica && excused("fill-awaits-replica"))) return flaw("a shard has no keys");
   }
-  // This excuses the surplus replicas of that shard, and nothing else.
+  // Such a shard drops no replica, so its own are not counted. The other shards are checked as usual.
   const keepsAll = groups.map((group) => awaitsZone(group) || awaitsVoter(group) || awaitsNewcomer(group));
   // Only a spare takes the copy of a voter that stays.
   const isSpareLeft = home.some(({ id }) => !replicas.flat().includes(id));
