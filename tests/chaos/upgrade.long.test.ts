@@ -31,7 +31,7 @@ async function count(client: Carillon, isOver: () => boolean): Promise<number> {
   return number;
 }
 
-for (const { commit, level } of sample(1, peerReleases)) {
+for (const { commit, level } of sample(2, peerReleases)) {
   needsRelease(commit, "d04397d")(
     `a cluster of ${commit} is upgraded under load and grows to five nodes in two regions`,
     async () => {

@@ -36,7 +36,7 @@ const upgrades = [
   ["c2bd5cb", allAtOnce],
 ] as const;
 
-for (const [commit, upgrade] of sample(1, upgrades)) {
+for (const [commit, upgrade] of sample(2, upgrades)) {
   needsRelease(commit)(
     `commands for two groups stay atomic through an upgrade from ${commit}, and then an outage stays local`,
     async () => {

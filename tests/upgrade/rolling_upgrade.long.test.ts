@@ -52,7 +52,7 @@ async function useEverything(client: Carillon, round: number): Promise<void> {
   await client.multicast(["a", "z"], text);
 }
 
-for (const { commit, level } of sample(1, peerReleases)) {
+for (const { commit, level } of sample(2, peerReleases)) {
   needsRelease(commit)(
     `a cluster of ${commit} serves all calls through both releases, and rolls back`,
     async () => {

@@ -13,7 +13,14 @@ const patient = { timeoutMs: 120_000 };
 
 /** By release, in the order in which they run. */
 export const programs: Readonly<Record<"0.3.0" | "0.4.0", Readonly<Record<string, Program>>>> = {
-  "0.3.0": { sessions, transfers, consumer, "bulk load": bulkLoad((commit) => commit()), crawler },
+  // That release refuses no write because of its parked commands.
+  "0.3.0": {
+    sessions,
+    transfers,
+    consumer,
+    "bulk load": bulkLoad((commit) => untilAdmitted(commit, /^(?!.*parked commands)/)),
+    crawler,
+  },
   // That release tells embedded programs to retry `overloaded`.
   "0.4.0": { sessions, transfers, worker, "bulk load": bulkLoad(untilAdmitted), crawler },
 };
@@ -32,11 +39,13 @@ async function sessions({ kv }: Handle, at: string): Promise<void> {
     }
   };
   const write = async (n: number): Promise<void> => {
-    const put = await kv.put(prefix + n % 100, `${n}`, {
-      ...patient,
-      ttlMs: 3_600_000,
-      idempotencyKey: prefix + n,
-    });
+    const put = await untilAdmitted(() =>
+      kv.put(prefix + n % 100, `${n}`, {
+        ...patient,
+        ttlMs: 3_600_000,
+        idempotencyKey: prefix + n,
+      })
+    );
     ok(put.ok);
     written.push(`${put.version} ${n}`);
   };
@@ -119,19 +128,22 @@ function bulkLoad(send: (commit: () => Promise<unknown>) => Promise<unknown>): P
         return txn.commit(patient);
       }));
     for (const prefix of prefixes) {
-      deepStrictEqual((await db.kv.deleteRange({ prefix }, patient)).deleted, 50 * 400);
+      deepStrictEqual((await db.kv.count({ prefix, ...patient })).count, 50 * 400);
+      await untilAdmitted(() => db.kv.deleteRange({ prefix }, patient));
+      deepStrictEqual((await db.kv.scan({ prefix })).entries, []);
     }
   };
 }
 
 /** In every release, an embedded node also refuses writes while its disk is behind. */
-export function untilAdmitted(write: () => Promise<unknown>): Promise<unknown> {
-  const attempt = (): Promise<boolean> =>
+export async function untilAdmitted<T>(write: () => Promise<T>, retried: RegExp = /^/): Promise<T> {
+  const attempt = (): Promise<{ result: T } | null> =>
     write().then(
-      () => true,
-      (error: CarillonError) => error.code === "overloaded" ? false : Promise.reject(error),
+      (result) => ({ result }),
+      (error: CarillonError) =>
+        error.code === "overloaded" && retried.test(error.message) ? null : Promise.reject(error),
     );
-  return until("the write is admitted", attempt, patient.timeoutMs);
+  return (await until("the write is admitted", attempt, patient.timeoutMs)).result;
 }
 
 /**
