@@ -5,6 +5,8 @@ set -uo pipefail
 
 # A test whose prerequisite is missing fails instead of being skipped.
 export CI=1
+# Colours would hide the counts from `suite`, and options can filter the tests.
+unset FORCE_COLOR BUN_OPTIONS
 
 PATH=$PWD/node_modules/.bin:$PATH
 
@@ -32,7 +34,8 @@ finish() {
     say "failures"
     tail -n 150 "$work/failed"
   fi
-  [ ! -s "$work/repeat" ] || printf '\nTo repeat what has failed: .ci/run %s\n' "$(xargs <"$work/repeat")"
+  local open=("$work"/open/*)
+  [ ! -e "${open[0]}" ] || printf '\nTo run what has not passed: .ci/run %s\n' "${open[*]##*/}"
   awk '{ passed += $1; failed += $2 } END { printf "\n%d passed, %d failed\n", passed, failed; exit failed > 0 }' "$work/tally"
   exit
 }

@@ -11,23 +11,33 @@ import { isIn, type Suite, suites } from "./suites.ts";
 const slowSeconds: Readonly<Record<string, number>> = {
   "tests/package/installers.release.test.ts": 300,
   "tests/release/installed.release.test.ts": 150,
+  "tests/upgrade/sustained_controls.release.test.ts": 120,
+  "tests/upgrade/sustained_programs.long.test.ts": 120,
+  "tests/contract/contract.long.test.ts": 70,
   "tests/world/world.long.test.ts": 70,
   "tests/upgrade/older_programs.long.test.ts": 70,
   "tests/upgrade/rolling_upgrade.long.test.ts": 70,
   "tests/chaos/drivers.long.test.ts": 70,
   "tests/edge/cli/deploy/systemd.long.test.ts": 60,
   "tests/package/installed.long.test.ts": 50,
+  "tests/edge/cluster/shard_repair.test.ts": 20,
+  "tests/edge/cluster/balancer.test.ts": 20,
   "tests/gathering/real_time.test.ts": 15,
 };
 
 const [name = "", ...given] = commandArguments();
 const flagsAt = [...given, "-"].findIndex((word) => word.startsWith("-"));
 const [places, givenFlags] = [given.slice(0, flagsAt), given.slice(flagsAt)];
-const suite = suites[name] ?? refuse(`the suites are ${Object.keys(suites).join(", ")}`);
+const suite = suites[name] ??
+  refuse(
+    `the suites are ${
+      Object.keys(suites).join(", ")
+    }. Files or folders may follow, and then flags of bun test`,
+  );
 const all = [...new Bun.Glob("tests/**/*.test.ts").scanSync()].map((path) => path.replaceAll("\\", "/"))
   .filter((path) => isIn(suite, path, readFileSync(path, "utf8"))).sort();
+if (all.length === 0) refuse("it has no files here. Run it in the root of the checkout");
 const paths = places.length === 0 ? all : [...new Set(places.flatMap(filesAt))];
-if (paths.length === 0) refuse("it has no files");
 
 const folder = mkdtempSync(join(tmpdir(), "carillon-suite-"));
 const [list, timings] = [join(folder, "files"), join(folder, "timings.json")];

@@ -39,6 +39,13 @@ test("every finding has its own name", () => {
   expect(names.filter((name, index) => names.indexOf(name) < index)).toEqual([]);
 });
 
+test("every finding has a known harm, without which it would block nothing", () => {
+  expect(
+    findings.map(({ harm }) => harm).filter((harm) => !(harm in harms)),
+    `Use one of: ${Object.keys(harms).join(", ")}`,
+  ).toEqual([]);
+});
+
 test("every finding has its evidence", () => {
   const problems = findings.flatMap((finding) =>
     Object.entries(problemsOf(finding)).flatMap(([problem, holds]) =>

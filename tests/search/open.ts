@@ -1,5 +1,5 @@
 /** `npm run findings`: lists the open findings, and fails while one blocks a release. */
-import { readFileSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { CommandLine, exit } from "../harness/arguments.ts";
 import { blocksRelease, type Evidence, harms } from "./finding.ts";
@@ -43,7 +43,9 @@ function describe(evidence: Evidence): string {
     case "test":
       return `Expected failure: npx bun test --timeout 600000 ./${evidence.file}`;
     case "code": {
-      const lines = readFileSync(join(import.meta.dir, "../..", evidence.file), "utf8").split("\n");
+      const file = join(import.meta.dir, "../..", evidence.file);
+      if (!existsSync(file)) return `Place: ${evidence.file}, which does not exist`;
+      const lines = readFileSync(file, "utf8").split("\n");
       const index = lines.findIndex((line) => line.includes(evidence.quote));
       return `Place: ${evidence.file}${index < 0 ? "" : `:${index + 1}`}`;
     }

@@ -41,9 +41,10 @@ export function isUnfinished({ failure }: Result): boolean {
 
 function parseLine(line: string): Result[] {
   try {
-    return [JSON.parse(line)];
+    const result = JSON.parse(line);
+    return result.task.target ? [result] : [];
   } catch {
-    // It is empty or torn.
+    // It is empty, torn or damaged.
     return [];
   }
 }

@@ -78,6 +78,7 @@ describe.if(process.platform === "linux")("CI", () => {
   test.each(["npm ci", "npm run check", "npm run build"])("stops if %s fails", (command) => {
     const { code, output, commands } = run([], { [command]: "exit 1" });
     expect([code, commands.at(-1)]).toEqual([1, command]);
+    expect(output).toMatch(/has not passed: .ci\/run binary .*gate long /);
     expect(output).toEndWith(" passed, 1 failed\n");
   });
 
@@ -93,7 +94,7 @@ describe.if(process.platform === "linux")("CI", () => {
     });
     expect(output).toEndWith(" passed, 115 failed\n");
     expect(output.split("=== failures")[1]).toContain("(fail) a name");
-    expect(/To repeat what has failed: .ci\/run (.*)/.exec(output)![1]!.split(" ").sort())
+    expect(/To run what has not passed: .ci\/run (.*)/.exec(output)![1]!.split(" ").sort())
       .toEqual(["binary", "deno", "gate", "long", "serial", "short"]);
     expect(code).toBe(1);
   });

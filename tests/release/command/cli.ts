@@ -6,6 +6,7 @@ import process from "node:process";
 import { didYouMean } from "../../../edge/util/suggest.ts";
 import { CommandLine, exit } from "../../harness/arguments.ts";
 import { Checkout } from "./inputs.ts";
+import { Passes } from "./passes.ts";
 import { execute, ReleaseRun, type Status } from "./run.ts";
 import { build, environmentOf, stepsOf } from "./steps.ts";
 
@@ -17,7 +18,7 @@ You can stop it at any time. It needs an idle machine with the programs of .ci/i
   STEP        only this step. A first word, such as chaos, means all steps that begin with it
   --dry-run   lists the steps, and which of them are stale
   --inputs    lists the files that the steps depend on
-  --again     also runs the steps that have passed
+  --again     also runs the steps that have passed. The search keeps its seeds in .checks/search
 
 Exit code: 0 if all steps have passed, 1 if one has failed or is still stale, 2 for a usage error. A listing exits with 0.`;
 
@@ -48,6 +49,7 @@ if (commandLine.has("inputs")) {
   const stale = list();
   console.log(`\n${stale.length} of ${names.length} steps are stale${estimate(stale)}`);
 } else {
+  using _ = lock();
   for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, onStop);
   if (commandLine.has("again")) run.forget(names);
   await run.run(names);
@@ -70,6 +72,18 @@ function selected(all: readonly string[]): readonly string[] {
     commandLine.complain(`there is no step "${word}"${advice}`);
   }
   return words.length === 0 ? all : all.filter((name) => words.some((word) => means(word, name)));
+}
+
+function lock(): Disposable {
+  if (process.platform !== "linux") {
+    commandLine.complain("its steps need Linux. Use a virtual machine with Debian");
+  }
+  try {
+    return new Passes(root).lock();
+  } catch (error) {
+    const { code, message } = error as NodeJS.ErrnoException;
+    commandLine.complain(code === undefined ? message : `${message}. Make .checks writable, or delete it`);
+  }
 }
 
 /** Prints the selected steps, and returns those that have not passed. */

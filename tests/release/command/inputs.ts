@@ -31,7 +31,7 @@ interface References {
 
 /** These count only if a step imports or names them: the code of tests and benchmarks, planted bugs, and the manual. */
 const optional =
-  /^(tests\/(?!data\/).*\.(ts|patch)|bench\/.*\.(ts|md)|docs\/.*|(?!THIRD_PARTY)[A-Z]+\.md|\.github\/.*|\.ci\/run)$/;
+  /^(tests\/(?!data\/|release\/command\/run\.ts).*\.(ts|patch)|bench\/.*\.(ts|md)|docs\/.*|(?!THIRD_PARTY)[A-Z]+\.md|\.github\/.*|\.ci\/run)$/;
 const product = /^(core|services|edge)\//;
 
 /** The files that git tracks or would add, as they are on disk. */
@@ -139,7 +139,8 @@ const notPaths: Readonly<Record<string, readonly string[]>> = {
   "bench/evaluate.ts": ["/**/*.ts"],
   // Only the search's verdict asks for the marks, and that step lists the tests.
   "tests/search/marks.ts": ["/**/*.ts", "*/**/*.ts", "tests/**/*.test.ts"],
-  // Help texts, and an argument of `git status`.
+  // Messages, and an argument of `git status`.
+  "tests/harness/expected_failure.ts": ["tests/search/findings.ts"],
   "tests/planted/search.ts": ["tests/planted/"],
   "tests/search/cli.ts": ["tests/planted"],
   "tests/search/command.ts": ["tests/planted"],

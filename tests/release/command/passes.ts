@@ -1,5 +1,14 @@
 /** The record of the release command: one small file for each step and hash of inputs with which it has passed. */
-import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import {
+  accessSync,
+  constants,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
 import { join } from "node:path";
 
 export interface Pass {
@@ -13,6 +22,20 @@ export class Passes {
 
   constructor(root: string) {
     this.#folder = join(root, ".checks/release");
+  }
+
+  /** Throws if the record cannot be written, or another run has it. Two runs would replace each other's build. */
+  lock(): Disposable {
+    mkdirSync(this.#folder, { recursive: true });
+    accessSync(this.#folder, constants.W_OK);
+    try {
+      // Linux frees an abstract socket however its process ends.
+      const unix = `\0carillon-release-${Bun.hash(this.#folder)}`;
+      const listener = Bun.listen({ unix, socket: { data: () => {} } });
+      return { [Symbol.dispose]: () => listener.stop() };
+    } catch (cause) {
+      throw new Error("it is already running in this checkout. Wait for that run, or stop it", { cause });
+    }
   }
 
   /** Null also for a damaged record, so that its step runs again. */

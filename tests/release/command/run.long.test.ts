@@ -5,6 +5,7 @@ import { mkdirSync, mkdtempSync, readdirSync, rmSync, utimesSync, writeFileSync 
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { Checkout } from "./inputs.ts";
+import { Passes } from "./passes.ts";
 import { execute, ReleaseRun, type Step } from "./run.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "carillon-steps-"));
@@ -132,6 +133,16 @@ test(
     expect(project.stale()).toEqual(["a"]);
   },
 );
+
+test.if(process.platform === "linux")("a checkout has one run at a time", () => {
+  const passes = new Passes(new Project().root);
+  {
+    using _first = passes.lock();
+    using _elsewhere = new Passes(new Project().root).lock();
+    expect(() => passes.lock()).toThrow("already running");
+  }
+  using _next = passes.lock();
+});
 
 test("no step runs an older binary when the build has failed", async () => {
   const project = new Project();

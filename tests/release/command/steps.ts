@@ -21,13 +21,19 @@ export function stepsOf(checkout: Checkout): Step[] {
   ];
 }
 
-/** The runtimes, and the packages that are installed, which the lock file may not describe. */
+/** The runtimes, the packages that are really installed, and the variables that Bun loads from files which git may ignore. */
 export function environmentOf(root: string): () => string {
   const node = execFileSync("node", ["--version"], { encoding: "utf8" });
-  const installed = join(root, "node_modules/.package-lock.json");
+  const files = ["node_modules/.package-lock.json", ".env", ".env.local", ".env.test", ".env.development"]
+    .map((name) => join(root, name));
   return () =>
-    [process.platform, process.arch, Bun.revision, node, existsSync(installed) && readFileSync(installed)]
-      .join();
+    [
+      process.platform,
+      process.arch,
+      Bun.revision,
+      node,
+      ...files.map((file) => existsSync(file) && readFileSync(file)),
+    ].join();
 }
 
 const searchParts = 8;
@@ -55,7 +61,7 @@ function search({ root }: Checkout): Step[] {
 }
 
 function failedSeeds(folder: string): string {
-  return (existsSync(folder) ? readdirSync(folder).sort() : [])
+  return (existsSync(folder) ? readdirSync(folder).filter((name) => name.endsWith(".jsonl")).sort() : [])
     .flatMap((name) => readFileSync(join(folder, name), "utf8").split("\n"))
     .filter((line) => line !== "" && !line.includes('"failure":null')).join();
 }
