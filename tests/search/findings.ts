@@ -111,20 +111,21 @@ const seeds: readonly Finding[] = [{
   harm: "lasting",
   evidence: {
     kind: "seed",
-    message: /an automatic change lets host \w+ stop .* before \w+ has announced its host/,
+    message:
+      /an automatic change lets host \w+ stop .* before \w+ has announced its host, while no host is stored/,
     counted: ["features: upgrade", "marks: hosts: a change is planned while they cannot be stored"],
     oracle: "hosts",
     seen: {
-      commit: "337f80f8",
+      commit: "71994f49",
       target: { simulator: "world", with: ["upgrade", "jobs"] },
       seed: 314390319,
       message:
-        "an automatic change lets host h0 stop +cluster: version 3 moves its votes from [1,2,3] to [1,4,5,6,7], before n1 has announced its host",
+        "an automatic change lets host h0 stop +cluster: version 3 moves its votes from [1,2,3] to [1,4,5,6,7], before n1 has announced its host, while no host is stored",
       plan: [
         "features: hosts,pipelines,routed,counts,backups,jobs,etcd,remote,batching,fail-over,large-values,tight-limits,default-timers,state-checks,range-layers,short-history,join,departure,drains,shards,opt-in,upgrade,at-step,skew,at-mark,slow-disk",
         '0.0 at-step step="placement copy" skips=0 afterMs=0 victim="replica": crash how="power" target=marked downMs=1524.68',
         '338.5 order {"kind":"drain","node":"n3","isDrained":true}',
-        "fails: an automatic change lets host h0 stop +cluster: version 3 moves its votes from [1,2,3] to [1,4,5,6,7], before n1 has announced its host",
+        "fails: an automatic change lets host h0 stop +cluster: version 3 moves its votes from [1,2,3] to [1,4,5,6,7], before n1 has announced its host, while no host is stored",
       ],
     },
   },
