@@ -423,6 +423,16 @@ const cluster: readonly Finding[] = [{
   harm: "transient",
   evidence: { kind: "code", file: "core/ceiling.ts", quote: "A crash advances the clock to its ceiling" },
 }, {
+  name: "resumed-region-sets-clocks-ahead",
+  summary:
+    "About 200 ms after a frozen region resumes, its hybrid clocks can leap 1 s ahead, and those of the other regions follow. Keys there then expire 760 ms late. Reproduced in half of the runs of this test, depending on the wall clock at its start. The source of the leap is not traced.",
+  harm: "transient",
+  evidence: {
+    kind: "code",
+    file: "tests/chaos/outage_times.release.test.ts",
+    quote: "const isOpenFinding =",
+  },
+}, {
   name: "stalling-node-excuses-dead-peer",
   summary:
     "A node that stalls repeatedly keeps excusing a dead peer, so calls time out instead of failing fast. Found by reading.",
