@@ -73,6 +73,7 @@ const releaseTests: Division = {
   "release": {
     "tests-package": /^tests\/(package|release)\//,
     "tests-upgrade": /^tests\/upgrade\//,
+    "tests-rollout": /^tests\/edge\/cli\/rollout\//,
     "tests-cli": /^tests\/edge\/cli\//,
     "tests-edge": /^tests\/edge\//,
     "tests-bench": /^tests\/bench\//,
