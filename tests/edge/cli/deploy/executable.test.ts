@@ -37,9 +37,11 @@ test("outside a checkout, no printed command needs one in the working directory"
   expect(bring({ ...node, origin: { kind: "package", main } }, "out")[0]).toStartWith(
     `npx --yes bun@${bunVersion} build ${main} --outfile out/carillon --compile `,
   );
-  expect(bring({ ...node, origin: { kind: "checkout", root: "../src" } }, "out")[0]).toBe(
-    `npm --prefix ../src run build -- --only binary --out ${resolve("out")}`,
-  );
+  // The path is quoted if that of the checkout has a space.
+  expect(bring({ ...node, origin: { kind: "checkout", root: "../src" } }, "out")[0]!.replaceAll("'", ""))
+    .toBe(
+      `npm --prefix ../src run build -- --only binary --out ${resolve("out")}`,
+    );
   expect(bring({ ...node, origin: file }, "out")).toEqual(["cd out", expect.stringMatching(/^# now put/)]);
   const { devDependencies } = JSON.parse(
     readFileSync(join(import.meta.dir, "../../../../package.json"), "utf8"),
