@@ -3,8 +3,8 @@ import type { Millis, NodeId } from "../../core/ids.ts";
 import type { Topology } from "../../core/topology.ts";
 import type { Change } from "../../edge/cluster/document/change.ts";
 import { invite, removeNode, replaceNode } from "../../edge/cluster/changes/membership.ts";
-import type { ClusterDocument } from "../../edge/cluster/document/document.ts";
-import { canVote } from "../../edge/cluster/document/refusals.ts";
+import type { ClusterDocument, ClusterNode } from "../../edge/cluster/document/document.ts";
+import { canVote, isInvited } from "../../edge/cluster/document/refusals.ts";
 import { setRegion } from "../../edge/cluster/changes/regions/changes.ts";
 import { excused } from "../search/excusing.ts";
 import { owedChanges } from "./check/changes.ts";
@@ -150,7 +150,12 @@ export class Members {
       this.#world.start(machines.get(id)!);
       coverage.add("members: joined");
     }
-    while (!(await show()).nodes.every(canVote)) await loop.sleep(lookMs);
+    // A newcomer that fails for good before it has announced its key stays invited.
+    const staysInvited = (node: ClusterNode): boolean =>
+      isInvited(node) && this.#world.faults.broken.has(node.id);
+    while (!(await show()).nodes.every((node) => canVote(node) || staysInvited(node))) {
+      await loop.sleep(lookMs);
+    }
   }
 
   async #joinAndLeave({ invitedAt, peer, departure }: Membership): Promise<void> {
