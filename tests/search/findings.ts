@@ -161,6 +161,18 @@ const cluster: readonly Finding[] = [{
     quote: "export function mayStore(",
   },
 }, {
+  name: "former-replica-stores-new-values",
+  summary:
+    "A node that has lost its replica of a group still stores new writes for about two seconds after the change has ended. `rollout restore --region` can thus write restored values to the journals of the region that stood in. Those nodes erase them after they have left the group. The replica lingers for calls in flight, and nothing reports that as pending. The life test can fail on it.",
+  harm: "wrong data",
+  evidence: { kind: "test", file: "tests/edge/cluster/stray_values.long.test.ts" },
+}, {
+  name: "wiped-node-routes-by-file",
+  summary:
+    "A node that starts with an empty disk routes its first writes by the ranges of its file. A write to a moved key succeeds, but its value also reaches the journals of the former owner, even in another region. That starts no erasure.",
+  harm: "wrong data",
+  evidence: { kind: "test", file: "tests/edge/cluster/stray_values.long.test.ts" },
+}, {
   name: "recovery-splits-transaction",
   summary:
     "One group of an acknowledged transaction is recovered from a lagging copy, while the disk of another stalls. Two intact groups then disagree about the transaction, and the check finds nothing. A group that has decided, but not logged that, still votes yes, and a vote counts as current after a second.",
