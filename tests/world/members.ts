@@ -201,7 +201,17 @@ export class Members {
     for (const { at, node } of removals) {
       await loop.sleep(Math.max(0, at - this.#world.elapsedMs));
       while (this.isAbsent(node) && !this.#departed.has(node)) await loop.sleep(lookMs);
-      await this.#retry(`n${node} is removed`, removeNode(`n${node}`));
+      await this.#retry(`n${node} is removed`, (document, down) => {
+        // No policy refills a group that the operator has added, so its last acceptor needs a successor.
+        const successor = document.nodes.find((one) =>
+          one.region === shardedRegion && canVote(one) && !this.departs(one.id) &&
+          !this.#world.faults.broken.has(one.id)
+        );
+        const change = successor
+          ? removeOrReplace(this.#world, `n${node}`, successor.name)
+          : removeNode(`n${node}`);
+        return change(document, down);
+      });
       coverage.add("members: removed from a shard");
     }
   }
