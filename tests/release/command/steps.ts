@@ -89,7 +89,11 @@ const releaseTests: Division = {
 /** All seeds, sizes and variants of the files that CI only samples (tests/harness/exhaustive.ts). */
 const sampledTests: Division = {
   "short": { "exhaustive-short": /^/ },
-  "long": { "exhaustive-upgrade": /upgrade/, "exhaustive-long": /^/ },
+  "long": {
+    "exhaustive-upgrade": /upgrade/,
+    "exhaustive-node": /^tests\/edge\/(node|storage)\//,
+    "exhaustive-long": /^/,
+  },
   "serial.long": { "exhaustive-serial": /^/ },
 };
 
