@@ -93,7 +93,7 @@ async function readPast(
   }
 }
 
-/** `past`: null for the current state. Returns null if its trace lacks an arrival. */
+/** `past`: null for the current state. Returns null if its trace lacks an arrival, or the replica has been restored. */
 async function readPage(
   context: Context,
   owned: OwnedKeys,
@@ -105,6 +105,7 @@ async function readPage(
   const at = past?.at ?? null;
   const hosted = context.replicas.kv(group);
   const { machine, replica } = hosted;
+  const { restoredAt } = replica;
   const { reverse, keysOnly } = scan;
   const entries: Stored[] = [];
   let bytes = scan.bytes ?? scanBytesOf(context.limits);
@@ -146,6 +147,10 @@ async function readPage(
       bytes,
     });
     const page = found instanceof Promise ? await within(context, what, options, found) : found;
+    // A checkpoint may have another history, and a page must not show parts of both.
+    if (replica.restoredAt !== restoredAt) {
+      return past ? null : await scanGroup(context, group, scan, options);
+    }
     const own = owned.hasGaps ? page.entries.filter(({ key }) => owned.has(key)) : page.entries;
     for (const entry of own) {
       entries.push(entry);

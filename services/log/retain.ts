@@ -158,6 +158,7 @@ export async function applyRetention(
       if (retention === null) continue;
       const age = (retention.ageMs ?? 0) * 1_000;
       const asOf = stampBefore(now, age, context.times()) + age;
+      const { restoredAt } = hosted.replica;
       const wanted = await firstKept(hosted.machine, stored, retention, asOf);
       // Records that a consumer has not finished are kept.
       const step = nextTrim(context, limited, wanted, now);
@@ -169,6 +170,8 @@ export async function applyRetention(
       await listedRetentions(context, options, what);
       if (hasLeftFirstGroup(context)) await ready(context, hosted.replica, options, what);
       if (!sameRetention(retentionOf(context, limited), retention)) continue;
+      // A checkpoint may have another history, with newer records at these offsets.
+      if (hosted.replica.restoredAt !== restoredAt) continue;
       const { first } = hosted.machine.extent(stored);
       const hasRows = replicas.queue(home).machine.rows.has(stored);
       await orderTrim(context, limited, step, options);

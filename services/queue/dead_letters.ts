@@ -83,9 +83,12 @@ const lettersCall: PeerCall<WantedLetters, LetterPage> = peerCall(
     for (;;) {
       const log = await findToRead(context, wanted.failures, options, reading(wanted));
       const { first } = log.machine.extent(log.name);
+      const { restoredAt } = log.replica;
       const [page] = await Promise.allSettled([pageOf(log, wanted)]);
       // A trim, a move or a deletion may have taken records from under the reads.
       if (log.machine.refusal(log.name) !== null || log.machine.extent(log.name).first !== first) continue;
+      // A checkpoint may have another history.
+      if (log.replica.restoredAt !== restoredAt) continue;
       if (page.status === "rejected") throw page.reason;
       return page.value;
     }

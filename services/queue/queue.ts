@@ -1,6 +1,7 @@
 /** The implementation of `Consumer`. */
 import { CarillonError } from "../../core/errors.ts";
-import { formatPosition, type Position } from "../../core/position.ts";
+import { mark } from "../../core/mark.ts";
+import { comparePositions, formatPosition, type Position } from "../../core/position.ts";
 import type {
   CallOptions,
   Consumer,
@@ -218,6 +219,10 @@ export class OneConsumer implements Consumer {
     }
     if (result.kind !== "taken") return { log, jobs: [], isolated: false, hasSkipped: false, position };
     const { lease, records, spent, isolated = false } = result;
+    // A checkpoint may have another history, in which these offsets are other records, and this lease does not exist.
+    const isRestored = (): boolean =>
+      comparePositions(log.replica.restoredAt, position) >= 0 ||
+      (context.replicas.queues.get(log.home)?.replica ?? log.replica) !== log.replica;
     let jobs: readonly Job[] = [];
     try {
       const reason = async ({ offset, tries }: LeasedRecord): Promise<string> => {
@@ -237,12 +242,19 @@ export class OneConsumer implements Consumer {
         },
       );
       const read = await this.#read(log, records, lease);
+      if (isRestored()) throw restoredMeanwhile(what());
       // Release the records that did not fit into the response.
       const last = read.at(-1)?.offset ?? -1;
       await this.#release(records.filter(({ offset }) => offset > last), lease, options);
       checkSignal();
       jobs = read;
     } catch (error) {
+      if (isRestored()) {
+        MARK: mark?.("queue: a replica is restored during a take");
+        // The replica may be far behind now, and the caller should not wait for it. If this fails, the leases expire.
+        void Promise.allSettled([this.#release(records, lease, options)]);
+        throw restoredMeanwhile(what());
+      }
       // A record that cannot be read has to use up its attempts, or it would block the queue.
       const isCorrupt = error instanceof CarillonError && error.code === "corrupt";
       // The caller gets the first error. If the release fails too, the leases expire.
@@ -297,4 +309,9 @@ export class OneConsumer implements Consumer {
     }
     return jobs;
   }
+}
+
+function restoredMeanwhile(what: string): CarillonError {
+  const why = "this node has replaced its replica meanwhile; no record was handed out, so try again";
+  return new CarillonError("joining", `Cannot ${what}: ${why}`, { retryable: true });
 }

@@ -72,6 +72,7 @@ class Replay {
     let total: number | undefined;
     while (result.count < this.#limit) {
       const queue = await this.#queue();
+      const { restoredAt } = queue.replica;
       const before = lettersOf(queue.queues.rows, queue.name, consumer, failures);
       total ??= before.total;
       const wanted = {
@@ -89,6 +90,8 @@ class Replay {
       const jobs: StoredRecord[] = [];
       for (const job of page.jobs) if (await belongsTo(queue, job)) jobs.push(job);
       if (queue.machine.refusal(queue.name) !== null) continue;
+      // A checkpoint may have another history, with other jobs at these offsets.
+      if (queue.replica.restoredAt !== restoredAt) continue;
       const isLast = page.next >= end;
       // The letters that the pass has not met were trimmed.
       const cleared = Math.max(before.cleared + jobs.length + page.empty, isLast ? total : 0);

@@ -288,7 +288,14 @@ function reading(stored: string): () => string {
  * Null if the record is trimmed, has moved or is corrupt. Other errors are thrown, so that the record stays in the queue
  * intact.
  */
-async function contentOf(
+async function contentOf(context: Context, log: Found, offset: number): Promise<Content | null> {
+  const { restoredAt } = log.replica;
+  const content = await storedContent(context, log, offset);
+  // A checkpoint may have another history.
+  return log.replica.restoredAt === restoredAt ? content : await contentOf(context, log, offset);
+}
+
+async function storedContent(
   { replicas }: Context,
   { name, home, machine }: Found,
   offset: number,
