@@ -100,22 +100,23 @@ const borrowedCall = peerCall(
 );
 
 /**
- * The same check for a stream, which fails immediately, or once everything ordered so far has arrived.
- * That is late enough for a position that is merely ahead of this node, because its command was ordered
- * before any client saw the position. Returns a function that cancels the check.
+ * The same check for a stream, which fails immediately, or before the replica applies a command after the position. It is
+ * repeated once everything ordered so far has arrived, since the position may be in the future, or the replica diverged.
+ * Returns a function that cancels the check.
  */
 export function followHistory(
   context: Context,
   after: Position,
   stream: { fail(error: unknown): void; pause(): () => void },
 ): () => void {
-  let cancel = (): void => {};
-  let asking: AbortController | undefined;
+  const cancels: (() => void)[] = [];
   const check = (passed?: Replica): void => {
     try {
       const ask = checkLocally(context, after, passed);
       if (ask === undefined) return;
-      const { signal } = asking = new AbortController();
+      const asking = new AbortController();
+      const { signal } = asking;
+      cancels.push(() => asking.abort());
       // A reader that resumed from a later position would escape the check.
       const resume = stream.pause();
       void persistently(context, signal, () => ask({ signal }))
@@ -126,12 +127,10 @@ export function followHistory(
   };
   const replica = replicaOf(context, after);
   if (replica !== null && comparePositions(replica.applied, after) < 0) {
-    cancel = replica.confirm(replica.groups, () => check(replica));
+    const onPassed = (): void => check(replica);
+    cancels.push(replica.at(after, onPassed, onPassed), replica.confirm(replica.groups, onPassed));
   } else check();
-  return () => {
-    asking?.abort();
-    cancel();
-  };
+  return () => cancels.forEach((cancel) => cancel());
 }
 
 /**
@@ -144,11 +143,12 @@ function replicaOf({ orderer, replicas }: Context, { major, group, minor }: Posi
   return replicas.all.find(({ home, groups }) => home === group && groups.length === 1) ?? null;
 }
 
+/** A replica forgets old gaps and borrowed positions, so it cannot claim that nothing was ordered there. */
 function unknownPosition(after: Position): CarillonError {
   return new CarillonError(
     "compacted",
     `Cannot continue after ${
       formatPosition(after)
-    }: nothing was ever ordered there; the cluster has been recovered, recreated or restored since, so start again without this position`,
+    }: no command is known there; the cluster has been recovered, recreated or restored since, or the position is too old to check, so start again without it`,
   );
 }
