@@ -102,12 +102,14 @@ const borrowedCall = peerCall(
 /**
  * The same check for a stream, which fails immediately, or before the replica applies a command after the position. It is
  * repeated once everything ordered so far has arrived, since the position may be in the future, or the replica diverged.
- * Returns a function that cancels the check.
+ * `subscribed`: the groups that the stream reads apart from their replicas, and so maybe ahead of them. Returns a function
+ * that cancels the check.
  */
 export function followHistory(
   context: Context,
   after: Position,
   stream: { fail(error: unknown): void; pause(): () => void },
+  subscribed: readonly GroupId[] = [],
 ): () => void {
   const cancels: (() => void)[] = [];
   const check = (passed?: Replica): void => {
@@ -127,7 +129,14 @@ export function followHistory(
   };
   const replica = replicaOf(context, after);
   if (replica !== null && comparePositions(replica.applied, after) < 0) {
-    const onPassed = (): void => check(replica);
+    let release = (): void => {};
+    if (subscribed.includes(after.group)) {
+      void new Promise<void>((resolve) => cancels.push(release = resolve)).then(stream.pause());
+    }
+    const onPassed = (): void => {
+      check(replica);
+      release();
+    };
     cancels.push(replica.at(after, onPassed, onPassed), replica.confirm(replica.groups, onPassed));
   } else check();
   return () => cancels.forEach((cancel) => cancel());

@@ -152,7 +152,7 @@ class Merged<E extends Positioned> implements Subscriber {
   open(): Feed<E | Notice> {
     const { after, groups, oldest, onLag } = this.#merging;
     if (after !== null && after !== "now" && !this.#stopped) {
-      this.#cancelHistoryCheck = followHistory(this.#context, after, this.#feed);
+      this.#cancelHistoryCheck = followHistory(this.#context, after, this.#feed, groups);
     }
     if (this.#stopped) return this.#feed;
     const losses = groups.flatMap((id) => this.#context.replicas.kvs.get(id)?.machine.losses ?? []);
@@ -228,8 +228,11 @@ class Merged<E extends Positioned> implements Subscriber {
     const lags = this.#merging.groups.some((group) => group !== metaId && this.#context.peers.lags(group));
     // `position` is past an event that the reader has yet to take.
     if (!lags || this.#first.length > 0 || this.#stopped) return;
-    // A handover would cancel the check of the reader's position.
-    if (this.#feed.isPaused) return;
+    // A handover cancels the check of the reader's position. Only a replica of that position's group would repeat it.
+    const { after: first, groups } = this.#merging;
+    const isRepeated = typeof first === "object" && first !== null && groups.includes(first.group) &&
+      comparePositions(this.#passed, first) === 0;
+    if (this.#feed.isPaused && !isRepeated) return;
     const after = this.#reported === null ? "start" : formatPosition(this.#passed);
     onLag({ feed: this.#feed, after, hasCaughtUp: this.#sentCaughtUp });
   }

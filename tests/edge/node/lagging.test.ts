@@ -282,3 +282,16 @@ slow.test.each(modes)(
     }
   },
 );
+
+slow.test("a listener leaves a lagging replica that has yet to reach its position", async () => {
+  await using cluster = await startMirrored();
+  await cluster.sleep(4_000);
+  withhold(cluster, 1);
+  const { position: after } = await cluster.at(1).multicast(["low"], "seen");
+  await cluster.at(1).multicast(["low"], "next");
+  const first = cluster.at(2).deliveries(["low"], { after })[Symbol.asyncIterator]().next();
+  let text = "";
+  void first.then(({ value }) => text = value?.kind === "message" ? value.text() : "", () => {});
+  await cluster.sleep(5_000);
+  expect(text).toBe("next");
+});

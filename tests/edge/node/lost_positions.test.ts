@@ -21,26 +21,44 @@ const streams: Record<string, (node: Node, after: string) => AsyncIterable<unkno
   commands: (node, after) => node.commands(["main"], { after }),
 };
 
-slow.test("a stream at a lagging replica emits nothing after a lost position", async () => {
-  await using cluster = await start("async");
+/** Writes in two ballots. `lost` is between them, as the position of a lost write would be. */
+async function diverge(cluster: Cluster, meanwhile: () => unknown): Promise<{ kept: string; lost: string }> {
   const { position: kept } = await cluster.node("n1").txn().put("k", "kept").commit();
   await cluster.sleep(100);
-  const heal = cluster.isolate(["n3"]);
-  // The next ballot begins later, so this is in a gap.
-  const lost = formatPosition({ ...parsePosition(kept)!, major: parsePosition(kept)!.major + 1_000 });
+  meanwhile();
   await cluster.stop("n1");
   await cluster.open("n1");
   await cluster.ready("n1", "n2");
   await cluster.node("n1").kv.put("k", "instead");
   await cluster.node("n1").multicast(["main"], "instead");
-  const first = (after: string) =>
-    Promise.all(
-      Object.values(streams).map((open) =>
-        open(cluster.at("n3"), after)[Symbol.asyncIterator]().next().then(() => "emits", ({ code }) => code)
-      ),
-    );
-  const results = Promise.all([first(lost), first(kept)]);
+  const position = parsePosition(kept)!;
+  return { kept, lost: formatPosition({ ...position, major: position.major + 1_000 }) };
+}
+
+function firstOf(open: typeof streams[string], cluster: Cluster, after: string): Promise<string> {
+  return open(cluster.at("n3"), after)[Symbol.asyncIterator]().next().then(() => "emits", ({ code }) => code);
+}
+
+slow.test("a stream at a lagging replica emits nothing after a lost position", async () => {
+  await using cluster = await start("async");
+  let heal = (): void => {};
+  const { kept, lost } = await diverge(cluster, () => heal = cluster.isolate(["n3"]));
+  const results = Promise.all(
+    [lost, kept].map((after) =>
+      Promise.all(Object.values(streams).map((open) => firstOf(open, cluster, after)))
+    ),
+  );
   await cluster.sleep(100);
   heal();
   expect(await results).toEqual([Array(3).fill("compacted"), Array(3).fill("emits")]);
+});
+
+slow.test("nor does a listener whose subscription is ahead of the replica", async () => {
+  await using cluster = await start("async");
+  const { replica } = cluster.at("n3").context.replicas.messages(1);
+  const { kept, lost } = await diverge(cluster, () => replica.close());
+  const results = Promise.all([lost, kept].map((after) => firstOf(streams.deliveries!, cluster, after)));
+  await cluster.sleep(100);
+  replica.start();
+  expect(await results).toEqual(["compacted", "emits"]);
 });
