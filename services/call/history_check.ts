@@ -114,6 +114,7 @@ export function followHistory(
   const cancels: (() => void)[] = [];
   const check = (passed?: Replica): void => {
     try {
+      if (mayBeInEvictedGap(context, after)) throw unknownPosition(after);
       const ask = checkLocally(context, after, passed);
       if (ask === undefined) return;
       const asking = new AbortController();
@@ -140,6 +141,12 @@ export function followHistory(
     cancels.push(replica.at(after, onPassed, onPassed), replica.confirm(replica.groups, onPassed));
   } else check();
   return () => cancels.forEach((cancel) => cancel());
+}
+
+/** Only `async` loses writes without an announcement. Reads do not ask, since any old version may be their position. */
+function mayBeInEvictedGap(context: Context, position: Position): boolean {
+  return context.orderer.journal?.isAsync === true && position.group !== metaId &&
+    replicaOf(context, position)?.gaps.hasForgotten(position) === true;
 }
 
 /**

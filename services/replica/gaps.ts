@@ -33,6 +33,11 @@ export class Gaps {
     this.#gaps.push({ before, after });
   }
 
+  /** Whether gaps around this position may have been evicted. */
+  hasForgotten(position: Position): boolean {
+    return this.#gaps.length >= gapsMax && comparePositions(position, this.#gaps[0]!.before) <= 0;
+  }
+
   /** Whether the position lies in a gap. */
   has(position: Position): boolean {
     for (let index = this.#gaps.length - 1; index >= 0; index--) {

@@ -62,3 +62,18 @@ slow.test("nor does a listener whose subscription is ahead of the replica", asyn
   replica.start();
   expect(await results).toEqual(["compacted", "emits"]);
 });
+
+slow.test.each([["async", "compacted"], ["sync", "emits"]] as const)(
+  "a position from before the oldest remembered election, under %s: %s",
+  async (durability, expected) => {
+    await using cluster = await start(durability);
+    const { lost } = await diverge(cluster, () => {});
+    const { position: later } = await cluster.node("n3").txn().put("k", "later").commit();
+    // These stand for as many elections.
+    const { gaps, applied } = cluster.at("n3").context.replicas.messages(1).replica;
+    for (let count = 0; count < 1_024; count++) gaps.add(applied, applied);
+    const { position: recent } = await cluster.node("n3").txn().put("k", "recent").commit();
+    expect(await firstOf(streams.watch!, cluster, durability === "async" ? lost : later)).toBe(expected);
+    expect(await firstOf(streams.watch!, cluster, recent)).toBe("emits");
+  },
+);
