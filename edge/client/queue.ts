@@ -90,7 +90,11 @@ export class RemoteConsumer implements Consumer {
       content: () => body ?? {},
       expected: [412],
       batched: this.#item(consumerOperations.settle, settlement),
-      result: (result) => ({ lost: textsOf(result, "lost"), position: textOf(result, "position") }),
+      result: (result) => ({
+        lost: textsOf(result, "lost"),
+        ...result["unknown"] !== undefined && { unknown: textsOf(result, "unknown") },
+        position: textOf(result, "position"),
+      }),
     });
   }
 

@@ -109,6 +109,8 @@ export interface Settled {
    * the consumer has been moved or deleted.
    */
   readonly lost: readonly string[];
+  /** The ids of jobs that were finished so long ago that the consumer cannot tell by which attempt. Absent if there are none. */
+  readonly unknown?: readonly string[];
   readonly position: Version;
 }
 

@@ -38,7 +38,7 @@ import { parseDelays } from "./delays.ts";
 import { leasesWithinQuotas } from "../call/quotas/log_demands.ts";
 import { awaitsDeadLetterLog } from "./dead_letter_wait.ts";
 import { OneJob, parseJobId } from "./job.ts";
-import type { LeasedRecord, QueueResult } from "../machines/queue/machine.ts";
+import type { DispositionResult, LeasedRecord, QueueResult } from "../machines/queue/machine.ts";
 import { parseSettlement, parseTake, parseUnfinished, type Taking } from "./options.ts";
 import { QueuePostponement } from "./postponement.ts";
 import { type ConsumerRef, deadLetter, orderSettlement } from "./settle.ts";
@@ -109,21 +109,25 @@ export class OneConsumer implements Consumer {
     const log = fail.length > 0
       ? await findToRead(context, name, withoutConsistency(settlement), what)
       : null;
-    const lost: string[] = [];
+    const [lost, unknown]: [string[], string[]] = [[], []];
+    const note = (id: string, result: DispositionResult | undefined): void => {
+      if (result === "lost") lost.push(id);
+      else if (result === "unknown") unknown.push(id);
+    };
     let position = "";
     if (dispositions.length > 0) {
       const all = dispositions.map(({ disposition }) => disposition);
       const settled = await orderSettlement(this.#ref, all, settlement);
-      lost.push(...dispositions.flatMap(({ id }, index) => settled.results[index] === "lost" ? [id] : []));
+      dispositions.forEach(({ id }, index) => note(id, settled.results[index]));
       position = settled.position;
     }
     if (log !== null) {
       const why = { reason: () => reason, failures };
       const settled = await deadLetter(this.#ref, log, fail.map(parseJobId), why, settlement);
-      lost.push(...fail.filter((_, index) => settled.results[index] === "lost"));
+      fail.forEach((id, index) => note(id, settled.results[index]));
       position = settled.position;
     }
-    return { lost, position };
+    return { lost, ...unknown.length > 0 && { unknown }, position };
   }
 
   async info(options?: ReadOptions): Promise<ConsumerInfo> {

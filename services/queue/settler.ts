@@ -95,13 +95,14 @@ export class Settler {
     const { kind, more, reason } = alike[0]!.action;
     const parameter = parameters[kind];
     try {
-      const { lost } = await this.#settle({
+      const { lost, unknown } = await this.#settle({
         [kind]: alike.map(({ action }) => action.id),
         ...parameter !== null && { [parameter]: more },
         ...reason !== undefined && { reason },
       });
       for (const { action: { id }, resolve, reject } of alike) {
         if (lost.includes(id)) reject(tooLate(this.#log, id));
+        else if (unknown?.includes(id)) reject(forgotten(this.#log, id));
         else resolve();
       }
     } catch (error) {
@@ -124,5 +125,16 @@ function tooLate(log: string, id: string): CarillonError {
     "check-failed",
     `Cannot settle record ${id.split("-")[0]} of log "${log}": ${whyLost}`,
     { facts: { log, job: id } },
+  );
+}
+
+function forgotten(log: string, id: string): CarillonError {
+  return new CarillonError(
+    "check-failed",
+    `Cannot settle record ${
+      id.split("-")[0]
+    } of log "${log}": it is already finished, and the consumer no longer knows ` +
+      "by which attempt. It will not be delivered again; if that matters, look for it in the dead-letter log",
+    { outcome: "unknown", facts: { log, job: id } },
   );
 }

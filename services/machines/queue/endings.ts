@@ -1,6 +1,6 @@
 /**
  * Remembers how recent jobs ended, where the attempts could disagree: those that were dead-lettered, or finished by a later
- * attempt. For any other job, a settlement that finds it finished is a repeat.
+ * attempt. For any other job, a settlement that finds it finished is a repeat, unless its ending may have been evicted.
  */
 import { orderedKey } from "../../memory/packed_map.ts";
 import type { Disposition } from "./command.ts";
@@ -41,4 +41,16 @@ export function endedOtherwise(
 ): boolean {
   const numbers = rows.get(tableOf(log, "endings", name), orderedKey(offset))?.numbers;
   return numbers !== undefined && (numbers[2] !== lease || (numbers[3] === 1) !== (kind === "fail"));
+}
+
+/** A job ends after its leases have begun, and the oldest endings are evicted first. So the oldest that is left is the horizon. */
+export function mayBeEvicted(
+  { state: { rows }, log, position: { major: now } }: Target,
+  name: string,
+  { offset, lease }: Disposition,
+): boolean {
+  const table = tableOf(log, "endings", name);
+  if (rows.size(table) < (lease + keptMicros <= now ? endingsMin : endingsMax)) return false;
+  const [oldest] = rows.byDue(table);
+  return lease <= oldest!.numbers[1]! && rows.get(table, orderedKey(offset)) === undefined;
 }

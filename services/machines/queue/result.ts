@@ -30,8 +30,11 @@ export interface Running {
   readonly begun: Micros;
 }
 
-/** `lost`: another command has redelivered the record. `no-dead-letter-log`: the dead-letter log is deleted or elsewhere. */
-export type DispositionResult = "fine" | "lost" | "no-dead-letter-log";
+/**
+ * `lost`: another command has redelivered the record. `unknown`: the job is finished, and the consumer has forgotten how.
+ * `no-dead-letter-log`: the dead-letter log is deleted or elsewhere.
+ */
+export type DispositionResult = "fine" | "lost" | "unknown" | "no-dead-letter-log";
 
 export type QueueResult =
   | {

@@ -5,7 +5,7 @@ import { plainName } from "../log/command.ts";
 import { badRequest } from "../machine.ts";
 import { deadLettersOf, type Disposition, opSettle, opSettleV3, readDisposition } from "./command.ts";
 import type { Consumer } from "./consumer.ts";
-import { endedOtherwise, noteEnding } from "./endings.ts";
+import { endedOtherwise, mayBeEvicted, noteEnding } from "./endings.ts";
 import { countLetter } from "./letters.ts";
 import type { DispositionResult, QueueResult, Target } from "./result.ts";
 import { consumerKey } from "./state.ts";
@@ -55,8 +55,11 @@ export function applyDisposition(
   if (lease < consumer.since) return "lost";
   const open = consumer.open.get(offset) ?? jobs.waiting(name, consumer, offset);
   if (open === undefined && endedOtherwise(target, name, disposition)) return "lost";
-  // Already finished. This may be a retry after a lost response.
-  if (open === undefined) return offset < consumer.next && disposition.kind !== "extend" ? "fine" : "lost";
+  if (open === undefined) {
+    if (offset >= consumer.next || disposition.kind === "extend") return "lost";
+    // Already finished. This may be a retry after a lost response.
+    return mayBeEvicted(target, name, disposition) ? "unknown" : "fine";
+  }
   if (open.lease !== lease) return "lost";
   let { tries } = open;
   switch (disposition.kind) {

@@ -1,7 +1,12 @@
 /** What a consumer remembers of its failed jobs is bounded. */
 import { expect, test } from "bun:test";
 import { LogMachine } from "../../../services/machines/log/machine.ts";
-import { endedOtherwise, endingsMax, noteEnding } from "../../../services/machines/queue/endings.ts";
+import {
+  endedOtherwise,
+  endingsMax,
+  mayBeEvicted,
+  noteEnding,
+} from "../../../services/machines/queue/endings.ts";
 import { QueueMachine } from "../../../services/machines/queue/machine.ts";
 import { tableOf } from "../../../services/machines/queue/tables.ts";
 
@@ -15,4 +20,7 @@ test("the oldest endings go at the limit, and most others after an hour", () => 
     noteEnding(at(4e9), "w", done(endingsMax + offset), 1);
   }
   expect(queues.rows.size(tableOf("l", "endings", "w"))).toBe(100);
+  // Evicted; still there; and a lease that began after all that were evicted.
+  const late = [done(1, 1), done(endingsMax, 1), done(2 * endingsMax, endingsMax)];
+  expect(late.map((one) => mayBeEvicted(at(4e9), "w", one))).toEqual([true, false, false]);
 });

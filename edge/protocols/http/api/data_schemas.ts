@@ -266,7 +266,10 @@ export const dataSchemas = {
   Cancelled: object({ cancelled: boolean, position }),
   JobsRestored: object({ missing: count("Jobs whose records have been trimmed."), position }),
   Delayed: object({ position }),
-  Settled: object({ lost: nameList, position }, "`lost`: the jobs that were not settled."),
+  Settled: object(
+    { lost: nameList, "unknown?": nameList, position },
+    "`lost`: the jobs that were not settled. `unknown`: those that were finished too long ago to tell by which attempt.",
+  ),
   Replayed: object({
     count: count("The dead letters that were replayed or discarded."),
     skipped: count("Those without content, or of a deleted log with the same name."),

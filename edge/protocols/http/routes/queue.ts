@@ -307,8 +307,9 @@ async function settle(call: RouteCall<Settlement>): Promise<Reply> {
   call.authorize(settlement);
   // The body is read only if the URL names no job.
   if (countIn(settlement) === 0) Object.assign(settlement, await settlementIn(call.request));
-  const { lost, position } = await call.consumer.settle(settlement);
-  if (lost.length < countIn(settlement)) return call.answer({ lost, position });
+  const settled = await call.consumer.settle(settlement);
+  const { lost, position } = settled;
+  if (lost.length < countIn(settlement)) return call.answer(settled);
   // No job was settled, which a script that checks only the status has to see.
   return problemReply(
     new CarillonError(
