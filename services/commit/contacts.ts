@@ -26,6 +26,8 @@ const idleMs: Millis = 30_000;
 const unavailableMs: Millis = 1_750;
 /** A longer round trip was a stall, and does not extend the time for which a response is trusted. */
 const rttMsMax: Millis = 1_000;
+/** A round trip that exceeds the last one by more than this may have been a stall. */
+const stallMs: Millis = 500;
 const marginMin: Micros = 500;
 const marginMax: Micros = 50_000;
 
@@ -43,6 +45,8 @@ export interface Contact {
   /** When the request was sent that the delegate has answered last. */
   sentMs: Millis;
   rttMs: Millis;
+  /** Since when the responses have been much slower than `rttMs`; null if they are not. */
+  slowSinceMs: Millis | null;
   /** The earliest timestamp that the group could keep when that request arrived. */
   earliest: Stamp;
   /** Added to the estimate, for jitter. It grows with misses. */
@@ -87,6 +91,7 @@ export class Contacts {
         coordinator: 0,
         sentMs: -Infinity,
         rttMs: 0,
+        slowSinceMs: null,
         earliest: 0,
         margin: 0,
         missing: [],
@@ -154,6 +159,7 @@ export class Contacts {
     if (from === contact.delegate && sentMs === contact.sentMs) return;
     // The first replica to respond is the nearest, but the coordinator saves a hop.
     if (!isDelegate && originNode(from) !== timing.coordinator && this.#isFresh(contact)) return;
+    if (this.#mayBeStalled(contact, sentMs)) return;
     const rttMs = Math.min(this.#now() - sentMs, rttMsMax);
     Object.assign(contact, { ...timing, delegate: from, sentMs, rttMs, missing: [], emptied: [] });
     if (this.#isFresh(contact)) contact.silentMs = 0;
@@ -177,6 +183,22 @@ export class Contacts {
   /** The way to a delegate has more jitter, so its margin decays more slowly. */
   onKept(group: GroupId, isDirect: boolean): void {
     this.of(group).margin *= isDirect ? 0.95 : 0.99;
+  }
+
+  /**
+   * A request that has waited in a frozen node would count as distance. Timestamps would then be proposed that far ahead,
+   * and from a second on, all clocks would follow them. So a slow response counts only if a later request is as slow.
+   */
+  #mayBeStalled(contact: Contact, sentMs: Millis): boolean {
+    const now = this.#now();
+    const isConfirmed = sentMs >= (contact.slowSinceMs ?? Infinity);
+    if (isConfirmed || now - sentMs <= contact.rttMs + stallMs) {
+      contact.slowSinceMs = null;
+      return false;
+    }
+    contact.slowSinceMs ??= now;
+    if (now - sentMs <= 2 * probeMs + rttMsMax) contact.silentMs = 0;
+    return true;
   }
 
   #useLocal(group: GroupId, contact: Contact): boolean {

@@ -29,9 +29,7 @@ test.each(
     for (const [what, times] of served.durations) {
       // A quick restart leaves the clock up to a second ahead: see core/ceiling.ts.
       const waitsForClock = restarts > 0 && /^expiry$|between healthy regions$/.test(what);
-      // The open finding "resumed-region-sets-clocks-ahead". Whether it occurs depends on the time of day.
-      const isOpenFinding = mode === "frozen" && what === "expiry";
-      expect(Math.max(...times), what).toBeLessThan(waitsForClock || isOpenFinding ? 1_250 : 500);
+      expect(Math.max(...times), what).toBeLessThan(waitsForClock ? 1_250 : 500);
     }
   },
   300_000,
