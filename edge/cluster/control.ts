@@ -2,15 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId, NodeId } from "../../core/ids.ts";
 import { errorFrom } from "../../core/reasons.ts";
-import { lapsesMs } from "../../core/roster.ts";
-import {
-  allGroups,
-  groupById,
-  groupName,
-  type KeyRange,
-  metaId,
-  type Topology,
-} from "../../core/topology.ts";
+import { groupName, type KeyRange, metaId } from "../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../core/view.ts";
 import type { CallOptions, Erasing } from "../../services/api.ts";
 import { currentLevel } from "../../services/call/command_levels.ts";
@@ -43,12 +35,12 @@ import { defaultPrefix } from "./document/policy.ts";
 import { type Incarnations, incarnationsIn } from "./changes/regions/shards.ts";
 import { configOf } from "./status/config_of.ts";
 import { checkCanClose, close, closedGroups, closing, open } from "./changes/restoring.ts";
+import { forceGroups, type Forcing } from "./controllers/force_groups.ts";
 import type { RestoreSteps } from "./controllers/restore_steps.ts";
 import {
   checkNamed,
   checkSilent,
   checkSurvivors,
-  confirmedGroupsToForce,
   confirmSilent,
   earlierSteps,
   emptiedOf,
@@ -75,19 +67,15 @@ const announcePollsMax = 100;
 
 export type { ClusterConfig };
 
-export interface ControlOptions {
+export interface ControlOptions extends Forcing {
   readonly configStore: ConfigStore | null;
   readonly check: ClusterCheck;
   /** If absent, nodes of any release may join. */
   readonly commandLevel?: () => number;
-  readonly topology: Topology;
   /** The node keys in the configuration file. */
   readonly keys: () => PublicKeys;
   /** Includes the configuration group. */
   readonly view: () => NodeView;
-  readonly self: NodeId;
-  /** Forces this node to become the group's only acceptor. */
-  readonly force: (group: GroupId) => void | Promise<void>;
   /** Contacts these nodes (default: all), with which this node may exchange no heartbeats otherwise. */
   readonly survey?: (nodes?: readonly NodeId[]) => Promise<void>;
   readonly reports: ReportSource;
@@ -108,7 +96,6 @@ export interface ControlOptions {
   /** Returns a new join token and its listing. */
   readonly newToken: () => { readonly token: string; readonly join: string };
   readonly effects?: Effects | undefined;
-  readonly signal?: AbortSignal | undefined;
 }
 
 export class ClusterControl {
@@ -392,28 +379,8 @@ export class ClusterControl {
    * of these groups, and of those that were forced earlier.
    */
   async recover(lost: readonly string[], giveUp: readonly string[] = []): Promise<readonly string[]> {
-    const { topology, view, self, force } = this.#options;
-    const pause = this.#pause;
     await this.surveyLosses();
-    const settle = (ms: number): Promise<void> => pause(ms).then(() => confirmLost(lost, this.#inquiry()));
-    const groups = await confirmedGroupsToForce(self, lost, () => ({ ...this.#situation, giveUp }), settle);
-    if (this.#options.signal?.aborted) {
-      throw errorFrom("cancelled", {
-        action: "recover",
-        text: "the caller cancelled the request",
-        remark: ". Nothing was changed",
-      });
-    }
-    const before = forcedGroups(topology, view());
-    await Promise.all(groups.map((group) => force(group)));
-    // A group with read leases begins its new epoch only when they have run out.
-    const isLeased = (id: GroupId): boolean =>
-      groupById(topology, id).leaseHolders !== undefined ||
-      view().groups.some(({ group, leaseHolders }) => group === id && leaseHolders !== undefined);
-    if (groups.some(isLeased)) await pause(lapsesMs + announcePollMs);
-    return allGroups(topology).filter((group) => groups.includes(group.id) || before.includes(group)).map((
-      { name },
-    ) => name);
+    return await forceGroups(this.#options, lost, () => ({ ...this.#situation, giveUp }), this.#inquiry());
   }
 
   /** Whether an unfinished recovery has forced the group that owns this key, and an upgrade delays its announcement. */

@@ -19,8 +19,7 @@ import { ConfigStore } from "../cluster/store/config_store.ts";
 import { ClusterControl } from "../cluster/control.ts";
 import { type ClusterDocument, initialDocument, publicKeysOf } from "../cluster/document/document.ts";
 import { withFormerRoles } from "../cluster/document/former_roles.ts";
-import { handOversOf } from "../cluster/recovery/hand_overs.ts";
-import { announcementOf } from "../cluster/recovery/losses.ts";
+import { ForceSteps } from "../cluster/controllers/force_steps.ts";
 import { advanceJobs } from "../cluster/changes/move_jobs.ts";
 import { withNewGroups } from "../cluster/changes/new_groups.ts";
 import { silentIn } from "../cluster/document/placement.ts";
@@ -231,6 +230,13 @@ export class ClusterAgent {
     const check = new ClusterCheck({ services, configStore: this.#configStore, topology, view, log });
     this.#lossChecker = this.#configStore &&
       new LossChecker({ configStore: this.#configStore, check, view, host: runtime, log });
+    const forceSteps = new ForceSteps({
+      context: services.context,
+      configStore: this.#configStore,
+      view,
+      force: (group, commands) => node.force(group, commands),
+      log,
+    });
     this.control = new ClusterControl({
       check,
       configStore: this.#configStore,
@@ -249,13 +255,8 @@ export class ClusterAgent {
         return level;
       },
       announceRestore: (options, replaces) => announceRestore(services.context, options, replaces),
-      force: async (group) => {
-        const document = this.#configStore?.newest;
-        const handOvers = document ? await handOversOf(services.context, group, document) : [];
-        const announcement = await announcementOf(services.context, group, view);
-        // The announcement advances etcd's counter only while the group owns it.
-        node.force(group, announcement ? [announcement, ...handOvers] : handOvers);
-      },
+      force: (group, prepared) => forceSteps.force(group, prepared),
+      forceSteps,
       survey: (nodes) => node.survey(nodes),
       after,
       // The node that finally removes the group checks again.

@@ -10,6 +10,7 @@ import type { Orderer } from "../replica/orderer.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Replicas } from "../replica/replicas.ts";
 import { Detours, type Sender } from "./detours.ts";
+import { type Fence, fenceOf } from "./fence.ts";
 import type { LocalVotes } from "./local_votes.ts";
 import { GroupProgress, type ProgressOptions } from "./progress.ts";
 import type { Stalls } from "./stalls.ts";
@@ -38,6 +39,7 @@ export class Exchange {
   readonly progress: GroupProgress;
   readonly #options: ExchangeOptions;
   readonly #detours: Detours;
+  readonly #fence: Fence;
   /** By voting group, until `flush`. */
   readonly #announcements = new Map<GroupId, Announcement[]>();
   /** Until when each node follows each of this node's groups. */
@@ -48,6 +50,7 @@ export class Exchange {
 
   constructor(options: ExchangeOptions) {
     this.#options = options;
+    this.#fence = fenceOf(options.orderer);
     this.#detours = new Detours(options.orderer, (sender, bytes) => this.#onNote(sender, bytes));
     this.progress = new GroupProgress({
       ...options,
@@ -136,6 +139,7 @@ export class Exchange {
       case "follow":
         return this.#onFollow(sender.node, note.group, reply);
       case "votes":
+        if (this.#fence.excludes(note.group, sender.node)) return;
         return note.statuses.forEach((reported) => this.#options.onVote(note.group, reported));
       default:
         return this.progress.onNote(note, reply);

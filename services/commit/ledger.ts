@@ -11,7 +11,7 @@ import { hasVoted, isFinal, unknown, type VoteStatus } from "./votes.ts";
 /** An entry is kept for one or two periods after its last use. A period ends early when it has this many. */
 const periodMs = 2_000;
 const entriesMax = 32_768;
-/** A recovery waits this long before it forces a group. */
+/** See `dropOldVotes`. */
 const oldVoteMs = 1_000;
 
 const noGroups: readonly GroupId[] = [];
@@ -97,8 +97,9 @@ export class Ledger {
   }
 
   /**
-   * Call when a group reports the command as absent. That group may have voted, and lost its part in a recovery. Another
-   * may then have committed since its own yes, so it must be asked again. Returns whether a vote was dropped.
+   * Call when a group reports the command as absent. It may have voted and lost its part, and another may have committed
+   * since its own yes. A recovery rules that out (losses/settle.ts), unless some node runs an earlier release. For that case, and
+   * for a power failure under `async`, asking again makes a split less likely. Returns whether a vote was dropped.
    */
   dropOldVotes(entry: Entry): boolean {
     if (entry.isRefreshed || entry.participants.length <= 2) return false;
@@ -112,6 +113,12 @@ export class Ledger {
       reports[reports.indexOf(report)] = { ...report, status: unknown, atMs: this.nowMs };
     }
     return old.length > 0;
+  }
+
+  dropVotesOf(groups: readonly GroupId[]): void {
+    for (const { reports } of [...this.#current.values(), ...this.#previous.values()]) {
+      reports.splice(0, Infinity, ...reports.filter(({ group }) => !groups.includes(group)));
+    }
   }
 
   tick(ms: Millis): void {

@@ -31,6 +31,7 @@ import type { Tally } from "./tally.ts";
 import { periodOf, waitMsFor } from "./cadence.ts";
 import { type Contact, Contacts, type ContactsOptions, earliestAt, probeMs } from "./contacts.ts";
 import { anyIncarnation } from "./courier.ts";
+import { fenceOf } from "./fence.ts";
 import { errorOf, positionOf, type Response } from "./notes.ts";
 import { Timestamps } from "./timestamps.ts";
 
@@ -134,6 +135,7 @@ export class Proposer {
     this.#options = options;
     this.#contacts = new Contacts(options);
     options.orderer.multiGroup.onMiss((miss) => this.#onDirectMiss(miss));
+    fenceOf(options.orderer).onRaised((groups) => this.#abandon(groups));
   }
 
   close(): void {
@@ -272,6 +274,26 @@ export class Proposer {
     this.#end(command);
     command.route.queued.add(command);
     this.#flushSoon();
+  }
+
+  /**
+   * A recovered group may report a miss of an attempt that the others have committed, and a retry would apply it twice. Or they may
+   * abort one on which this node has its old vote.
+   */
+  #abandon(lost: readonly GroupId[]): void {
+    const { orderer: { topology }, requests } = this.#options;
+    for (const command of [...this.#sent.values()]) {
+      const group = command.route.groups.find((id) => lost.includes(id));
+      if (group === undefined) continue;
+      MARK: mark?.("recovery: an attempt is abandoned");
+      const error = errorFrom("no-quorum", {
+        action: command.what(),
+        text: `group ${groupName(topology, group)} has lost its quorum, and is being recovered`,
+        remark: "; the write may have been applied, so repeat it only if it is idempotent",
+      }, { retryable: true, outcome: "unknown" });
+      this.#end(command);
+      requests.fail(command.request, error);
+    }
   }
 
   /** No attempt of the command can commit. */

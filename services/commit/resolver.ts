@@ -17,6 +17,7 @@ import type { Orderer } from "../replica/orderer.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Replicas } from "../replica/replicas.ts";
 import { Exchange, type ExchangeOptions, itemsMax } from "./exchange.ts";
+import { fenceOf } from "./fence.ts";
 import { type Entry, Ledger } from "./ledger.ts";
 import { LocalVotes } from "./local_votes.ts";
 import { blockedMs, type Causes, Stalls, type Wait } from "./stalls.ts";
@@ -75,6 +76,7 @@ export class Resolver {
     this.#options = options;
     const local = this.#local = new LocalVotes(options.orderer, options.replicas);
     this.#ledger = new Ledger(local, () => options.orderer.multiGroup.clock().mono);
+    fenceOf(options.orderer).onRaised((groups) => this.#ledger.dropVotesOf(groups));
     const stalls = this.#stalls = new Stalls(local, this.#ledger);
     this.#exchange = new Exchange({
       ...options,

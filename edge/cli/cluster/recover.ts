@@ -372,6 +372,7 @@ async function regainQuorums(
 ): Promise<void> {
   const end = call.clock.mono() + withinMs;
   let hasBegun = false;
+  const noted = new Set<unknown>();
   while (call.clock.mono() < end) {
     try {
       const { losses, silent } = await admin.recoveryStatus(timeoutOf(call));
@@ -401,6 +402,11 @@ async function regainQuorums(
         hasBegun ||= groups.length > 0;
       }
     } catch (error) {
+      if (error instanceof CarillonError && "awaited" in error.facts && call.clock.mono() < end) {
+        if (!noted.has(error.facts["awaited"])) await call.output.note(`Waiting: ${partsOf(error).text}.`);
+        noted.add(error.facts["awaited"]);
+        continue;
+      }
       if (!hasBegun || !(error instanceof CarillonError) || error.outcome !== "none") throw error;
       throw partlyApplied(error, "some groups were recovered");
     }

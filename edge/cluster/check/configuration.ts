@@ -46,7 +46,10 @@ const layerCall = peerCall("check.layer", (context, { name, part }: { name: stri
   return Promise.resolve(content === undefined ? null : partOf(content, part));
 });
 
-async function newerDocument(pass: Pass): Promise<ClusterDocument | null> {
+/** The newest version that a reachable node has saved; null if none is newer than `document`. */
+export async function newerDocument(
+  pass: Pick<Pass, "document" | "context" | "configStore" | "options" | "view">,
+): Promise<ClusterDocument | null> {
   const { document, context, configStore, options, view } = pass;
   const known = configStore?.stored ?? null;
   const silent = silentIn(view());

@@ -100,7 +100,7 @@ const endCall = peerCall("restore.end", async (context, group: GroupId, options)
   return formatPosition(replica.applied);
 });
 
-const adoptedCall = peerCall("restore.adopted", async (context, version: number, options) => {
+export const adoptedCall = peerCall("restore.adopted", async (context, version: number, options) => {
   const adopted: Topology & { readonly version?: number } = context.orderer.topology;
   await polled(context, what, options, () => (adopted.version ?? 0) >= version);
   return null;

@@ -4,50 +4,145 @@
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, Millis } from "../../../core/ids.ts";
+import { mark } from "../../../core/mark.ts";
 import { start } from "../../../core/position.ts";
+import { groupsReaching, metaId } from "../../../core/topology.ts";
+import type { CallOptions } from "../../../services/api.ts";
 import type { Context } from "../../../services/call/context.ts";
+import { orderAt } from "../../../services/call/order_at.ts";
+import { polled } from "../../../services/call/polled.ts";
+import { ready } from "../../../services/call/ready.ts";
+import { catalogGroup } from "../../../services/log/catalog_calls.ts";
+import { awaitsLost } from "../../../services/losses/settle.ts";
 import { kvService, logMoveService, stamp } from "../../../services/machines/command.ts";
 import * as keyCommand from "../../../services/machines/kv/moves.ts";
 import * as logCommand from "../../../services/machines/log/move_command.ts";
 import { textBinary } from "../../../services/memory/text.ts";
+import { holdingsCall } from "../../../services/move/keys/holdings.ts";
 import { nextBatch } from "../../../services/move/logs/mover.ts";
+import { notArrived } from "../../../services/move/logs/verify_move.ts";
 import { type ClusterDocument, isActive, type KeyMove, type LogMove, movesOf } from "../document/document.ts";
 
 const readMs: Millis = 1_000;
+const what = "repeat the hand-over of a move";
 
-/** The commands that this node logs as it forces the group. Repeating a step does not change the owner. */
-export async function handOversOf(
-  context: Context,
-  group: GroupId,
-  document: ClusterDocument,
-): Promise<Uint8Array[]> {
-  const isCommitted = (move: KeyMove | LogMove): boolean =>
-    move.source === group && move.stage === "committed" && isActive(move);
-  const batches = (document.logMoves ?? []).filter(isCommitted);
-  return [
-    ...movesOf(document).filter(isCommitted).flatMap((move) => keySteps(context, move)),
-    ...(await Promise.all(batches.map((move) => logSteps(context, move)))).flat(),
-  ];
+export interface HandOver {
+  readonly move: KeyMove | LogMove;
+  readonly service: number;
+  /** Repeating one does not change the owner. Empty if the moving logs cannot be listed yet. */
+  readonly steps: readonly Uint8Array[];
+  /** Whether this node's replica has applied it. */
+  readonly isDone: () => boolean;
 }
 
-function keySteps({ replicas }: Context, { from, to, number, source, isSourceLost }: KeyMove): Uint8Array[] {
-  const move = { from: textBinary(from), to: to === null ? null : textBinary(to), number, attempt: 1 };
-  if (isSourceLost || replicas.kvs.get(source)?.machine.moves.hasHandedOver(move)) return [];
-  // It names no source, so watches cannot follow it: the target may have entries that they have never seen.
-  return [stamp(keyCommand.encodeConcurrentStep(keyCommand.opHandOver, move, 0), kvService, 0)];
+export interface Sources {
+  readonly document: ClusterDocument;
+  /** The groups without a quorum. */
+  readonly lost: readonly GroupId[];
+  /** The configuration group has lost its quorum in this recovery, and with it perhaps the commit of a move. */
+  readonly mayLackCommits: boolean;
+  readonly options: CallOptions;
 }
 
-async function logSteps(context: Context, move: LogMove): Promise<Uint8Array[]> {
-  const { number, source, target } = move;
-  const logs = context.replicas.logMoves.get(source)?.machine.state.batches.get(number)?.logs ??
-    await nextBatch(context, move, { consistency: "local", timeoutMs: readMs }).catch((error: unknown) => {
-      // The catalog may need this recovery itself.
-      if (error instanceof CarillonError) return [];
-      throw error;
+/** Those that the group needs. Throws if a group with a quorum does not respond. */
+export async function handOversOf(context: Context, group: GroupId, sources: Sources): Promise<HandOver[]> {
+  const { document, lost, mayLackCommits } = sources;
+  const { orderer: { topology }, upgraded } = context;
+  const canAsk = (target: GroupId): boolean =>
+    upgraded.reached(4) && !awaitsLost(topology, groupsReaching(topology, target), lost);
+  const mayHaveLeft = (move: KeyMove | LogMove): boolean =>
+    move.source === group && isActive(move) &&
+    (move.stage === "committed" || move.stage === "copying" && mayLackCommits && canAsk(move.target));
+  const all = await Promise.all([
+    ...movesOf(document).filter(mayHaveLeft).map((move) => ofKeys(context, move, sources)),
+    ...(document.logMoves ?? []).filter(mayHaveLeft).map((move) => ofLogs(context, move, sources)),
+  ]);
+  return all.filter((one) => one !== null).filter(({ isDone }) => !isDone());
+}
+
+/** For the journal record of the forced epoch, so that no client is served before them. */
+export function commandsOf(handOvers: readonly HandOver[]): Uint8Array[] {
+  return handOvers.flatMap(({ service, steps }) => steps.map((step) => stamp(step.slice(), service, 0)));
+}
+
+/** Call after the force. Orders the hand-over again unless it has taken effect. Returns false if it still has not. */
+export async function complete(context: Context, handOver: HandOver, options: CallOptions): Promise<boolean> {
+  const { move: { source: group }, service, steps, isDone } = handOver;
+  const replica = context.replicas.replicaOf(group, service);
+  if (steps.length === 0) return false;
+  const { orderer } = context;
+  await polled(
+    context,
+    () => what,
+    options,
+    () => orderer.coordinatorOf(group) !== 0 && orderer.outage(group) === null,
+  );
+  // A survivor that only votes cannot see the effect, except in the response.
+  if (replica !== undefined) {
+    await ready(context, replica, options, () => what);
+    const last = commandsOf([handOver]).at(-1)!;
+    // Later writes to its data wait behind a parked one.
+    const isParked = [...replica.parking.all].some(({ bytes }) =>
+      bytes.length === last.length && bytes.every((byte, at) => byte === last[at])
+    );
+    if (isDone() || isParked) return true;
+  }
+  MARK: mark?.("recovery: a hand-over is ordered after the force");
+  for (const bytes of steps) {
+    const { result } = await orderAt(context, { group, service, bytes: bytes.slice(), what }, true, options);
+    if (result.kind === "conflict") return false;
+  }
+  return true;
+}
+
+async function ofKeys(context: Context, move: KeyMove, { options }: Sources): Promise<HandOver | null> {
+  const { from, to, number, source, target, isSourceLost, stage } = move;
+  const keys = { from: textBinary(from), to: to === null ? null : textBinary(to), number, attempt: 1 };
+  if (isSourceLost) return null;
+  if (stage !== "committed") {
+    const question = { group: target, args: [keys] };
+    const { over, arrivals } = await context.peers.call(holdingsCall, [target], question, {
+      what: () => what,
+      options,
     });
-  if (logs.length === 0) return [];
+    // A cancel also ends a move.
+    if (over.length === 0 || !arrivals.some((one) => one.from === keys.from && one.to === keys.to)) {
+      return null;
+    }
+    MARK: mark?.("recovery: only the target knows that a move has committed");
+  }
+  const isDone = (): boolean => {
+    const moves = context.replicas.kvs.get(source)?.machine.moves;
+    return moves !== undefined && (moves.hasHandedOver(keys) || moves.isOver(keys));
+  };
+  // It names no source, so watches cannot follow it: the target may have entries that they have never seen.
+  const steps = [keyCommand.encodeConcurrentStep(keyCommand.opHandOver, keys, 0)];
+  return { move, service: kvService, steps, isDone };
+}
+
+async function ofLogs(context: Context, move: LogMove, sources: Sources): Promise<HandOver | null> {
+  const { number, source, target, stage } = move;
+  const state = () => context.replicas.logMoves.get(source)?.machine.state;
+  const isDone = (): boolean => state()?.batches.get(number)?.stage === "handed-over";
+  const logs = state()?.batches.get(number)?.logs ?? await listed(context, move, sources);
+  if (logs === null) {
+    return stage === "committed" ? { move, service: logMoveService, steps: [], isDone } : null;
+  }
+  if (logs.length === 0) return null;
+  if (stage !== "committed" && (await notArrived(context, target, logs)).length > 0) return null;
   const step = { number, settled: 0, epoch: 0, other: target, after: start, logs };
-  return [logCommand.opSelect, logCommand.opHandOver].map((op) =>
-    stamp(logCommand.encodeStep(op, step), logMoveService, 0)
+  const steps = [logCommand.opSelect, logCommand.opHandOver].map((op) => logCommand.encodeStep(op, step));
+  return { move, service: logMoveService, steps, isDone };
+}
+
+/** Null if the catalog needs this recovery itself, and this node has no copy of it. */
+async function listed(
+  context: Context,
+  move: LogMove,
+  { lost, options }: Sources,
+): Promise<readonly logCommand.MovingLog[] | null> {
+  if (!lost.includes(catalogGroup(context) ?? metaId)) return await nextBatch(context, move, options);
+  return await nextBatch(context, move, { consistency: "local", timeoutMs: readMs }).catch((error: unknown) =>
+    error instanceof CarillonError ? null : Promise.reject(error)
   );
 }

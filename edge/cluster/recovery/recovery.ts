@@ -154,12 +154,12 @@ export async function confirmedGroupsToForce(
   self: NodeId,
   lost: readonly string[],
   situation: () => Situation,
-  pause: (ms: number) => Promise<void>,
+  pause: (ms: number, groups: readonly GroupId[]) => Promise<void>,
 ): Promise<readonly GroupId[]> {
   const first = groupsToForce(self, lost, situation());
   if (first.length === 0) return first;
   MARK: mark?.("recovery: a survivor is about to force an epoch");
-  await pause(settleMs);
+  await pause(settleMs, first);
   return groupsToForce(self, lost, situation()).filter((group) => first.includes(group));
 }
 

@@ -18,7 +18,7 @@ import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import {
   before,
-  forceWithoutHandOvers,
+  forceUnprepared,
   fra,
   loseSin,
   move,
@@ -366,7 +366,7 @@ slow.test.each([undefined, "lost"] as const)(
     (await own)(fate);
     await loseSin(cluster);
     const resumed = before(cluster, kvService, opOpen);
-    await forceWithoutHandOvers(cluster);
+    await forceUnprepared(cluster);
     // The move waits while the recovery could still be abandoned.
     await until("the old entry is served", () => kv.get("sin/t/a").catch(() => null));
     const finished = admin.finishRecovery(["sin"]);

@@ -1,6 +1,7 @@
 /** A cluster in which a group is recovered from a copy that has missed its latest commands. */
-import { expect } from "bun:test";
+import { expect, spyOn } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
+import { ForceSteps } from "../../../edge/cluster/controllers/force_steps.ts";
 import type { Change } from "../../../edge/cluster/document/change.ts";
 import { type ClusterDocument, documentKey, withMeta } from "../../../edge/cluster/document/document.ts";
 import { headerBytes } from "../../../services/machines/command.ts";
@@ -68,12 +69,26 @@ export async function recover(cluster: Cluster): Promise<readonly string[]> {
   return repaired!;
 }
 
-/** Logs only the announcement of the loss, like a survivor that has missed the move's commit. */
+/** The record of the forced epoch has only the announcement of the loss. */
 export async function forceWithoutHandOvers(cluster: Cluster): Promise<void> {
   const node = cluster.running(2);
   const force = node.force.bind(node);
   node.force = (group, commands) => force(group, commands?.slice(0, 1));
   await cluster.node("iad").admin.forceRecovery(["sin"]);
+}
+
+/** Neither settles transactions nor repeats a hand-over, like a survivor of an earlier release. */
+export async function unprepared<T>(recover: () => Promise<T>): Promise<T> {
+  const prepare = spyOn(ForceSteps.prototype, "prepare").mockResolvedValue(new Map());
+  try {
+    return await recover();
+  } finally {
+    prepare.mockRestore();
+  }
+}
+
+export async function forceUnprepared(cluster: Cluster): Promise<void> {
+  await unprepared(() => cluster.node("iad").admin.forceRecovery(["sin"]));
 }
 
 /** As 0.2.0 did. */

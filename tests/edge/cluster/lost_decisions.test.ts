@@ -8,6 +8,7 @@ import { startRegional } from "../../harness/regional_cluster.ts";
 import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
+import { unprepared } from "./lagging.ts";
 
 onVirtualTime();
 
@@ -165,7 +166,7 @@ slow.test("an intact group follows another's commit, although the recovered grou
   cluster.kill("us1");
   await cluster.sleep(8_000);
   expect(parkedAt(cluster, "eu1")).toBe(1);
-  await recover(cluster);
+  await unprepared(() => recover(cluster));
   const entries = await cluster.at("ap1").kv.getMany(["ap/k", "eu/k", "us/k"]);
   expect(entries.map((entry) => entry!.text())).toEqual(["new", "new", "old"]);
 });

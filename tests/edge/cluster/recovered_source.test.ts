@@ -1,18 +1,25 @@
 /** The source of a committed move is recovered from a copy that lacks the hand-over. It must lose no later write. */
 import { expect } from "bun:test";
+import { CarillonError } from "../../../core/errors.ts";
+import { metaId } from "../../../core/topology.ts";
+import { type ClusterDocument, documentKey } from "../../../edge/cluster/document/document.ts";
+import { handOversOf } from "../../../edge/cluster/recovery/hand_overs.ts";
 import { kvService, logMoveService } from "../../../services/machines/command.ts";
 import * as keys from "../../../services/machines/kv/moves.ts";
 import * as logs from "../../../services/machines/log/move_command.ts";
 import type { Cluster } from "../../harness/cluster.ts";
+import { failure } from "../../harness/failure.ts";
 import { reaching } from "../../harness/marks.ts";
 import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import {
   before,
   expectFine,
+  forceUnprepared,
   forceWithoutHandOvers,
   loseSin,
   movesEnded,
+  sin,
   startLagging,
   stopCopies,
 } from "./lagging.ts";
@@ -73,7 +80,7 @@ slow.test("if the survivor has not repeated the hand-over, the repair keeps the 
   await node.admin.moveLogs("fra", { name: "a" });
   (await own)();
   await loseSin(cluster);
-  await forceWithoutHandOvers(cluster);
+  await forceUnprepared(cluster);
   await until("the group serves", () => node.kv.put("sin/stays", "").catch(() => null));
   await node.log("a").append("new");
   await node.admin.finishRecovery(["sin"]);
@@ -102,4 +109,92 @@ slow.test("no read sees the entries that the source has handed over again", asyn
     reads.push(watch.next().then(({ value }) => value.entry).finally(() => watch.return!()));
     expect((await Promise.all(reads)).map((entry) => entry?.text())).toEqual(reads.map(() => "new"));
   });
+});
+
+/** Only the target has the end of this move. */
+async function missHandOver(cluster: Cluster, beforeMove: () => void = () => {}): Promise<void> {
+  const { kv, admin } = cluster.node("fra");
+  await kv.put("sin/t/deleted", "old");
+  const own = before(cluster, kvService, keys.opOwn);
+  await cluster.sleep(200);
+  cluster.cut(["iad"], ["sin"]);
+  beforeMove();
+  await admin.moveKeys("fra", { prefix: "sin/t/" });
+  (await own)();
+  cluster.kill("sin");
+  await cluster.sleep(3_000);
+}
+
+async function expectDeletionToLast(cluster: Cluster): Promise<void> {
+  const { kv, admin } = cluster.node("fra");
+  await until("the group serves", () => kv.put("sin/stays", "").catch(() => null));
+  await Promise.all([
+    kv.delete("sin/t/deleted"),
+    cluster.sleep(500).then(() => admin.finishRecovery(["sin"])),
+  ]);
+  await movesEnded(cluster);
+  expect(await kv.get("sin/t/deleted")).toBeNull();
+}
+
+slow.test("a survivor that has missed the commit of a move is not forced until it has the configuration", async () => {
+  await using cluster = await startLagging();
+  const configuration = cluster.at("iad").replicas.find(({ home }) => home === metaId)!;
+  await missHandOver(cluster, () => configuration.suspend());
+  const force = () => cluster.node("iad").admin.forceRecovery(["sin"]);
+  expect(await failure(force())).toMatchObject({
+    outcome: "none",
+    message: expect.stringContaining("it is not known which data has moved to other groups"),
+  });
+  configuration.resume();
+  await force();
+  await expectDeletionToLast(cluster);
+});
+
+slow.test("a hand-over that the force has not applied is ordered again", async () => {
+  await using cluster = await startLagging();
+  await missHandOver(cluster);
+  await forceWithoutHandOvers(cluster);
+  await expectDeletionToLast(cluster);
+});
+
+slow.test("a hand-over that keeps failing is reported", async () => {
+  await using cluster = await startLagging();
+  await missHandOver(cluster);
+  const { orderer } = cluster.at("iad").context;
+  const propose = orderer.propose.bind(orderer);
+  orderer.propose = (group, bytes, refused, ...rest) =>
+    group === sin
+      ? refused(new CarillonError("disk-full", "Cannot write"))
+      : propose(group, bytes, refused, ...rest);
+  expect(await failure(forceWithoutHandOvers(cluster))).toMatchObject({
+    outcome: "applied",
+    message: expect.stringMatching(/group sin may still accept writes .* group fra.*recover --lose sin$/),
+  });
+});
+
+slow.test("if the configuration may have lost a commit, the target is asked whether it owns the data", async () => {
+  await using cluster = await startLagging();
+  const node = cluster.node("fra");
+  await node.kv.put("sin/t/k", "");
+  await node.log("a").create({ group: "sin" });
+  const steps = [[kvService, keys], [logMoveService, logs]] as const;
+  const handOvers = steps.map(([service, { opHandOver }]) => before(cluster, service, opHandOver));
+  await node.admin.moveKeys("fra", { prefix: "sin/t/" });
+  await node.admin.moveLogs("fra", { name: "a" });
+  const held = await Promise.all(handOvers);
+  await cluster.sleep(200);
+  const document = (await cluster.at("fra").cluster!.get(documentKey))!.json() as ClusterDocument;
+  for (const replica of cluster.at("iad").replicas) if (replica.home === sin) replica.suspend();
+  const needed = async (mayLackCommits: boolean) =>
+    (await handOversOf(cluster.at("iad").context, sin, {
+      document,
+      lost: [sin],
+      mayLackCommits,
+      options: {},
+    }))
+      .map(({ service }) => service);
+  expect(await needed(true)).toEqual([]);
+  for (const proceed of held) proceed();
+  await movesEnded(cluster);
+  expect([await needed(false), await needed(true)]).toEqual([[], [kvService, logMoveService]]);
 });

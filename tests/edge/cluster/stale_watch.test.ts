@@ -7,7 +7,7 @@ import { holdingsCall } from "../../../services/move/keys/holdings.ts";
 import { failure } from "../../harness/failure.ts";
 import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
-import { before, forceWithoutHandOvers, loseSin, repair, startLagging, stopCopies, syd } from "./lagging.ts";
+import { before, forceUnprepared, loseSin, repair, startLagging, stopCopies, syd } from "./lagging.ts";
 
 slow.test("a repair that cannot check every group leaves a stale copy to the next, which ends its watches", async () => {
   await using cluster = await startLagging();
@@ -19,7 +19,7 @@ slow.test("a repair that cannot check every group leaves a stale copy to the nex
   await admin.moveKeys("fra", { prefix: "sin/t/" });
   (await own)();
   await loseSin(cluster);
-  await forceWithoutHandOvers(cluster);
+  await forceUnprepared(cluster);
   const { entry, position: after } = await until("a read", () => kv.read("sin/t/a").catch(() => null));
   expect(entry?.text()).toBe("old");
 

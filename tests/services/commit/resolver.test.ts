@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { CarillonError } from "../../../core/errors.ts";
 import type { NodeId } from "../../../core/ids.ts";
 import { parseTopology } from "../../../core/topology.ts";
+import { fenceOf } from "../../../services/commit/fence.ts";
 import { Resolver, type ResolverOptions } from "../../../services/commit/resolver.ts";
 import { encodeNote, type Note } from "../../../services/commit/vote_notes.ts";
 import type { VoteStatus } from "../../../services/commit/votes.ts";
@@ -48,10 +49,11 @@ async function setUp(
   };
   const replica = { home: 1, withheld: null, applied: later.position, parking };
   let onNote = (_from: NodeId, _bytes: Uint8Array): void => {};
+  const node = Object.assign(new IdleOrderer(1, topology, 1), {
+    listen: (listener: typeof onNote) => onNote = listener,
+  }, orderer);
   const resolver = new Resolver({
-    orderer: Object.assign(new IdleOrderer(1, topology, 1), {
-      listen: (listener: typeof onNote) => onNote = listener,
-    }, orderer),
+    orderer: node,
     after,
     replicas: { ofUsers: [replica], replicaOf: (group: number) => group === 1 ? replica : undefined },
     commitsKept: 1,
@@ -66,7 +68,7 @@ async function setUp(
   };
   resolver.changed(parked);
   expect(await hear(2, later, { kind: "yes", predecessors: [earlier] })).toBeNull();
-  return hear;
+  return Object.assign(hear, { fence: fenceOf(node) });
 }
 
 test.each([false, true])(
@@ -77,6 +79,16 @@ test.each([false, true])(
     expect(await hear(3, earlier, { kind: "no" })).toBe(true);
   },
 );
+
+test("a fence drops the votes of a lost group, and ignores late ones until their sender is back", async () => {
+  const hear = await setUp(true);
+  let isLost = true;
+  hear.fence.raise([2], () => isLost);
+  expect(await hear(3, earlier, { kind: "committed" })).toBeNull();
+  expect(await hear(2, later, { kind: "yes" })).toBeNull();
+  isLost = false;
+  expect(await hear(2, later, { kind: "yes" })).toBe(true);
+});
 
 test("a void predecessor is ready when the commands before it are", async () => {
   const [hear, first] = [await setUp(true), commandAt(5, [2, 3])];
