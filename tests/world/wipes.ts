@@ -49,6 +49,8 @@ export interface Wipe {
   readonly prelude: Prelude;
   /** The node at which the operator recovers loses power this long after the command has begun. */
   readonly interruptMs?: Millis;
+  /** The disks of these survivors stall from `leadMs` before the loss, for `lastsMs`. */
+  readonly stall?: { readonly nodes: readonly NodeId[]; readonly leadMs: Millis; readonly lastsMs: Millis };
 }
 
 /** What happens between the change of policy and the loss. */
@@ -161,9 +163,10 @@ export class Wipes {
 
   async #run(): Promise<void> {
     const { loop, operator } = this.#world;
-    const { nodes, downMs, cutMs, prelude, fate } = this.#plan;
+    const { nodes, downMs, cutMs, prelude, fate, stall } = this.#plan;
     await this.#prepare();
     await this.#play(prelude);
+    if (stall !== undefined) await this.#stall(stall);
     this.#strike();
     for (const node of nodes) this.#keepReading(node).catch((error) => loop.fail(error));
     for (const node of this.#closes ? this.#world.machines.keys() : []) {
@@ -260,6 +263,25 @@ export class Wipes {
       name === this.#plan.region &&
       [...parking.all].some(({ participants }) => participants?.every(isElsewhere))
     );
+  }
+
+  /** Begins while one of the nodes has yet to log the decision of a command for three groups, if that happens soon. */
+  async #stall({ nodes, leadMs, lastsMs }: NonNullable<Wipe["stall"]>): Promise<void> {
+    const { loop, machines, coverage } = this.#world;
+    const hasUndecided = (node: NodeId): boolean =>
+      machines.get(node)!.incarnation?.services?.replicas.some(({ parking }) =>
+        [...parking.all].some(({ participants, outcome }) => participants.length > 2 && outcome === null)
+      ) ?? false;
+    for (let ms = 0; ms < trafficMs && !nodes.some(hasUndecided); ms += 2) await loop.sleep(2);
+    const end = loop.queue.now + lastsMs;
+    const hold = (): void => {
+      for (const node of nodes) machines.get(node)!.disk.slowMs = Math.max(0, end - loop.queue.now);
+      if (loop.queue.now < end) loop.queue.after(pollMs, hold);
+    };
+    hold();
+    this.#disturb(lastsMs);
+    coverage.add("recoveries: stalled disks");
+    await loop.sleep(leadMs);
   }
 
   #strike(): void {

@@ -73,6 +73,7 @@ const rows: readonly Row[] = [
   [2, { with: ["wipe"] }],
   [1, { with: ["region-loss"] }],
   [1, { with: ["closed-restore"] }],
+  [1, { with: ["stalled-recovery"] }],
   [1, large(["at-step", "upgrade"], ["hosts-in-regions"])],
   [1, large(["at-step", "lost-members"], ["hosts-in-regions", "upgrade"])],
   [1, large(["at-step", "shards", "region-loss"], [...unchanged, "balancing", "long-silences"])],

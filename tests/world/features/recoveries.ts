@@ -28,6 +28,13 @@ export const recoveries: readonly Feature[] = [
     apply: (plan) => ({ wipe: withoutCopies(plan, plan.wipe!) }),
   },
   {
+    // The disks of an intact region stall until after the recovery has begun, so its group logs neither parts nor decisions.
+    name: "stalled-recovery",
+    chance: 0.04,
+    needs: ["region-loss"],
+    apply: (plan, prng) => ({ wipe: withStall(plan, plan.wipe!, prng) }),
+  },
+  {
     // See run.ts, which runs the other cluster for this feature and the next.
     name: "full-restore",
     chance: 0,
@@ -62,6 +69,17 @@ function withoutCopies(plan: Plan, wipe: Wipe): Wipe {
     fate: wipe.fate === "destroyed" ? "destroyed" : "wiped",
     prelude: { ...wipe.prelude, takesBackup: true },
   };
+}
+
+function withStall({ topology }: Plan, wipe: Wipe, prng: Prng): Wipe {
+  const { name } = prng.pick(regions.filter(({ name }) => name !== wipe.region));
+  const nodes = topology.nodes.filter(({ region }) => region === name).map(({ id }) => id);
+  const stall = {
+    nodes,
+    leadMs: prng.range(0, 4 * wipe.prelude.delayMs),
+    lastsMs: prng.range(3_000, 10_000),
+  };
+  return { ...wipe, tallies: ["anz"], stall };
 }
 
 function drawWipe(plan: Plan, prng: Prng): Wipe {
