@@ -35,6 +35,8 @@ export interface Context {
   founded?: Founded | null;
   /** This node has a journal that survives a restart. */
   readonly isDurable: boolean;
+  /** It acknowledges records before they are synced. */
+  readonly isAsync: boolean;
   /** Replaced when the cluster changes. */
   topology: Topology;
   limits: Limits;

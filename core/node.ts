@@ -107,6 +107,7 @@ export class CoreNode {
       standing: "trusted",
       dialledAt: -Infinity,
       isDurable: options.durability !== "memory",
+      isAsync: options.durability === "async",
       topology,
       limits,
       isSparse: false,
