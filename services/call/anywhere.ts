@@ -4,7 +4,7 @@
  */
 import type { GroupId, Micros } from "../../core/ids.ts";
 import type { Position } from "../../core/position.ts";
-import type { CallOptions, IdempotentOptions, Version } from "../api.ts";
+import type { CallOptions, IdempotentOptions, Log, Version } from "../api.ts";
 import type { KeyRange } from "../machines/keys.ts";
 import type { Arrival } from "../machines/kv/arrivals.ts";
 import type { KvRange } from "../machines/kv/entries.ts";
@@ -40,6 +40,10 @@ export interface Anywhere {
   deadLetter(failure: Failure, options: CallOptions | undefined): Promise<Version | null>;
   /** The group's loss of history that covers the position, if any. */
   lossAt(group: GroupId, position: Position, what: () => string, options: CallOptions): Promise<Loss | null>;
+  /** Another log than the call's own. */
+  log(name: string): Pick<Log, "info" | "read">;
+  /** False only if the catalog lists no log in the group. */
+  mayHaveLogs(group: GroupId, what: () => string): Promise<boolean>;
 }
 
 export interface Failure {

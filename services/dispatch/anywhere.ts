@@ -1,4 +1,5 @@
 /** Runs the steps that need a second group at a replica of that group, on this node or another. */
+import type { GroupId } from "../../core/ids.ts";
 import type { Position } from "../../core/position.ts";
 import type { Anywhere, HomeCommand } from "../call/anywhere.ts";
 import type { Context } from "../call/context.ts";
@@ -6,11 +7,16 @@ import { factsCall } from "../call/facts.ts";
 import { order } from "../call/order.ts";
 import { orderAt } from "../call/order_at.ts";
 import { peerCall } from "../call/peers/operations.ts";
+import { stepwise } from "../call/stepwise.ts";
 import { addAttemptIn, findingAttempt } from "../kv/added.ts";
 import { readingBeforeMove, replacedIn } from "../kv/before_move.ts";
 import { formerEntriesIn, readingBeforeMoves } from "../kv/moved_past.ts";
+import { readCatalog } from "../log/catalog_calls.ts";
 import type { BadRequest, Reply } from "../machines/machine.ts";
+import { logOperations } from "../operations/log.ts";
+import { Dispatcher } from "./dispatcher.ts";
 import { formerParts } from "./gather/former_owners.ts";
+import { hasCatalog } from "./logs/catalog.ts";
 import { checked, relocated } from "./logs/relocation.ts";
 import { deadLetter } from "./txn/dead_letter.ts";
 
@@ -41,7 +47,24 @@ export function anywhereFor(context: Context): Anywhere {
     deadLetter: (failure, options) => deadLetter(context, failure, options),
     lossAt: (group, position, what, options) =>
       context.peers.call(lossAtCall, [group], { group, args: position }, { what, options }),
+    log: (name) => {
+      const dispatcher = new Dispatcher(context, { log: name });
+      return {
+        info: (options) => dispatcher.invoke(logOperations.info, [options]),
+        read: (options) => dispatcher.invoke(logOperations.read, [options]),
+      };
+    },
+    mayHaveLogs: (group, what) => mayHaveLogs(context, group, what),
   };
+}
+
+async function mayHaveLogs(context: Context, group: GroupId, what: () => string): Promise<boolean> {
+  if (!hasCatalog(context)) return true;
+  const catalog = (await readCatalog(context, undefined, what)).view();
+  for await (const page of stepwise(context, catalog.entries("", null))) {
+    if (page.some(([, { home }]) => home === group)) return true;
+  }
+  return false;
 }
 
 const replacedCall = peerCall("replaced", replacedIn);
