@@ -1,7 +1,7 @@
 /** Waits for the commands in flight in all groups, whichever node proposed them. */
 import { comparePositions, type Position, start } from "../../core/position.ts";
 import type { GroupId } from "../../core/ids.ts";
-import { isNewGroup, isOpen } from "../../core/topology.ts";
+import { hasGroup, isNewGroup, isOpen, metaId } from "../../core/topology.ts";
 import type { Context } from "./context.ts";
 import { encodeExpire } from "../machines/kv/command.ts";
 import { order } from "./order.ts";
@@ -20,10 +20,11 @@ const what = (): string => "wait for the commands in flight";
  */
 export async function barrier(context: Context): Promise<void> {
   const { peers, orderer } = context;
-  const last = await localBarrier(context, start);
+  const awaited = await awaitedAmong(context, orderer.topology.groups.map(({ id }) => id));
+  const last = await localBarrier(context, awaited, start);
   if (!peers.isNeeded || !peers.isReady) return;
-  const remote = orderer.topology.groups.filter(({ id }) => !peers.has(id) && isAwaited(context, id));
-  await Promise.all(remote.map(({ id }) => peers.call(barrierCall, [id], { group: id, last }, { what })));
+  const remote = awaited.filter((id) => !peers.has(id));
+  await Promise.all(remote.map((id) => peers.call(barrierCall, [id], { group: id, last }, { what })));
 }
 
 /**
@@ -31,8 +32,9 @@ export async function barrier(context: Context): Promise<void> {
  * earlier incarnation has proposed.
  */
 export async function hasLoggedCommits(context: Context, lost: GroupId): Promise<boolean> {
-  const sync = await beginSyncOfAll(context);
-  await orderNoOps(context);
+  const groups = await awaitedAmong(context, [...context.replicas.kvs.keys()]);
+  const sync = await beginSyncOfAll(context, groups);
+  await orderNoOps(context, groups);
   const areLogged = context.replicas.ofUsers.flatMap(({ parking }) => [...parking.all])
     .every(({ participants, decision, outcome }) =>
       !participants.includes(lost) || decision !== true || outcome !== null
@@ -42,46 +44,59 @@ export async function hasLoggedCommits(context: Context, lost: GroupId): Promise
 }
 
 /** A group that lost the outcome of a multi-group command could not ask the removed group again. */
-async function beginSyncOfAll(context: Context): Promise<Sync> {
-  const syncs = await Promise.all(
-    awaitedGroups(context).map((group) => beginSync(context, group)),
-  );
+async function beginSyncOfAll(context: Context, groups: readonly GroupId[]): Promise<Sync> {
+  const syncs = await Promise.all(groups.map((group) => beginSync(context, group)));
   return async () => void await Promise.all(syncs.map((sync) => sync()));
 }
 
-function orderNoOps(context: Context): Promise<readonly { readonly position: Position }[]> {
-  return Promise.all(Array.from(
-    awaitedGroups(context),
-    (group) =>
-      order(context, { service: kvService, group, bytes: encodeExpire(0), what, options: undefined }),
-  ));
+function orderNoOps(
+  context: Context,
+  groups: readonly GroupId[],
+): Promise<readonly { readonly position: Position }[]> {
+  return Promise.all(
+    groups.map((group) =>
+      order(context, { service: kvService, group, bytes: encodeExpire(0), what, options: undefined })
+    ),
+  );
 }
 
-function awaitedGroups(context: Context): GroupId[] {
-  return [...context.replicas.kvs.keys()].filter((group) => isAwaited(context, group));
-}
-
-/** A group that is new or closed has no data, so it must not hold up the others while it lacks a quorum. */
-function isAwaited({ orderer }: Context, group: GroupId): boolean {
-  const isEmpty = isNewGroup(orderer.topology, group) || !isOpen(orderer.topology, group);
-  return !isEmpty || orderer.coordinatorOf(group) !== 0;
+/**
+ * A group without data must not hold up the others while it lacks a quorum. A new group has none. A closed one opens again if
+ * it has a log, so only the catalog shows that it is empty. Call this once, so that all steps cover the same groups.
+ */
+async function awaitedAmong(context: Context, groups: readonly GroupId[]): Promise<GroupId[]> {
+  const { orderer, orderer: { topology } } = context;
+  const areAwaited = await Promise.all(groups.map(async (group) => {
+    if (orderer.coordinatorOf(group) !== 0) return true;
+    if (isNewGroup(topology, group) || group !== metaId && !hasGroup(topology, group)) return false;
+    if (isOpen(topology, group) || orderer.outage(group) === null) return true;
+    return await context.anywhere.mayHaveLogs(group, what);
+  }));
+  return groups.filter((_, at) => areAwaited[at]);
 }
 
 const barrierCall = peerCall(
   "barrier",
   async (context, { group, last }: { group: GroupId; last: Position }) => {
     context.replicas.messages(group);
-    await localBarrier(context, last);
+    // The caller may know more about its group than this node does.
+    const others = await awaitedAmong(context, context.replicas.ofUsers.map(({ home }) => home));
+    await localBarrier(context, [group, ...others], last);
   },
 );
 
-/** For this node's replicas. Returns the position that they have passed, which is not before `atLeast`. */
-async function localBarrier(context: Context, atLeast: Position): Promise<Position> {
-  const sync = await beginSyncOfAll(context);
-  const replies = await orderNoOps(context);
+/** For this node's replicas of the groups. Returns the position that they have passed, which is not before `atLeast`. */
+async function localBarrier(
+  context: Context,
+  groups: readonly GroupId[],
+  atLeast: Position,
+): Promise<Position> {
+  const own = [...context.replicas.kvs.keys()].filter((group) => group === metaId || groups.includes(group));
+  const sync = await beginSyncOfAll(context, own);
+  const replies = await orderNoOps(context, own);
   // Spanning groups accept no such command, but their clocks must reach the same position.
   const last = [atLeast, ...replies.map(({ position }) => position)].sort(comparePositions).at(-1)!;
-  const awaited = context.replicas.ofUsers.filter(({ home }) => isAwaited(context, home));
+  const awaited = context.replicas.ofUsers.filter(({ home }) => groups.includes(home));
   await Promise.all(awaited.map((replica) => passed(context, replica, last, undefined, what)));
   // A removed group can no longer report its commit votes.
   const { topology } = context.orderer;
