@@ -50,7 +50,7 @@ export class Persistence {
     if (group === undefined) return null;
     // The old acceptors must not forget that their epoch has ended. They drop their logs once the new ones have voted.
     const changesVoters = (group.log.isClosed || !group.epochs.isSettled) && record.kind !== "promise";
-    // A restore continues after an outage, and would not notice that earlier pages are gone.
+    // A restore would not notice that earlier pages are gone, and a node before 0.5.0 does not ask for their sync.
     const isRestoring = (group.context.topology.restoring ?? group.spec.restoring) !== undefined;
     return (group.id === metaId || changesVoters || isRestoring) && group.isAcceptor ? group.id : null;
   }

@@ -30,6 +30,8 @@ import { takeRemotely } from "../queue/remote_take.ts";
 import { work } from "../queue/worker.ts";
 import { tail } from "./gather/tail.ts";
 import { Dispatcher } from "./dispatcher.ts";
+import { RestoreDispatcher } from "./restore_dispatcher.ts";
+import type { Subject } from "./subject.ts";
 import { IncrementingKv } from "./txn/increment.ts";
 
 export function dispatched(
@@ -39,9 +41,9 @@ export function dispatched(
   & api.Purging
   & Pick<api.Carillon, "txn" | "logs" | "append" | "multicast">
   & Pick<CarillonCalls, "commit"> {
-  const dispatcher = new Dispatcher(context, "logs");
+  const dispatcher = dispatcherOf(context, "logs");
   return {
-    kv: new DispatchedKv(context, partitionsOf(context.orderer.topology), new Dispatcher(context, "kv")),
+    kv: new DispatchedKv(context, partitionsOf(context.orderer.topology), dispatcherOf(context, "kv")),
     txn: () => new InvokedTxn(dispatcher, context),
     commit: (...args) => dispatcher.invoke(carillonOperations.commit, args),
     log: (name) => new DispatchedLog(context, parseLogName(name)),
@@ -60,6 +62,10 @@ export function clusterKv(context: Context): api.Kv | null {
   // A copy would call the context's getters before their values exist.
   const widened: Context = Object.create(context, { limits: { value: limits } });
   return new DispatchedKv(context, partitions, new Runner(new IncrementingKv(widened, partitions)));
+}
+
+function dispatcherOf(context: Context, subject: Subject): Invoker {
+  return context.obeysQuotas ? new Dispatcher(context, subject) : new RestoreDispatcher(context, subject);
 }
 
 class DispatchedKv extends InvokedKv {
@@ -95,7 +101,7 @@ class DispatchedKv extends InvokedKv {
 
   override revert(...args: Parameters<api.Kv["revert"]>): Promise<api.Reverted> {
     const context = this.#context;
-    const newTxn = (): api.Txn => new InvokedTxn(new Dispatcher(context, "logs"), context);
+    const newTxn = (): api.Txn => new InvokedTxn(dispatcherOf(context, "logs"), context);
     const gathered: Pick<api.Kv, "revert"> = { revert: (...args) => revert(context, newTxn, ...args) };
     return runOn(gathered, kvOperations.revert, args);
   }
@@ -163,7 +169,7 @@ class DispatchedLog extends InvokedLog {
   readonly #context: Context;
 
   constructor(context: Context, name: string) {
-    super(name, new Dispatcher(context, { log: name }));
+    super(name, dispatcherOf(context, { log: name }));
     this.#context = context;
   }
 
@@ -189,7 +195,7 @@ class DispatchedConsumer extends InvokedConsumer {
   readonly #log: string;
 
   constructor(context: Context, log: string, name: string) {
-    super(name, new Dispatcher(context, { log, consumer: parseConsumer(name) }));
+    super(name, dispatcherOf(context, { log, consumer: parseConsumer(name) }));
     this.#log = log;
     this.#context = context;
   }
