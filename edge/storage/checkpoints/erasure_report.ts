@@ -4,9 +4,9 @@ import type { Position } from "../../../core/position.ts";
 import { metaId } from "../../../core/topology.ts";
 import { leavesRegion } from "../../../services/call/residency.ts";
 import { encloses, type KeyRange, overlap } from "../../../services/machines/keys.ts";
-import { purgesMax } from "../../../services/machines/kv/erased.ts";
 import type { KvMachine } from "../../../services/machines/kv/machine.ts";
 import { mayHaveHad } from "../../../services/machines/log/named_in.ts";
+import type { Gaps } from "../../../services/replica/gaps.ts";
 import type { ErasureHealth } from "../../health/health.ts";
 import type { Pending } from "./backlog.ts";
 import type { ErasureLedger, LedgerOptions } from "./erasure_ledger.ts";
@@ -85,7 +85,7 @@ function stateOf(
   if (own.some(({ isInstalling, isInvalid, replica }) => isInstalling || isInvalid || replica.isLost)) {
     return "behind";
   }
-  if (major > 0 && !hasApplied(backlog.machine, { major, group, minor: 0 }, query)) {
+  if (major > 0 && !hasApplied(backlog.machine, replica.gaps, { major, group, minor: 0 }, query)) {
     return replica.applied.major > major && replica.parking.isEmpty ? "lost" : "behind";
   }
   const { logsAt = group, owners = [] } = query;
@@ -96,13 +96,17 @@ function stateOf(
 }
 
 /** Passing the position of a purge proves nothing, since a recovery may have lost it. Nor does a later one, which repeats no deletion. */
-export function hasApplied({ history, losses }: KvMachine, purge: Position, range: KeyRange): boolean {
+export function hasApplied(
+  { history, losses }: KvMachine,
+  gaps: Gaps,
+  purge: Position,
+  range: KeyRange,
+): boolean {
   const { purges } = history.changes.erased;
   if (purges.some((one) => one.through.major === purge.major && encloses(one, range))) return true;
-  // The oldest entry of a full list stands for all earlier purges, and for the keys between them.
-  return purges.length === purgesMax && purges[0]!.through.major > purge.major &&
-    encloses(purges[0]!, range) &&
-    losses.between(purge) === undefined;
+  // The oldest entry of a full list only bounds the evicted purges, so the history must be known to be unbroken at this one.
+  return history.changes.erased.hasEvicted(purge) && encloses(purges[0]!, range) &&
+    losses.between(purge) === undefined && !gaps.has(purge) && !gaps.hasForgotten(purge);
 }
 
 /** A cancelled move is among the purges. */

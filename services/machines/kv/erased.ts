@@ -66,6 +66,11 @@ export class Erased {
     this.purges = [{ ...hullOf([a, b]), through: latest(a.through, b.through) }, ...rest];
   }
 
+  /** Whether a purge at this position would no longer have an entry of its own. */
+  hasEvicted({ major }: Position): boolean {
+    return this.purges.length === purgesMax && this.purges[0]!.through.major >= major;
+  }
+
   /** Drops the ranges whose erased changes have all been evicted. */
   trim(oldest: Position): void {
     this.#ranges = this.#ranges.filter(({ through }) => comparePositions(through, oldest) >= 0);
