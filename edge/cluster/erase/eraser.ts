@@ -82,6 +82,7 @@ export class Eraser {
         this.#plan(call, options),
         this.#runner.forcedEpoch(signal),
       ]);
+      await this.#runner.untilUncontested(signal);
       const { keys, logs } = found;
       const [node, sinceMs] = [context.orderer.self, this.#runner.nowMs];
       const job = {
@@ -95,13 +96,13 @@ export class Eraser {
         calls,
       };
       await audit(found, () => this.#record(call, known, job));
-    } else if (known!.job.result !== undefined) return known!.job.result;
+    } else if (known!.job.result !== undefined) return await this.#reported(known!.job.result, call);
     call.hasBegun = true;
     for (;;) {
       await this.#runner.finish(prefix, signal);
       const read = (): Promise<StoredJob | null> => this.#jobs.read(prefix, { signal });
       const stored = await retry(context.platform, policies.replica, read, { signal });
-      if (stored?.job.result !== undefined) return stored.job.result;
+      if (stored?.job.result !== undefined) return await this.#reported(stored.job.result, call);
       if (stored !== null && stored.job.forcedEpoch >= await this.#runner.forcedEpoch(signal)) continue;
       throw errorFrom("bad-request", {
         kind: "erase-suspended",
@@ -109,6 +110,13 @@ export class Eraser {
         remark: ". Unless the prefix has a new tenant, erase it again with another idempotency key or none",
       }, { outcome: "unknown" });
     }
+  }
+
+  /** A recovery may have decided the result, which the old quorum then lacks. */
+  async #reported(result: Erased, call: Call): Promise<Erased> {
+    call.hasBegun = true;
+    await this.#runner.untilUncontested(call.signal);
+    return result;
   }
 
   async #plan({ prefix, signal }: Call, { severalTenants, unplace }: EraseOptions): Promise<Erased> {
@@ -161,6 +169,12 @@ function explained(error: unknown, { prefix, effects, hasBegun }: Call): unknown
   if (!(error instanceof CarillonError)) return error;
   const action = `erase ${quote(prefix)}`;
   if (reasonOf(error)?.kind === "erase-suspended") return reworded(error, { action });
+  if (reasonOf(error)?.kind === "unfinished-recovery") {
+    const remark = hasBegun
+      ? ". The erase may run again, so do not reuse the prefix yet"
+      : ". Nothing was erased";
+    return reworded(error, { action, remark }, { outcome: hasBegun ? "unknown" : "none" });
+  }
   if (!hasBegun && effects.none && error.outcome === "none") {
     if (error.code === "joining") return error;
     return reworded(error, { action, ...error.code !== "bad-request" && { remark: ". Nothing was erased" } });

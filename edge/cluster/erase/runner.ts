@@ -5,10 +5,11 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { NodeId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
-import { statementOf } from "../../../core/reasons.ts";
-import { groupName, metaId } from "../../../core/topology.ts";
+import { errorFrom, statementOf } from "../../../core/reasons.ts";
+import { groupName, type GroupSpec, metaId } from "../../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../../core/view.ts";
 import type { PlaceOptions } from "../../../services/api.ts";
+import { sleep } from "../../../services/call/activities.ts";
 import type { Context } from "../../../services/call/context.ts";
 import { peerCall } from "../../../services/call/peers/operations.ts";
 import { Backoff, isTemporary, policies } from "../../../services/call/retry.ts";
@@ -19,13 +20,14 @@ import type { PrefixPlacer } from "../controllers/prefix_placer.ts";
 import { type ClusterDocument, initialDocument } from "../document/document.ts";
 import { quote } from "../document/refusals.ts";
 import type { ReportUnmet, UnmetReason } from "../document/unmet.ts";
-import { forcedGroups } from "../recovery/recovery.ts";
+import { forcedGroups, groupsAtSurvivors } from "../recovery/recovery.ts";
 import type { ConfigStore } from "../store/config_store.ts";
 import { type Job, jobKeys, type Jobs, resultKeptMs, type StoredJob } from "./jobs.ts";
 import { hasGlobalData, surroundingGroup } from "./scope.ts";
 import { countUnder, inBatches, type Sweep, sweep } from "./sweep.ts";
 
 const pollMs = 3_000;
+const epochPollMs = 100;
 const askTimeoutMs = 1_500;
 /** Each holds a page of keys, and has a batch of deletions in flight. */
 const attemptsMax = 16;
@@ -117,6 +119,27 @@ export class JobRunner {
     return (isUnrecorded
       ? view.groups.find(({ group }) => group === metaId)?.epoch
       : document.meta?.forcedEpoch) ?? 0;
+  }
+
+  /**
+   * Resolves when no other history of the configuration group can prevail. That one could have an unfinished job for a prefix
+   * that this one has released to a new tenant, or the reverse. Call it after a linearizable read.
+   */
+  async untilUncontested(signal: AbortSignal): Promise<void> {
+    for (const isMeta = ({ id }: GroupSpec): boolean => id === metaId;;) {
+      const document = await this.document(signal);
+      const view = this.#options.view();
+      if (!groupsAtSurvivors(document, view).some(isMeta)) return;
+      if (forcedGroups(document, view).some(isMeta)) {
+        MARK: mark?.("erase: meets an unfinished recovery");
+        const text =
+          "a recovery of the configuration group is unfinished, and may yet be abandoned; finish it first";
+        throw errorFrom("bad-request", { kind: "unfinished-recovery", text, next: "carillon doctor" });
+      }
+      // The recovery is finished, and the next epoch is about to begin.
+      await sleep(this.#context.after, epochPollMs, signal);
+      signal.throwIfAborted();
+    }
   }
 
   /** Call this often. */

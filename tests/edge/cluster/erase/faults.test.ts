@@ -1,5 +1,8 @@
 /** `erase` with crashes, pauses, outages, moves and writers. */
 import { expect, spyOn, test } from "bun:test";
+import { parseTopology } from "../../../../core/topology.ts";
+import { withMeta } from "../../../../edge/cluster/document/document.ts";
+import { Cluster } from "../../../harness/cluster.ts";
 import { failure } from "../../../harness/failure.ts";
 import { reaching } from "../../../harness/marks.ts";
 import { slow } from "../../../harness/slow.ts";
@@ -197,4 +200,70 @@ test("a recovery that reopens a finished erase suspends it, and spares the new t
     "has suspended it",
   );
   expect(await db.erase(prefix)).toMatchObject({ keys: 1, left: { keys: 0, logs: 0 } });
+});
+
+slow.test(
+  "no erase begins or reports its end in a recovery that may be abandoned",
+  reaching(["erase: meets an unfinished recovery"], async () => {
+    await using cluster = await start({ fra: 3 }, { durability: "sync" });
+    const [db, store, key] = [cluster.node(1), cluster.at(1).cluster!, `erase/${prefix}`];
+    await db.erase(prefix, { idempotencyKey: "first" });
+    const finished = (await store.get(key))!.json<object>();
+    const lost = ["fra-2", "fra-3"];
+    await fill(db, prefix);
+    await store.put(key, { json: { ...finished, result: undefined } });
+    cluster.kill(...lost);
+    await cluster.sleep(5_000);
+    await db.admin.forceRecovery(lost);
+    await cluster.sleep(1_000);
+    // The old quorum has the job as unfinished, and would run it if it returned.
+    expect(await failure(db.erase(prefix))).toMatchObject({
+      outcome: "none",
+      facts: { because: { kind: "unfinished-recovery", next: "carillon doctor" } },
+    });
+    expect(await amounts(db)).toEqual([1, 1]);
+    // The forced epoch has decided the job's last write.
+    await store.put(key, { json: finished });
+    expect((await failure(db.erase(prefix, { idempotencyKey: "first" }))).message).toContain("do not reuse");
+    await db.admin.finishRecovery(lost);
+    expect(await db.erase(prefix)).toMatchObject({ keys: 1, left: { keys: 0, logs: 0 } });
+  }),
+);
+
+slow.test("an abandoned recovery deletes nothing that was written after a finished erase", async () => {
+  const topology = withMeta(parseTopology({
+    nodes: ["n1", "n2", "n3", "n4", "n5"].map((name) => ({ name })),
+    groups: [{ name: "main", acceptors: ["n4"], learners: ["n4"], keys: [{}] }, {
+      name: "side",
+      acceptors: ["n1", "n2", "n3", "n5"],
+    }],
+  }));
+  await using cluster = await Cluster.start(topology, {
+    durability: "sync",
+    delayMs: () => 1,
+    options: () => ({ onCrash: () => {} }),
+  });
+  await cluster.settled();
+  const [db, lost] = [cluster.node("n4"), ["n1", "n2", "n5"]];
+  const reuse = () => db.erase(prefix).then(() => db.kv.put(`${prefix}k`, "new"));
+  await db.kv.put(`${prefix}k`, "old");
+  const paused = cluster.pauseAt("erase: is recorded", ["n1"]);
+  void cluster.node("n1").erase(prefix);
+  await paused;
+  await cluster.sleep(50);
+  cluster.kill(...lost);
+  await cluster.sleep(5_000);
+  for (const node of ["n3", "n4"]) await cluster.node(node).admin.forceRecovery(lost);
+  await cluster.sleep(3_000);
+  const isReused = await reuse().then(() => true, () => false);
+  await cluster.restart(["n4"], async () => {
+    cluster.kill("n3");
+    await cluster.open(...lost);
+    await cluster.sleep(6_000);
+    await cluster.node("n1").admin.abandonRecovery();
+  });
+  await cluster.sleep(20_000);
+  const { kv } = cluster.node("n4");
+  expect((await kv.get(`${prefix}k`))?.text()).toBe(isReused ? "new" : undefined);
+  await cluster.node("n4").erase(prefix);
 });
