@@ -1,12 +1,21 @@
 /** Under `async`, a disk stops syncing at some step of a change, and later loses power. Nothing older may be lost. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
+import { Persistence } from "../../../core/persistence.ts";
 import { parseTopology } from "../../../core/topology.ts";
+import { removeGroup } from "../../../edge/cluster/changes/removal.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
+import { logsOf } from "../../../edge/state_machine/records.ts";
+import { snapshotRecord } from "../../../edge/state_machine/snapshots.ts";
 import { beginSync, durably } from "../../../services/call/synced.ts";
+import { purgesMax } from "../../../services/machines/kv/erased.ts";
+import { stateMachine } from "../../../state-machine.ts";
 import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
 import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { reaching } from "../../harness/marks.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 const [source, target, other] = [1, 2, 3];
 const nodes = [{ name: "n1" }, { name: "n2" }, { name: "n3" }];
@@ -18,6 +27,11 @@ const apart = withMeta(parseTopology({
   )),
 }));
 const together = withMeta(parseTopology({ nodes }));
+
+const withSide = withMeta(parseTopology({
+  nodes,
+  groups: [{ name: "main", acceptors: ["n1", "n3"], keys: [{}] }, { name: "side", acceptors: ["n2"] }],
+}));
 
 async function start(topology = apart, options: ClusterOptions = {}): Promise<Cluster> {
   const cluster = await Cluster.start(topology, { durability: "async", hasPageCache: true, ...options });
@@ -285,3 +299,237 @@ slow.test("a new group that cannot begin does not hold up the removal of another
     async () => (await admin.config()).groups.every(({ name }) => name !== "empty"),
   );
 });
+
+slow.test("a restore's write is not acknowledged unsynced by an acceptor that has missed the closing", async () => {
+  await using cluster = await start();
+  const { admin, kv } = cluster.node(other);
+  const { awaitingSync } = Persistence.prototype;
+  using _ = spyOn(Persistence.prototype, "awaitingSync").mockImplementation(
+    function (this: Persistence, record) {
+      return "group" in record && record.group === target ? null : awaitingSync.call(this, record);
+    },
+  );
+  await admin.beginRestore("monday", { groups: ["g2"] });
+  const { forRestore } = cluster.at(other);
+  const restore = (key: string) =>
+    until("it is restored", () => forRestore.kv.put(key, "restored").catch(() => null));
+  await restore("m1");
+  await cluster.sleep(600);
+  stall(cluster, target);
+  await Promise.all([restore("m2"), losePower(cluster, target)]);
+  await admin.finishRestore({ groups: ["g2"] });
+  expect((await kv.scan({ prefix: "m" })).entries.map(({ key }) => key)).toEqual(["m1", "m2"]);
+});
+
+slow.test.each([["has a log", true], ["is empty", false]])(
+  "a closed group without a quorum holds up a change only if it has a log: it %s",
+  async (_, hasLog) => {
+    await using cluster = await start(withSide);
+    if (hasLog) await cluster.node(1).log("late").create({ group: "side" });
+    cluster.kill(2);
+    await cluster.sleep(3_000);
+    // As if the log had been created during the closing.
+    await cluster.control(1).change(removeGroup("side"), false);
+    await cluster.sleep(500);
+    expect(await cluster.at(1).barrier().then(() => "passed", ({ code }) => code)).toBe(
+      hasLog ? "no-quorum" : "passed",
+    );
+  },
+);
+
+slow.test("a change waits for the sync of a closed group that is electing its coordinator", async () => {
+  await using cluster = await start(withSide);
+  const { context: { orderer }, barrier } = cluster.at(1);
+  for (const node of cluster.ids) {
+    cluster.node(node).components.checkpoints.makeAll = () => new Promise(() => {});
+  }
+  await cluster.node(1).admin.removeGroup("side");
+  await cluster.sleep(500);
+  stall(cluster, 2);
+  const coordinatorOf = orderer.coordinatorOf.bind(orderer);
+  const electing = spyOn(orderer, "coordinatorOf").mockImplementation((id) =>
+    id === 2 ? 0 : coordinatorOf(id)
+  );
+  const outcome = barrier().then(() => "passed", ({ code }) => code);
+  await cluster.sleep(200);
+  electing.mockRestore();
+  expect(await outcome).toBe("timeout");
+});
+
+/** A state machine that adds numbers. The log `apart` is in the target, and the others are in the source. */
+async function startSums(cluster: Cluster, apart: string) {
+  const node = cluster.node(other);
+  for (const name of ["snapshots", "results", "notices", "commands"]) {
+    await node.log(`sum/${name}`).create({ group: name === apart ? "g2" : "g1" });
+  }
+  const sums = stateMachine<number, number>(node, { partitions: ["sum"] });
+  const serve = (sum = 0) =>
+    sums.serve<number>("sum", {
+      rulesVersion: 1,
+      apply: (added) => sum += added,
+      snapshot: () => [sum],
+      async restore(items) {
+        for await (const item of items) sum = item;
+      },
+    }, { onError: () => {} });
+  const first = await serve();
+  await cluster.sleep(600);
+  return { first, serve, add: (added: number) => sums.call("sum", added) };
+}
+
+slow.test("a state machine's logs are not trimmed behind snapshots that a power failure takes back", async () => {
+  await using cluster = await start();
+  const { first, serve, add } = await startSums(cluster, "snapshots");
+  stall(cluster, target);
+  for (let round = 0; round < 3; round++) {
+    for (const added of [1, 2]) await add(added);
+    await first.snapshot();
+  }
+  await first.stop();
+  await losePower(cluster, target);
+  const second = await serve();
+  expect(await add(1)).toBe(10);
+  for (const added of [1, 2]) await second.snapshot().then(() => add(added));
+  await second.stop();
+  expect((await cluster.node(other).log("sum/commands").info()).first).toBeGreaterThan(0);
+});
+
+slow.test("a state machine's snapshot is never ahead of the results that another group loses", async () => {
+  await using cluster = await start();
+  const { first, serve, add } = await startSums(cluster, "results");
+  stall(cluster, target);
+  for (const added of [1, 2]) await add(added);
+  await Promise.all([first.snapshot().catch(() => {}), losePower(cluster, target)]);
+  await first.stop().catch(() => {});
+  const second = await serve();
+  expect(await add(1)).toBe(4);
+  await second.stop();
+});
+
+slow.test(
+  "a trim that arrives after the loss of its snapshot is refused",
+  reaching(["sync: a trim is refused, because its snapshot is missing"], async () => {
+    await using cluster = await start();
+    const logs = logsOf(cluster.node(other), "sum");
+    for (const log of Object.values(logs)) await log.create({ group: "g2" });
+    const complete = (first: number) =>
+      logs.snapshots.appendAll([
+        snapshotRecord({ writer: "w", complete: null }),
+        snapshotRecord({
+          writer: "w",
+          complete: {
+            writer: "w",
+            first,
+            end: first + 1,
+            bytes: 0,
+            progress: { next: 0, bytes: 0, last: "" },
+          },
+        }),
+      ]);
+    await complete(0);
+    await cluster.sleep(600);
+    stall(cluster, target);
+    await complete(2);
+    await losePower(cluster, target);
+    await expect(logs.snapshots.trim(2)).rejects.toThrow("needs its records from offset 0");
+    await complete(2);
+    await logs.snapshots.append("another program's");
+    expect(await logs.snapshots.trim(2)).toMatchObject({ first: 2 });
+  }),
+);
+
+slow.test("a purge that a power failure undoes has no id that later purges could confirm", async () => {
+  await using cluster = await start();
+  const { kv } = cluster.node(other);
+  stall(cluster, source);
+  await kv.delete("a");
+  const outcome = await kv.purge({ start: "a", end: "b" }, { timeoutMs: 500 }).catch((error) => error);
+  expect(outcome).toMatchObject({ code: "timeout", outcome: "unknown" });
+});
+
+slow.test("after later purges, a replica still tells a lost one from a kept one", async () => {
+  await using cluster = await start();
+  const node = cluster.node(source);
+  const purge = async (start: string) => (await node.kv.purge({ start, end: "c" })).erasure!;
+  const kept = await purge("a");
+  await cluster.sleep(600);
+  stall(cluster, source);
+  // As in earlier releases, the purge returns before its sync.
+  const unsynced = spyOn(cluster.at(source).context.orderer.journal!, "sync").mockImplementation((done) =>
+    done()
+  );
+  const lost = await purge("b");
+  unsynced.mockRestore();
+  await losePower(cluster, source);
+  const { kv, erasure } = cluster.node(source);
+  await Promise.all(Array.from({ length: purgesMax + 1 }, () => kv.purge({ start: "a", end: "c" })));
+  const isLost = async (id: string) => (await erasure(id)).remaining.some(({ kind }) => kind === "lost");
+  expect([await isLost(kept), await isLost(lost)]).toEqual([false, true]);
+});
+
+async function loseVoters(count: number, retainEntries: number): Promise<void> {
+  const voters = ["v1", "v2", "v3"].slice(0, count);
+  const replicas = ["r1", "r2"];
+  const topology = withMeta(parseTopology({
+    nodes: [...voters, ...replicas].map((name) => ({ name })),
+    groups: [{ name: "main", acceptors: voters, learners: replicas, keys: [{ from: "" }] }],
+  }));
+  await using cluster = await Cluster.start(topology, {
+    durability: "async",
+    hasPageCache: true,
+    delayMs: () => 1,
+    // Frequent checkpoints and a short log stand for heavy writes.
+    options: () => ({ checkpoints: { everyMs: 500, restMs: 0, lookMs: 100 } }),
+    limits: { retainEntries },
+  });
+  await cluster.settled();
+  const { kv } = cluster.node("r1");
+  const fillCheckpoints = async (rounds: number): Promise<void> => {
+    for (let round = 0; round < rounds; round++) {
+      for (let key = 0; key < 5; key++) await kv.put(`new/${key}`, "");
+      await cluster.sleep(800);
+    }
+  };
+  await kv.put("old", "synced");
+  await fillCheckpoints(2);
+  const ids = cluster.ids.slice(0, voters.length);
+  stall(cluster, ...ids);
+  await fillCheckpoints(4);
+  cluster.cutPower(...voters);
+  for (const id of ids) cluster.machine(id).disk.slowMs = 0;
+  const heal = cluster.cut(voters, replicas);
+  await cluster.open(...voters);
+  await cluster.sleep(5_000);
+  // One replica is enough.
+  cluster.kill("r2");
+  heal();
+  await until("the group serves", () => kv.put("after", "").catch(() => null), 30_000);
+  await cluster.open("r2");
+  await cluster.ready();
+  for (const node of replicas) expect((await cluster.node(node).kv.get("old"))?.text()).toBe("synced");
+}
+
+slow.test("a group serves after a power failure at its only acceptor, which has no replica", () =>
+  loseVoters(1, 8_192));
+
+slow.test("three acceptors without a replica continue after a power failure, although the log is trimmed", () =>
+  loseVoters(3, 2));
+
+slow.test(
+  "a snapshot is not completed after the loss of what it covers",
+  reaching(["sync: a snapshot is refused, because what it covers is lost"], async () => {
+    await using cluster = await start();
+    const logs = logsOf(cluster.node(other), "sum");
+    for (const log of Object.values(logs)) await log.create({ group: log === logs.results ? "g2" : "g1" });
+    await cluster.sleep(600);
+    stall(cluster, target);
+    for (const log of [logs.commands, logs.results]) await log.append("");
+    await losePower(cluster, target);
+    const complete = { writer: "w", first: 0, end: 0, bytes: 0, progress: { next: 1, bytes: 0, last: "" } };
+    const append = () =>
+      logs.snapshots.append(snapshotRecord({ writer: "w", complete }), { idempotencyKey: "snapshot w 0" });
+    await expect(append()).rejects.toThrow('"sum/results" ends at offset 0');
+    await logs.results.append("");
+    expect(await append()).toMatchObject({ ok: true });
+  }),
+);
