@@ -150,6 +150,15 @@ export function notReady(sources: NotReadySources): NotReadyReason[] {
         },
       ]
       : []),
+    ...(topology.edit?.isAwaited
+      ? [
+        {
+          kind: "edited-file" as const,
+          text:
+            "the configuration file gives keys to other groups, and this node is checking that none would be hidden",
+        },
+      ]
+      : []),
     ...withheld.map((text) => ({ kind: "withheld" as const, text })),
     ...(sources.lacksCredentials
       ? [

@@ -16,18 +16,21 @@ import { partitionsOf } from "../../services/call/partitions.ts";
 import { peerCall } from "../../services/call/peers/operations.ts";
 import { ready } from "../../services/call/ready.ts";
 import { areShards, leavesRegion } from "../../services/call/residency.ts";
+import { clusterKv } from "../../services/dispatch/objects.ts";
 import { defaultFailures } from "../../services/log/names.ts";
 import { type LogSelection, selectionsOverlap } from "../../services/log/selection.ts";
 import { overlap } from "../../services/machines/keys.ts";
 import { type ClusterDocument, movesOf } from "../cluster/document/document.ts";
-import { mayStore } from "../cluster/document/former_roles.ts";
+import { type FormerRoles, mayStore } from "../cluster/document/former_roles.ts";
 import { isGlobal } from "../cluster/document/policy.ts";
 import { binaryRange } from "../cluster/document/ranges.ts";
 import { isInvited } from "../cluster/document/refusals.ts";
+import { readLayout } from "../cluster/store/shared_layout.ts";
 import { checkErasure } from "../library/erasure.ts";
 import type { Disk } from "../runtime.ts";
 import type { ErasureQuery, ErasureReport } from "../storage/checkpoints/erasure_report.ts";
 import { isSetAside } from "../storage/journal/quarantine.ts";
+import { leftoversAt } from "./edited_file.ts";
 import { erasureOutlooks } from "./unmet.ts";
 
 export interface ErasuresOptions {
@@ -71,8 +74,11 @@ const reportCall = peerCall(
     );
     const waits = await Promise.allSettled(moved.map((replica) => ready(context, replica, options, what)));
     const own = report(query);
-    const copies = (await disk?.list() ?? []).filter(isSetAside).sort();
-    return { ...own, copies, ...waits.some(({ status }) => status === "rejected") && { state: "behind" } };
+    const { isPending, files } = leftoversAt(context);
+    const copies = (await disk?.list() ?? []).filter((name) => isSetAside(name) || files.includes(name))
+      .sort();
+    const isBehind = isPending || waits.some(({ status }) => status === "rejected");
+    return { ...own, copies, ...isBehind && { state: "behind" } };
   },
 );
 
@@ -121,9 +127,9 @@ export class Erasures implements Erasing {
     const document = await this.#options.document(options.signal);
     const query = id.kind === "purge" ? id : await this.#queryOf(id, document, options);
     const { remaining, copies } = "text" in query
-      ? { remaining: [query], copies: [] }
+      ? { remaining: [query], copies: document.departures?.length ? [removed] : [] }
       : await this.#gather(query, document, options);
-    const elsewhere = [backups, ...document.departures?.length ? [removed] : [], ...copies];
+    const elsewhere = [backups, ...copies];
     return { complete: remaining.length === 0, remaining, elsewhere };
   }
 
@@ -176,6 +182,10 @@ export class Erasures implements Erasing {
   ): Promise<{ remaining: ErasureRemainder[]; copies: ErasureStatus["elsewhere"] }> {
     const members = document.nodes.filter((node) => !isInvited(node));
     const reports = await Promise.all(members.map(({ id }) => this.#ask(id, query, options)));
+    // After the reports, since a node that has not recorded its part here reports that it is behind.
+    const edited = await this.#editedRoles(options);
+    const hasRemoved = Boolean(document.departures?.length) ||
+      Object.keys(edited).some((node) => document.nodes.every(({ id }) => id !== Number(node)));
     const owed = new Map<GroupId, number>();
     for (const [group, upTo] of reports.flatMap((report) => report?.owed ?? [])) {
       owed.set(group, Math.max(upTo, owed.get(group) ?? 0));
@@ -185,7 +195,7 @@ export class Erasures implements Erasing {
     const unrelated: { kind: "copy"; text: string }[] = [];
     const remaining = members.flatMap(({ id, name: node }, at): ErasureRemainder[] => {
       const report = reports[at];
-      const isConcerned = mayStore(document, id, holders);
+      const isConcerned = mayStore(document, id, holders, edited);
       if (!report) {
         if (!isConcerned) return [];
         return [{
@@ -208,7 +218,12 @@ export class Erasures implements Erasing {
         ...copies.length === 0 || !isConcerned ? [] : [{ kind: "copy", node, text } as const],
       ];
     });
-    return { remaining, copies: unrelated };
+    return { remaining, copies: [...hasRemoved ? [removed] : [], ...unrelated] };
+  }
+
+  async #editedRoles(options: CallOptions): Promise<FormerRoles> {
+    const kv = clusterKv(this.#options.context);
+    return (kv && await readLayout(kv, options))?.formerRoles ?? {};
   }
 
   async #ask(node: NodeId, query: ErasureQuery, options: CallOptions): Promise<NodeReport | null> {

@@ -1,7 +1,8 @@
 /** Starts a node in this process from its options: ordering, services and the HTTP API. */
 import { CarillonError } from "../../core/errors.ts";
 import type { NodeId } from "../../core/ids.ts";
-import type { Topology } from "../../core/topology.ts";
+import { reasonOf } from "../../core/reasons.ts";
+import { replaceTopology, type Topology } from "../../core/topology.ts";
 import { checkDuration } from "../../services/call/duration.ts";
 import type { ServiceLimits } from "../../services/limits.ts";
 import { copyWith } from "../../services/memory/copy.ts";
@@ -18,8 +19,10 @@ import { nameOf } from "../health/status.ts";
 import type { Identity } from "../network/link/keys/identity.ts";
 import type { Runtime } from "../runtime.ts";
 import type { Checkpoints } from "../storage/checkpoints/checkpoints.ts";
+import { checkMembers } from "../storage/journal/members.ts";
 import { prepareBackups } from "./backups.ts";
 import type { ClusterAgent } from "./cluster_agent.ts";
+import { EditedFile } from "./edited_file.ts";
 import { loadEtcdPort } from "./etcd_port.ts";
 import { checkMayFound } from "./founding.ts";
 import { OwnIdentity } from "./identity.ts";
@@ -94,15 +97,28 @@ export async function openNode(
     const peerOptions = { runtime, topology, self, link, identity, links: linksOf(options, null) };
     await checkMayFound(peerOptions, await runtime.openDisk(options.data!), clusterId);
   }
+  const log = (message: string): void => options.onNotice?.(message);
+  const membership = saved !== null || durability === "memory"
+    ? null
+    : await checkMembers({ disk: await runtime.openDisk(options.data!), crc32: runtime.crc32, log }, {
+      ...topology,
+    }, self);
+  const file = membership?.file ?? { ...topology };
+  replaceTopology(topology, membership?.edit?.meanwhile ?? file);
   const traces = identity === null ? null : await tracesOf(options, runtime, topology, self);
   if (options.etcd) await loadEtcdPort();
   const crashed: { node: LocalNode | null; error: Error | null } = { node: null, error: null };
+  const onFatal = (error: Error): void => {
+    crashed.error = error;
+    crashed.node?.crash(error);
+  };
   const node = await startNode({
     runtime,
     topology,
     self,
     durability,
     isGoverned: saved !== null,
+    membership,
     clusterId,
     hasRegistry: true,
     ...(options.data === undefined ? {} : { data: options.data }),
@@ -114,11 +130,8 @@ export async function openNode(
     backlogBytes: budget.backlogBytes,
     forwarding: budget.forwarding,
     ...(options.delays === undefined ? {} : { delays: distances(topology, self, options.delays) }),
-    log: (message) => options.onNotice?.(message),
-    onFatal: (error) => {
-      crashed.error = error;
-      crashed.node?.crash(error);
-    },
+    log,
+    onFatal,
   });
   try {
     if (own !== null) own.onUnlisted = (claimed) => node.noteUnlisted(claimed);
@@ -145,10 +158,24 @@ export async function openNode(
     more.onAssembled?.(local);
     await local.begin();
     if (crashed.error !== null) throw crashed.error;
+    const { services, access } = local.components;
+    const commands = (): number => services.replicas.reduce((sum, { commands }) => sum + commands, 0);
+    const untilReadyAlone = (): Promise<void> => readyAlone((ms) => local.ready(ms), commands, log);
+    let isOpen = false;
+    const onRefused = (error: Error): void => {
+      if (isOpen) return onFatal(error);
+      crashed.error = error;
+      void local.close();
+    };
+    if (saved === null) {
+      new EditedFile({ ...local.components, file, self, membership, clock: runtime.clock, log, onRefused })
+        .start();
+    }
+    // A standalone node needs no peer for the check, so it refuses an edit before it listens.
+    if (topology.edit !== undefined && topology.nodes.length === 1) await untilReadyAlone();
     await local.listen();
     local.servePeers();
     local.watch();
-    const { services, access } = local.components;
     backups?.start(
       {
         runtime,
@@ -162,15 +189,15 @@ export async function openNode(
       access(),
     );
     const { readyWithinMs = null } = options;
-    if (readyWithinMs === null && topology.nodes.length === 1) {
-      const commands = (): number => services.replicas.reduce((sum, { commands }) => sum + commands, 0);
-      await readyAlone((ms) => local.ready(ms), commands, (message) => options.onNotice?.(message));
-    } else if (readyWithinMs !== null && readyWithinMs > 0) await local.ready(readyWithinMs);
+    if (readyWithinMs === null && topology.nodes.length === 1) await untilReadyAlone();
+    else if (readyWithinMs !== null && readyWithinMs > 0) await local.ready(readyWithinMs);
+    if (reasonOf(crashed.error)?.kind === "edited-file") throw crashed.error;
+    isOpen = true;
     return local;
   } catch (error) {
     // The inner node closes last, so that nothing is written to a directory whose lock has been released.
     await (crashed.node ?? node).close();
-    throw error;
+    throw reasonOf(crashed.error)?.kind === "edited-file" ? crashed.error : error;
   }
 }
 

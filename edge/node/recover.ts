@@ -22,6 +22,8 @@ export interface RecoverOptions {
   readonly durability: Durability;
   /** The cluster's stored configuration defines the acceptors, so the `members` file is not checked. */
   readonly isGoverned?: boolean;
+  /** The result of `checkMembers`, if the caller has needed it for the topology. */
+  readonly membership?: Membership | null;
   /** A `DiskRegistry` will tell whether an empty node is new. Without one, only the other acceptors are asked. */
   readonly hasRegistry?: boolean;
   /** The setting `cluster.id`. Not with durability `memory`. */
@@ -56,7 +58,7 @@ export async function recoverNode(options: RecoverOptions, events: JournalEvents
   const disk = durability === "memory" ? null : await openData(options);
   const membership = disk === null || options.isGoverned
     ? null
-    : await checkMembers({ disk, crc32: runtime.crc32, log }, topology, self);
+    : options.membership ?? await checkMembers({ disk, crc32: runtime.crc32, log }, topology, self);
   const journal = await newJournal(options, disk, events);
   try {
     const { clusterId } = options;
@@ -68,7 +70,7 @@ export async function recoverNode(options: RecoverOptions, events: JournalEvents
     if (clusterId !== undefined && topology.nodes.length === 1 && recovery.records === 0) {
       throw withoutData(disk!.root, clusterId);
     }
-    await membership?.save();
+    await membership?.save((group) => journal.oldest(group) > 1);
     if (distrustsEmpty(options) && await isUnconfirmed(disk, recovery)) core.distrust();
     if (recovery.rejoining) core.forget(recovery.lost);
     for (const { id } of allGroups(topology)) {

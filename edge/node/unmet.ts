@@ -17,6 +17,7 @@ import type { ErasureHealth } from "../health/health.ts";
 import { nameOf } from "../health/status.ts";
 import type { Logs } from "../state_machine/api.ts";
 import { failureLog } from "../util/failure_log.ts";
+import { HiddenKeys } from "./hidden_keys.ts";
 import { PartitionWatch } from "./partitions.ts";
 import { QueueWatch } from "./queue_watch.ts";
 
@@ -53,6 +54,7 @@ export class Unmet {
   readonly moves: FailingMoves = new FailingMoves(this.#mono);
   readonly #partitions: PartitionWatch;
   readonly #queues: QueueWatch;
+  readonly #hidden: HiddenKeys;
   readonly #onFailure: (error: unknown) => void;
   #sampledAt: Millis = -Infinity;
   /** A configuration that had no unmet goals while all nodes were up. */
@@ -63,6 +65,7 @@ export class Unmet {
     this.#onFailure = failureLog(options.log, "Cannot list the unmet goals");
     this.#partitions = new PartitionWatch({ ...options, onFailure: this.#onFailure });
     this.#queues = new QueueWatch(options.context);
+    this.#hidden = new HiddenKeys(options.context);
     lists.set(options.context.replicas, this);
   }
 
@@ -138,6 +141,7 @@ export class Unmet {
       ...this.moves.goals(name),
       ...this.#partitions.goals(),
       ...this.#queues.pass(view),
+      ...this.#hidden.goals(document, view),
     ]);
     const areAllUp = silentIn(view).length === 0 && !("sick" in view);
     // Deriving runs the planner for every shard, which an idle node should not do.

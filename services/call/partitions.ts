@@ -69,8 +69,26 @@ export class Partitions {
     return range !== undefined && range.from <= key ? range : undefined;
   }
 
-  /** Throws `no-quorum` while keys of the range have no owner, because the source of their move was given up. */
+  /** Throws a redirect while keys of the range have no owner, because an edit of the file has yet to be accepted. */
+  checkAccepted(from: string, to: string | null): void {
+    const held = this.#topology.edit?.ranges.map((range) => partitionOf(range, 0)).find((keys) =>
+      overlap(keys, { from, to })
+    );
+    // The partitions of the configuration group have no gaps.
+    if (held === undefined || this.within(held.from, held.to, false).length > 0) return;
+    throw errorFrom("unreachable", {
+      kind: "edited-file",
+      action: "use these keys yet",
+      text:
+        "this node's configuration file gives them to another group, and that edit has yet to be accepted",
+      remark: ". Nothing was changed",
+      next: "carillon doctor",
+    }, { retryable: true, facts: { moving: true } });
+  }
+
+  /** Like `checkAccepted`. Also throws `no-quorum` while keys have no owner because the source of their move was given up. */
   checkSettled(from: string, to: string | null): void {
+    this.checkAccepted(from, to);
     for (const move of this.#topology.openMoves ?? []) {
       if (!move.isSourceLost || move.stage !== "committed") continue;
       const keys = { from: textBinary(move.from), to: move.to === null ? null : textBinary(move.to) };

@@ -10,8 +10,10 @@ import { partitionsOf } from "../call/partitions.ts";
  */
 export function defaultGroup(context: Context, name: string): GroupId {
   const { topology } = context.orderer;
-  const [owner] = isPlacedLikeKey(name) ? partitionsOf(topology).within(name, `${name}\0`, false) : [];
-  return owner?.group ?? nearest(context);
+  if (!isPlacedLikeKey(name)) return nearest(context);
+  const partitions = partitionsOf(topology);
+  partitions.checkAccepted(name, `${name}\0`);
+  return partitions.around(name)?.group ?? nearest(context);
 }
 
 export function isPlacedLikeKey(name: string): boolean {

@@ -167,6 +167,20 @@ export function alertsOf(job: string): readonly Alert[] {
       "Moved or purged values are still on a disk after 30 minutes",
       "Run carillon doctor, which says what the erasure waits for.",
     ),
+    warning(
+      "EditPending",
+      unmet("edit-pending", 600),
+      "1m",
+      "A node does not serve the keys that its edited file gives to another group",
+      "Run carillon doctor. Give all nodes the same file.",
+    ),
+    critical(
+      "KeysHidden",
+      unmet("keys-hidden", 60),
+      "1m",
+      "A group stores keys that it does not own, so no call finds them",
+      "Run carillon doctor, which names the range.",
+    ),
     critical(
       "PartitionStalled",
       unmet("partition-stalled", 60),

@@ -15,6 +15,8 @@ const topics: Readonly<Record<string, string>> = {
   "tenant-cut": "tenants",
   "move-blocked": "keys",
   "move-failing": "keys",
+  "edit-pending": "keys",
+  "keys-hidden": "keys",
   "upgrade-held": "upgrade",
   "erasure-overdue": "erasure",
   "jobs-overdue": "queues",

@@ -3,6 +3,9 @@ import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { hasRole } from "../../../core/topology.ts";
 import type { ClusterDocument } from "./document.ts";
 
+/** By node, the groups that it has left. */
+export type FormerRoles = Readonly<Record<NodeId, readonly GroupId[]>>;
+
 /** Stands for all removed groups, which nobody can ask what they had. */
 const removed: GroupId = 0;
 
@@ -30,11 +33,26 @@ export function withFormerRoles(
   return { ...next, formerRoles };
 }
 
-/** False only if the node never had a role in these groups, in one that spans them, or in one whose past is unknown. */
-export function mayStore(document: ClusterDocument, node: NodeId, groups: readonly GroupId[]): boolean {
+export function joinedRoles(one: FormerRoles, other: FormerRoles): FormerRoles {
+  const nodes = Object.keys({ ...one, ...other }).map(Number);
+  return Object.fromEntries(
+    nodes.map((node) => [node, [...new Set([...one[node] ?? [], ...other[node] ?? []])]]),
+  );
+}
+
+/**
+ * False only if the node never had a role in these groups, in one that spans them, or in one whose past is unknown. `edited`: the
+ * roles that edits of the files have ended.
+ */
+export function mayStore(
+  document: ClusterDocument,
+  node: NodeId,
+  groups: readonly GroupId[],
+  edited: FormerRoles = {},
+): boolean {
   const { formerRoles, version, meta } = document;
   if (formerRoles === undefined && version > 0 || meta?.forcedEpoch !== undefined) return true;
-  const former = formerRoles?.[node] ?? [];
+  const former = [...formerRoles?.[node] ?? [], ...edited[node] ?? []];
   return former.includes(removed) ||
     document.groups.some((group) =>
       (hasRole(group, node) || former.includes(group.id)) &&

@@ -1,7 +1,8 @@
 /**
  * The `members` file, which records the groups and acceptors that a directory is used with. Promises and votes are
  * valid only within the acceptor set in which they were given, so a start with a different set is rejected.
- * "Members" in docs/design/journal.md lists the allowed changes.
+ * "Members" in docs/design/journal.md lists the allowed changes. The file also records the key ranges and replicas that the directory
+ * last ran with, so that an edit of them can be judged (docs/design/placement.md#edited-files).
  *
  * A rolling restart cannot change the set safely. During one, nodes use both the old configuration (n acceptors, q2)
  * and the new one (n′, q2′). A write needs q2 acceptors and a linearizable read n − q2 + 1, and these quorums must
@@ -12,9 +13,19 @@ import type { JournalRecord } from "../../../core/effects.ts";
 import type { Entry } from "../../../core/entry.ts";
 import { CarillonError } from "../../../core/errors.ts";
 import { ballotNode, type GroupId, type NodeId, originNode } from "../../../core/ids.ts";
+import { normalized } from "../../../core/key_ranges.ts";
 import type { Order } from "../../../core/position.ts";
 import { errorFrom } from "../../../core/reasons.ts";
 import type { Topology } from "../../../core/topology.ts";
+import { type FormerRoles, joinedRoles } from "../../cluster/document/former_roles.ts";
+import {
+  type Layout,
+  layoutOf,
+  meanwhile,
+  type Owner,
+  reassigned,
+  withFirstGroup,
+} from "../../cluster/document/layout.ts";
 import { checkedText, readCheckedText } from "../../formats/checked_text.ts";
 import type { Disk } from "../../runtime.ts";
 import { isDiskFull } from "../../runtime/system_errors.ts";
@@ -42,10 +53,23 @@ export interface Members {
   readonly groups: readonly Group[];
   /** The acceptors of the configuration group, derived from the configuration file. 0.1.1 does not record them. */
   readonly meta?: readonly NodeId[];
+  /** Releases before 0.5.0 ignore this and the next, and drop them if they rewrite the file. */
+  readonly layout?: Layout;
+  /** The replicas that edits have dropped. */
+  readonly formerRoles?: FormerRoles;
 }
 
 /** The membership record of a directory, after it has been validated against the configuration. */
 export interface Membership {
+  /** The configuration, with what the directory's past adds to it. */
+  readonly file: Topology;
+  /** Null unless the configuration takes keys from a group. The node then starts with `meanwhile` instead. */
+  readonly edit: { readonly before: Layout; readonly meanwhile: Topology } | null;
+  readonly formerRoles: FormerRoles;
+  /** Records `file`, once its edit is known to hide no keys. Throws on a full disk. */
+  accept(): Promise<void>;
+  /** Records that the cluster has these owners instead of those of `file`, and that the node has not used those groups. */
+  revert(owners: readonly Owner[], unused: readonly GroupId[]): Promise<void>;
   /**
    * Call this with every journal record. Without a `members` file, the records show which nodes wrote to the
    * journal.
@@ -54,9 +78,9 @@ export interface Membership {
   /**
    * Writes the record if it has changed. Await this before the node sends any message. The caller holds the
    * directory lock. Throws CarillonError `config` if this node is configured standalone but other nodes wrote to
-   * the journal.
+   * the journal, or if the configuration drops the last replica of a group. `isTrimmed`: the journal lacks the start of its log.
    */
-  save(): Promise<void>;
+  save(isTrimmed?: (group: GroupId) => boolean): Promise<void>;
   /**
    * Another node was replaced. The record keeps the old name until every acceptor votes, which prevents a second
    * replacement in the meantime.
@@ -77,43 +101,165 @@ interface Tools {
 /** Read-only. Throws CarillonError `config` if the directory was used with different members. */
 export async function checkMembers(
   { disk, crc32, log }: Tools,
-  topology: Topology,
+  configured: Topology,
   self: NodeId,
 ): Promise<Membership> {
-  const wanted = membersOf(topology, self);
   const found = await read({ disk, crc32, log });
-  const conflict = found === null ? null : conflictOf(found, wanted, topology, self);
-  if (conflict !== null) {
+  const refuse = (conflict: string | null): void => {
+    if (conflict === null) return;
     throw errorFrom("config", {
       kind: "unusable-directory",
       subject: disk.root,
       action: `use "${disk.root}"`,
       text: conflict,
     });
-  }
-  const retained = found === null ? wanted : withOldNames(wanted, found, self);
-  const write = async (members: Members): Promise<void> => {
-    try {
-      await disk.replace(membersFile, checkedText({ format, ...members }, crc32));
-    } catch (error) {
+  };
+  if (found !== null) refuse(conflictOf(found, membersOf(configured, self), configured, self));
+  const before = found && (found.layout ?? inferredLayout(found, configured, self));
+  const file = withFormerGroups(withFirstGroup(configured, before?.groups ?? []), found, self);
+  const layout = layoutOf(file);
+  const ranges = reassigned(before?.groups ?? [], layout.groups);
+  const edit = ranges.length === 0
+    ? null
+    : { before: before!, meanwhile: meanwhile(file, ranges, postponedOf(file, before!)) };
+  const formerRoles = joinedRoles(found?.formerRoles ?? {}, droppedRoles(found?.layout, file));
+  const recordOf = (topology: Topology, layout: Layout | undefined): Members => ({
+    ...membersOf(topology, self),
+    ...layout && { layout },
+    ...Object.keys(formerRoles).length > 0 && { formerRoles },
+  });
+  let wanted = edit === null ? recordOf(file, layout) : recordOf(edit.meanwhile, found!.layout);
+  /** The record whose names are kept until a replacement is complete. */
+  let named = found;
+  const retained = (): Members => named === null ? wanted : withOldNames(wanted, named, self);
+  let writing: Promise<unknown> = Promise.resolve();
+  const write = (): Promise<void> => {
+    const written = writing.then(() =>
+      disk.replace(membersFile, checkedText({ format, ...retained() }, crc32))
+    );
+    writing = written.catch(() => {});
+    return written;
+  };
+  const tryToWrite = (): Promise<void> =>
+    write().catch((error) => {
       // A full disk must not prevent a node from starting.
       if (!isDiskFull(error)) throw error;
       log(`The disk is full: "${disk.root}/${membersFile}" will be written at the next start`);
-    }
-  };
+    });
   const writers = new Set<NodeId>();
+  const used = new Set<GroupId>();
   return {
+    file,
+    edit,
+    formerRoles,
     note: (record) => {
       if (found === null) { for (const writer of writersOf(record)) writers.add(writer); }
+      else if ("group" in record && !used.has(record.group) && hasCommands(record)) used.add(record.group);
     },
-    save: async () => {
-      checkWriters(writers, topology, disk.root);
-      if (!same(retained, found)) await write(retained);
+    save: async (isTrimmed = () => false) => {
+      checkWriters(writers, file, disk.root);
+      for (const group of found?.layout?.groups ?? []) {
+        if (used.has(group.id) && group.learners.includes(self)) {
+          refuse(lastCopy(group, file, isTrimmed(group.id)));
+        }
+      }
+      if (!same(retained(), found)) await tryToWrite();
     },
-    replaced: !same(retained, wanted),
+    accept: () => {
+      wanted = recordOf(file, layout);
+      return write();
+    },
+    revert: (owners, unused) => {
+      const groups = owners.map((owner) => ({ ...owner, learners: [] }));
+      wanted = recordOf({ ...file, groups: file.groups.filter(({ id }) => !unused.includes(id)) }, {
+        ...layout,
+        groups,
+      });
+      return tryToWrite();
+    },
+    replaced: !same(retained(), wanted),
     wasDamaged: found === null && (await disk.list()).includes(membersFile),
-    completeReplacement: () => write(wanted),
+    completeReplacement: () => {
+      named = null;
+      return tryToWrite();
+    },
   };
+}
+
+/**
+ * An earlier release has recorded no key ranges. But a group in which this node votes and has never voted is new, and its keys
+ * may have been in any other.
+ */
+function inferredLayout(found: Members, file: Topology, self: NodeId): Layout {
+  const added = file.groups.filter(({ id, acceptors }) =>
+    acceptors.includes(self) && found.groups.every((group) => group.id !== id)
+  );
+  const taken = added.flatMap(({ keys }) => keys);
+  const { nodes, groups } = layoutOf({
+    ...file,
+    groups: file.groups.filter((group) => !added.includes(group)),
+  });
+  return {
+    nodes,
+    groups: groups.map((group) => ({ ...group, keys: normalized([...group.keys, ...taken]) })),
+  };
+}
+
+/** The new groups. A running node cannot add one that spans others or is spanned, so then all begin at once. */
+function postponedOf({ groups }: Topology, before: Layout): GroupId[] {
+  const added = groups.filter(({ id, spans }) =>
+    spans.length === 0 && before.groups.every((group) => group.id !== id)
+  ).map(({ id }) => id);
+  return groups.some(({ spans }) => spans.some((id) => added.includes(id))) ? [] : added;
+}
+
+/** The node stays a member of the groups that it has left, as after a runtime change, so that it erases their records. */
+function withFormerGroups(file: Topology, found: Members | null, self: NodeId): Topology {
+  const isLeft = ({ id, members }: Topology["groups"][number]): boolean =>
+    !members.includes(self) && found?.groups.some((group) => group.id === id) === true;
+  if (!file.groups.some(isLeft)) return file;
+  return {
+    ...file,
+    groups: file.groups.map((group) =>
+      isLeft(group) ? { ...group, members: [...group.members, self] } : group
+    ),
+  };
+}
+
+/** Acceptors are fixed, so an edit can only drop learners. A node that the file no longer lists is among them. */
+function droppedRoles(before: Layout | undefined, file: Topology): FormerRoles {
+  const dropped: Record<NodeId, GroupId[]> = {};
+  for (const { id, learners } of before?.groups ?? []) {
+    const now = file.groups.find((group) => group.id === id);
+    for (const node of learners) if (!now?.learners.includes(node)) (dropped[node] ??= []).push(id);
+  }
+  return dropped;
+}
+
+/** For a group that has ordered commands, and of which this node has a replica. Returns null if another replica can continue it. */
+function lastCopy(
+  { id, name, learners }: Layout["groups"][number],
+  file: Topology,
+  isTrimmed: boolean,
+): string | null {
+  const now = file.groups.find((group) => group.id === id);
+  const has = `it has data of group "${name}", and this configuration has`;
+  const undo = "restore the previous file on every node, and start this one again. Then";
+  if (now === undefined) {
+    return `${has} no group with id ${id}; ${undo} "carillon groups remove ${name}" says what has to move first`;
+  }
+  if (now.learners.some((node) => learners.includes(node)) || now.learners.length > 0 && !isTrimmed) {
+    return null;
+  }
+  const wanted = [...new Set([...now.acceptors, ...now.learners])].map((id) =>
+    file.nodes.find((node) => node.id === id)!.name
+  );
+  return `${has} none of its replicas, so no node could serve it; ${undo} move them: carillon groups set ${name} --learners ${wanted.join()}`;
+}
+
+function hasCommands(record: JournalRecord): boolean {
+  return record.kind === "base" && record.snapshotMetadata.seen.length > 0 ||
+    entriesOf(record).some(({ batches }) => batches.length > 0);
 }
 
 export function membersOf({ order, nodes, groups, meta }: Topology, self: NodeId): Members {
@@ -154,8 +300,8 @@ async function read({ disk, crc32, log }: Tools): Promise<Members | null> {
       }, and this version reads format ${format}; start the newer version`,
     );
   }
-  const { order, groups, meta } = facts as unknown as Members;
-  return { order, groups, ...(meta === undefined ? {} : { meta }) };
+  const { order, groups, meta, layout, formerRoles } = facts as unknown as Members;
+  return { order, groups, ...meta && { meta }, ...layout && { layout }, ...formerRoles && { formerRoles } };
 }
 
 /** Returns the conflict between configuration and record, with its remedy, or null if the node may start. */
@@ -284,14 +430,14 @@ function list(names: readonly string[]): string {
 
 /** Returns the nodes that produced a record. Without a `members` file, this shows whether other nodes took part. */
 function writersOf(record: JournalRecord): readonly NodeId[] {
-  const entries: readonly Entry[] = "entries" in record
-    ? record.entries
-    : "entry" in record
-    ? [record.entry]
-    : [];
+  const entries = entriesOf(record);
   const ballots = [...entries.map(({ ballot }) => ballot), ..."ballot" in record ? [record.ballot] : []];
   const origins = entries.flatMap(({ batches }) => batches.map(({ origin }) => origin));
   return [...ballots.filter((ballot) => ballot !== 0).map(ballotNode), ...origins.map(originNode)];
+}
+
+function entriesOf(record: JournalRecord): readonly Entry[] {
+  return "entries" in record ? record.entries : "entry" in record ? [record.entry] : [];
 }
 
 /** Refuses to start a node alone on a journal that other nodes wrote to. Throws CarillonError `config`. */

@@ -1,28 +1,334 @@
-/** An edit of the configuration file assigns existing keys to another group. */
+/** Edits of the configuration file that give keys to another group, or take replicas away. */
 import { expect, test } from "bun:test";
-import { CarillonError } from "../../../core/errors.ts";
-import { parseTopology, type Topology } from "../../../core/topology.ts";
+import { readFileSync, writeFileSync } from "node:fs";
+import { runtime } from "#runtime";
+import type { CarillonError } from "../../../core/errors.ts";
+import { reasonOf } from "../../../core/reasons.ts";
+import type { Topology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
-import { Cluster } from "../../harness/cluster.ts";
-import { expectedFailure } from "../../harness/expected_failure.ts";
+import { type ClusterInput, parseCluster } from "../../../edge/cluster/regions/input.ts";
+import { checkedText, readCheckedText } from "../../../edge/formats/checked_text.ts";
+import { Cluster, type ClusterOptions, wipe } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
+import { until } from "../../harness/until.ts";
+import { hurried, kindsWith } from "../storage/checkpoints/erasure_kit.ts";
 
-function splitAt(bound: string): Topology {
-  const groups = [{ name: "main", keys: [{ to: bound }] }, { name: "second", keys: [{ from: bound }] }];
-  return withMeta(parseTopology({ nodes: [{ name: "n1" }], groups }));
+type File = Partial<ClusterInput>;
+
+const whole: File = { groups: [{ name: "main", keys: [{}] }] };
+
+function splitAt(bound: string, main = {}, second = {}): File {
+  return {
+    groups: [{ name: "main", keys: [{ to: bound }], ...main }, {
+      name: "second",
+      keys: [{ from: bound }],
+      ...second,
+    }],
+  };
 }
 
-test(
-  "a node refuses an edit of its key ranges, or still finds its keys",
-  expectedFailure("file-edit-hides-keys", /not\.toBeNull/, async () => {
-    await using cluster = await Cluster.start(splitAt("x"), { durability: "sync", hasPageCache: true });
-    await cluster.settled();
-    await cluster.node("n1").kv.put("user/ada", "Ada");
-    await cluster.stop("n1");
-    Object.assign(cluster, { topology: { ...splitAt("m"), nodes: cluster.topology.nodes } });
-    const result = await cluster.open("n1").then(
-      () => cluster.node("n1").kv.get("user/ada"),
-      (error: unknown) => error instanceof CarillonError ? "refused" : Promise.reject(error),
+class Site implements AsyncDisposable {
+  cluster!: Cluster;
+  /** The last reason for which each node has stopped. */
+  readonly crashes = new Map<string, CarillonError>();
+  #nodes: ClusterInput["nodes"] = [];
+
+  static async start(count: number, file: File, options: ClusterOptions = {}): Promise<Site> {
+    const site = new Site();
+    site.#nodes = file.nodes ?? Array.from({ length: count }, (_, at) => ({ name: `n${at + 1}` }));
+    site.cluster = await Cluster.start(site.#parsed(file), {
+      durability: "sync",
+      delayMs: () => 1,
+      segmentBytes: 1 << 18,
+      ...options,
+      options: (name) => ({
+        ...options.options?.(name),
+        onCrash: (error) => void site.crashes.set(name, error as CarillonError),
+      }),
+    });
+    site.#nodes = site.cluster.topology.nodes;
+    await site.cluster.settled();
+    await site.cluster.sleep(500);
+    return site;
+  }
+
+  /** Kills the nodes, so that their last writes are only in the journal. Resolves to the refusal of a start, if any. */
+  async edit(
+    file: File,
+    nodes = this.cluster.names,
+    meanwhile?: (directory: string) => void,
+  ): Promise<CarillonError | undefined> {
+    Object.assign(this.cluster, { topology: this.#parsed(file) });
+    for (const node of nodes) this.crashes.delete(node);
+    return await this.cluster.restart(nodes, meanwhile).then(
+      () => undefined,
+      (error: CarillonError) => error,
     );
-    expect(result).not.toBeNull();
-  }),
+  }
+
+  async refusalOf(node: string): Promise<CarillonError> {
+    return (await until(`${node} refuses`, () => this.crashes.get(node)))!;
+  }
+
+  read(node: string, key: string): Promise<string> {
+    return this.cluster.node(node).kv.get(key, { timeoutMs: 1_000 }).then(
+      (entry) => entry?.text() ?? "absent",
+      () => "unavailable",
+    );
+  }
+
+  async follow(refusal: unknown): Promise<void> {
+    for (const command of reasonOf(refusal)!.next!.split(" && ")) {
+      const { code, stderr } = await this.cluster.carillon("n1", command.split(" ").slice(1));
+      expect([command, code, code && stderr]).toEqual([command, 0, 0]);
+    }
+  }
+
+  async ownerOf(key: string): Promise<string | undefined> {
+    const { groups } = await this.cluster.node("n1").status();
+    return groups.find(({ keys }) => keys.some(({ from, to }) => from <= key && (to === null || key < to)))
+      ?.name;
+  }
+
+  async goals(node: string): Promise<string[]> {
+    return (await this.cluster.node(node).components.agent.unmet.gather()).unmet.map(({ kind }) => kind);
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.cluster[Symbol.asyncDispose]();
+  }
+
+  #parsed(file: File): Topology {
+    return withMeta(parseCluster({ ...file, nodes: this.#nodes }));
+  }
+}
+
+/** Leaves what 0.4.0 records. */
+function asOlder(directory: string): void {
+  const { layout: _, formerRoles: __, ...rest } = readCheckedText(
+    readFileSync(`${directory}/members`),
+    runtime.crc32,
+  )!;
+  writeFileSync(`${directory}/members`, checkedText(rest, runtime.crc32));
+}
+
+test("a node refuses a boundary that would hide a key, and its advice moves the key", async () => {
+  await using site = await Site.start(1, splitAt("x"));
+  await site.cluster.node("n1").kv.put("user/ada", "Ada");
+  const refusal = await site.edit(splitAt("m"));
+  expect(refusal?.message).toBe(
+    'Cannot use this configuration: it gives all keys from "m" before "x" to group "second", but group "main" stores some, ' +
+      "which would be hidden. Nothing was deleted: an edit moves no data. Restore the previous groups and key ranges in the file " +
+      "of every node, and restart the nodes that had the edit. Then move the keys; try: carillon keys move second --from m --before x",
+  );
+  expect(await site.edit(splitAt("m"))).toBeDefined();
+  expect(await site.edit(splitAt("x"))).toBeUndefined();
+  await site.follow(refusal);
+  // The stored configuration now overrides any file.
+  expect(await site.edit(splitAt("c"))).toBeUndefined();
+  expect([await site.read("n1", "user/ada"), await site.ownerOf("user/ada")]).toEqual(["Ada", "second"]);
+});
+
+const inRegions = (prefixes: string[]): File => ({
+  nodes: [{ name: "n1", region: "fra" }, { name: "n2", region: "iad" }],
+  regions: [{ name: "fra" }, { name: "iad", prefixes }],
+});
+
+slow.test.each<[string, number, File, File]>([
+  ["a new group", 1, whole, splitAt("m")],
+  ["a new group, after 0.4.0", 1, whole, splitAt("m")],
+  ["a new group of three nodes", 3, whole, splitAt("m")],
+  ["swapped ranges", 3, splitAt("x"), splitAt("x", { keys: [{ from: "x" }] }, { keys: [{ to: "x" }] })],
+  ["a prefix of a region", 2, inRegions(["iad/"]), inRegions(["iad/", "user/"])],
+])("an edit is refused, undone and made by commands: %s", async (name, count, before, after) => {
+  await using site = await Site.start(count, before);
+  await site.cluster.node("n1").kv.put("user/ada", "Ada");
+  const owner = await site.ownerOf("user/ada");
+  const refusal = await site.edit(
+    after,
+    undefined,
+    name.endsWith("0.4.0") ? asOlder : undefined,
+  ) ?? await site.refusalOf("n1");
+  for (const node of count > 1 ? site.cluster.names : []) {
+    expect(reasonOf(await site.refusalOf(node))?.kind).toBe("edited-file");
+  }
+  expect(await site.edit(before)).toBeUndefined();
+  await site.cluster.settled();
+  await site.follow(refusal);
+  expect(await site.read("n1", "user/ada")).toBe("Ada");
+  expect(await site.ownerOf("user/ada")).not.toBe(owner);
+});
+
+slow.test("a range that no group would own is refused, and so is a split of etcd's keys", async () => {
+  await using site = await Site.start(1, splitAt("x"));
+  await site.cluster.node("n1").kv.put("user/ada", "Ada");
+  expect((await site.edit(splitAt("x", { keys: [{ to: "m" }] })))?.message).toEndWith(
+    "must be deleted before such an edit",
+  );
+  await site.edit(splitAt("x"));
+  await site.cluster.node("n1").kv.delete("user/ada");
+  await site.cluster.node("n1").kv.put("etcd/counter", "");
+  const refusal = await site.edit(splitAt("etcd/keys/"));
+  expect(reasonOf(refusal)?.next).toBe("carillon keys move second --from etcd/ --before x");
+});
+
+slow.test("an acknowledged transaction counts, although its decision is in no journal", async () => {
+  await using site = await Site.start(1, splitAt("x"));
+  await site.cluster.node("n1").txn().put("user/ada", "Ada").put("z", "1").commit();
+  expect(reasonOf(await site.edit(splitAt("m")))?.kind).toBe("edited-file");
+});
+
+slow.test.each([1, 3])(
+  "an edit across empty key space takes effect, with its new group: %d nodes",
+  async (count) => {
+    await using site = await Site.start(count, whole);
+    const { cluster } = site;
+    await cluster.node("n1").kv.put("a", "1");
+    await cluster.node("n1").kv.put("user/gone", "1");
+    await cluster.node("n1").kv.delete("user/gone");
+    expect(await site.edit(splitAt("m"))).toBeUndefined();
+    await cluster.node("n1").kv.put("user/ada", "Ada");
+    await site.edit(splitAt("m"));
+    await cluster.ready();
+    expect([await site.read("n1", "user/ada"), await site.ownerOf("user/ada"), site.crashes.size]).toEqual([
+      "Ada",
+      "second",
+      0,
+    ]);
+    expect(await site.goals("n1")).toEqual([]);
+  },
+);
+
+slow.test("during a rolling restart, only the nodes without the edit serve the range", async () => {
+  await using site = await Site.start(3, splitAt("x"));
+  const { cluster } = site;
+  await site.edit(splitAt("m"), ["n1"]);
+  await cluster.ready();
+  await cluster.node("n1").kv.put("a", "1");
+  await cluster.node("n2").kv.put("user/ada", "Ada");
+  expect(await site.read("n1", "user/ada")).toBe("unavailable");
+  expect(await site.goals("n2")).toEqual(["edit-pending"]);
+  const change = await cluster.carillon("n1", [
+    "groups",
+    "add",
+    "third",
+    "--acceptors",
+    "n1",
+    "--timeout",
+    "1s",
+  ]);
+  expect(change.stderr).toContain("that edit has yet to be accepted");
+  await cluster.node("n2").kv.delete("user/ada");
+  for (const node of ["n2", "n3"]) {
+    await site.edit(splitAt("m"), [node]);
+    await cluster.ready();
+  }
+  await cluster.node("n3").kv.put("user/ada", "Ada");
+  expect([await site.read("n1", "user/ada"), await site.ownerOf("user/ada"), site.crashes.size]).toEqual([
+    "Ada",
+    "second",
+    0,
+  ]);
+});
+
+slow.test.each(["without a replica", "down during the write", "empty"])(
+  "a node that lacks the keys refuses too: %s",
+  async (how) => {
+    const main = how === "without a replica" ? { acceptors: ["n1", "n2"], learners: ["n1", "n2"] } : {};
+    const before = how === "empty" ? whole : splitAt("x", main);
+    await using site = await Site.start(3, before);
+    if (how === "down during the write") site.cluster.kill("n3");
+    await site.cluster.node("n1").kv.put("user/ada", "Ada");
+    await site.edit(splitAt("m", main), ["n3"], how === "empty" ? wipe : undefined);
+    if (how !== "empty") expect(await site.read("n3", "user/ada")).toBe("unavailable");
+    expect(reasonOf(await site.refusalOf("n3"))?.kind).toBe("edited-file");
+    expect(await site.edit(before, ["n3"])).toBeUndefined();
+    await site.cluster.ready();
+    expect(await site.read("n3", "user/ada")).toBe("Ada");
+  },
+);
+
+slow.test("a node that has missed an accepted edit refuses its outdated file", async () => {
+  await using site = await Site.start(3, splitAt("x"));
+  site.cluster.kill("n3");
+  await site.edit(splitAt("m"), ["n1", "n2"]);
+  await site.cluster.node("n1").kv.put("user/ada", "Ada", { timeoutMs: 10_000 });
+  await site.edit(splitAt("x"), ["n3"]);
+  expect(reasonOf(await site.refusalOf("n3"))?.subject).toBe("second");
+  await site.edit(splitAt("m"), ["n3"]);
+  await site.cluster.ready();
+  expect(await site.read("n3", "user/ada")).toBe("Ada");
+});
+
+slow.test("a node that was down during a move accepts the file that follows it", async () => {
+  await using site = await Site.start(3, splitAt("x"));
+  await site.cluster.node("n1").kv.put("user/ada", "Ada");
+  await site.cluster.stop("n3");
+  await site.cluster.carillon("n1", ["keys", "move", "second", "--from", "m", "--before", "x"]);
+  await site.edit(splitAt("m"), ["n3"]);
+  await site.cluster.ready();
+  expect([await site.read("n3", "user/ada"), site.crashes.size]).toEqual(["Ada", 0]);
+});
+
+slow.test("a directory of 0.4.0 that hides keys opens, and raises an alert until it is repaired", async () => {
+  await using site = await Site.start(1, splitAt("x"));
+  await site.cluster.node("n1").kv.put("user/ada", "Ada");
+  expect(await site.edit(splitAt("m"), undefined, asOlder)).toBeUndefined();
+  await site.cluster.sleep(6_000);
+  expect(await (await site.cluster.client("n1")).admin.metrics()).toContain(
+    'carillon_unmet_goals{kind="keys-hidden"} 1',
+  );
+  expect((await site.cluster.carillon("n1", ["doctor"])).stdout).toContain(
+    "group main stores keys that no call finds",
+  );
+  expect(await site.cluster.carillon("n1", ["recover", "--repair"])).toMatchObject({ code: 0 });
+  expect([await site.read("n1", "user/ada"), await site.goals("n1")]).toEqual(["Ada", []]);
+});
+
+slow.test("the logs are found after another group is listed first", async () => {
+  await using site = await Site.start(1, whole);
+  await site.cluster.node("n1").log("orders").create();
+  await site.cluster.node("n1").log("orders").append("first");
+  await site.cluster.node("n1").components.checkpoints.makeAll();
+  await site.edit({ groups: [{ name: "second", id: 2 }, { name: "main", id: 1, keys: [{}] }] });
+  expect(await site.cluster.node("n1").log("orders").append("second")).toMatchObject({ next: 2 });
+});
+
+slow.test("an edit may neither remove a group with data, nor all its replicas", async () => {
+  const second = (roles: object): File => splitAt("m", {}, { acceptors: ["n1"], ...roles });
+  await using site = await Site.start(3, second({ learners: ["n3"] }));
+  await site.cluster.node("n1").kv.put("user/ada", "Ada");
+  expect((await site.edit(whole, ["n3"]))?.message).toContain(
+    'it has data of group "second", and this configuration has no group with id 2',
+  );
+  expect((await site.edit(second({ learners: [] }), ["n3"]))?.message).toEndWith(
+    "carillon groups set second --learners n1",
+  );
+  expect(await site.edit(second({ learners: ["n3"] }), ["n3"])).toBeUndefined();
+  await site.cluster.ready();
+  expect(await site.read("n3", "user/ada")).toBe("Ada");
+});
+
+slow.test.each([["a proposer", {}], ["no member", { proposers: ["n1", "n2"] }]])(
+  "an erasure waits for a replica that an edit has dropped, which becomes %s",
+  async (_, more) => {
+    const secret = "the value of a tenant who has left";
+    const second = (roles: object): File => splitAt("m", {}, { acceptors: ["n1"], ...roles });
+    await using site = await Site.start(3, second({ learners: ["n1", "n3"] }), {
+      options: hurried(),
+    });
+    const { cluster } = site;
+    await cluster.node("n3").kv.put("user/ada", secret);
+    await cluster.node("n3").components.checkpoints.makeAll();
+    cluster.kill("n3");
+    const edited = second({ learners: ["n1"], ...more });
+    await site.edit(edited, ["n1", "n2"]);
+    await cluster.ready("n1", "n2");
+    const { erasure } = await cluster.node("n1").kv.purge({ prefix: "user/" });
+    const waiting = await cluster.node("n2").erasure(erasure!, { waitMs: 3_000, timeoutMs: 500 });
+    expect(waiting.remaining).toContainEqual(expect.objectContaining({ kind: "unreachable", node: "n3" }));
+    await site.edit(edited, ["n3"]);
+    expect(await cluster.node("n2").erasure(erasure!, { waitMs: 60_000 })).toMatchObject({ complete: true });
+    expect(kindsWith(cluster, secret, "n3")).toEqual([]);
+  },
 );

@@ -4,6 +4,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { runtime } from "#runtime";
+import type { Entry } from "../../../core/entry.ts";
 import { parseTopology, type Topology, type TopologyInput } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { checkMembers } from "../../../edge/storage/journal/members.ts";
@@ -254,3 +255,29 @@ test("config check reports the same conflict while the node runs, and changes no
     await rm(root, { recursive: true });
   }
 }, 30_000);
+
+test("a record with the key ranges and dropped replicas of 0.5.0 is read", async () => {
+  const disk = new FaultyDisk();
+  await disk.replace(
+    "members",
+    await Bun.file(new URL("../../data/members_layout_1", import.meta.url)).bytes(),
+  );
+  const groups = [{ name: "main", keys: [{ to: "m" }] }, {
+    name: "second",
+    learners: ["a", "b"],
+    keys: [{ from: "m" }],
+  }];
+  const { edit, formerRoles } = await used(disk, { ...three, groups });
+  expect([edit?.meanwhile.edit?.ranges, formerRoles]).toEqual([[{ from: "m", to: "x" }], { 3: [2] }]);
+});
+
+test("all learners of a group may be exchanged only while its log is whole", async () => {
+  const disk = new FaultyDisk();
+  const learning = (node: string): TopologyInput => ({ ...three, groups: [{ ...main, learners: [node] }] });
+  await used(disk, learning("a"));
+  const tools = { disk, crc32: runtime.crc32, log: () => {} };
+  const membership = await checkMembers(tools, withMeta(parseTopology(learning("b"))), 1);
+  membership.note({ kind: "accept", group: 1, ballot: 1, entry: { batches: [{}] } as unknown as Entry });
+  await expect(membership.save(() => true)).rejects.toThrow("none of its replicas");
+  await membership.save(() => false);
+});

@@ -54,6 +54,8 @@ const stories: Readonly<Record<string, Story>> = {
   TenantCut: unmet("tenant-cut", 3_600),
   UpgradeHeld: unmet("upgrade-held", day),
   ErasureOverdue: unmet("erasure-overdue", 1_800),
+  EditPending: unmet("edit-pending", 600),
+  KeysHidden: unmet("keys-hidden", 60),
   PartitionStalled: unmet("partition-stalled", 60),
   PartitionDiverged: unmet("partition-diverged", 0),
   SnapshotsFailing: unmet("snapshots-failing", 600),

@@ -1,0 +1,48 @@
+/**
+ * What the configuration group records of the files, for nodes that were empty or down during an edit
+ * (docs/design/placement.md#edited-files). Earlier releases ignore the entry.
+ */
+import { CarillonError } from "../../../core/errors.ts";
+import type { CallOptions, Kv, Version } from "../../../services/api.ts";
+import type { FormerRoles } from "../document/former_roles.ts";
+import type { Owner } from "../document/layout.ts";
+
+export const layoutKey = "file-layout";
+
+export interface SharedLayout {
+  /** The owners of the keys. The first also has the catalog of logs, unless that has moved. */
+  readonly groups: readonly Owner[];
+  /** They are those of an accepted edit, and not just of the first node that has started. */
+  readonly isChecked: boolean;
+  readonly formerRoles: FormerRoles;
+}
+
+type Read = SharedLayout & { readonly version: Version };
+
+export async function readLayout(kv: Kv, options: CallOptions): Promise<Read | null> {
+  const entry = await kv.get(layoutKey, options);
+  return entry && { ...entry.json() as SharedLayout, version: entry.version };
+}
+
+/** Writes nothing if `base` is the same. Returns false if another node has replaced `base`. */
+export async function writeLayout(
+  kv: Kv,
+  layout: SharedLayout,
+  base: Read | null,
+  options: CallOptions,
+): Promise<boolean> {
+  if (textOf(layout) === textOf(base ?? { groups: [], isChecked: false, formerRoles: {} })) return true;
+  try {
+    return (await kv.put(layoutKey, textOf(layout), { ...options, ifVersion: base?.version ?? null })).ok;
+  } catch (error) {
+    if (!(error instanceof CarillonError) || error.code !== "too-large" || layout.groups.length === 0) {
+      throw error;
+    }
+    // A file may have more ranges than fit. Each node then has only its own record of them.
+    return await writeLayout(kv, { ...layout, groups: [], isChecked: false }, base, options);
+  }
+}
+
+function textOf({ groups, isChecked, formerRoles }: SharedLayout): string {
+  return JSON.stringify({ groups, isChecked, formerRoles });
+}
