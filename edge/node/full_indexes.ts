@@ -6,10 +6,11 @@ import { type AdvisoryOn, asIndex, type Growth, type Shortfall } from "../../cor
 import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
 import { replicates, type Topology } from "../../core/topology.ts";
 import type { StateBytes } from "../../services/api/status.ts";
-import { type FullIndex, fullText, type KeySpace, remedyText } from "../../services/call/key_space.ts";
+import { type FullIndex, fullText, type KeySpace, type ParkedClaim, remedyText } from "../../services/call/key_space.ts";
 import { nameOf } from "../health/status.ts";
 import type { Clock } from "../runtime.ts";
-import { assess, type StateLimits } from "./shortfalls.ts";
+import { ParkedRoom } from "./parked_room.ts";
+import { assess, type StateLimits, withRecordsInMemory } from "./shortfalls.ts";
 
 /** Reports are repeated at this interval, and expire after the next. */
 const repeatMs: Millis = 250;
@@ -38,13 +39,14 @@ export class FullIndexes implements KeySpace {
   own: readonly Shortfall[] = [];
   readonly #options: FullIndexesOptions;
   readonly #peers = new Map<NodeId, { readonly shortfalls: readonly Shortfall[]; readonly until: Millis }>();
-  #reservedBytes = 0;
+  readonly #parked: ParkedRoom;
   #reportedAt: Millis = -Infinity;
   #cancel: () => void = () => {};
   #closed = false;
 
   constructor(options: FullIndexesOptions) {
     this.#options = options;
+    this.#parked = new ParkedRoom(() => options.clock.now().mono, options.limits.parkedBytes);
   }
 
   start(): void {
@@ -85,13 +87,23 @@ export class FullIndexes implements KeySpace {
     return full;
   }
 
-  reserveParked(bytes: number): (() => void) | FullIndex {
+  reserveParked(bytes: number): (() => void) | null {
+    return this.#parked.reserve(bytes);
+  }
+
+  awaitParked(claim: ParkedClaim, admit: (release: () => void) => void): (() => void) | null {
+    return this.#parked.wait(claim, admit);
+  }
+
+  parkedFull(): FullIndex {
     const { self, topology, limits: { parkedBytes: limitBytes } } = this.#options;
-    if (this.#reservedBytes >= limitBytes) {
-      return { growth: "parked", kind: "parked", limitBytes, node: nameOf(topology.nodes)(self) };
-    }
-    this.#reservedBytes += bytes;
-    return () => void (this.#reservedBytes -= bytes);
+    return { growth: "parked", kind: "parked", limitBytes, node: nameOf(topology.nodes)(self) };
+  }
+
+  /** The limits at the cluster's command level. */
+  get limits(): StateLimits {
+    const { limits, commandLevel } = this.#options;
+    return commandLevel() < 5 ? withRecordsInMemory(limits) : limits;
   }
 
   #poll(): void {
@@ -107,11 +119,11 @@ export class FullIndexes implements KeySpace {
 
   /** Returns the bytes until the next refusal. */
   #assess(): number {
-    const { self, topology, clock, limits, measure, commandLevel, largeRecordBytes, log } = this.#options;
+    const { self, topology, clock, measure, commandLevel, largeRecordBytes, log } = this.#options;
     const before = this.own;
     const { shortfalls, roomBytes } = assess(
       measure(),
-      limits,
+      this.limits,
       before,
       commandLevel() < 5 ? largeRecordBytes() : 0,
     );

@@ -107,7 +107,7 @@ export class NodeMemory {
       residentBytes: this.#residentBytes(),
       isUnderPressure: this.guard.isUnderPressure,
       keyBytes: sharedBytes(stateBytes),
-      keyBytesMax: shareOf(stateBytes, this.#budget),
+      keyBytesMax: shareOf(stateBytes, this.indexes.limits),
       refusesKeys: this.indexes.own.some(({ growth }) => growth === "entries" || growth === "values"),
       stateBytes,
     };

@@ -22,6 +22,12 @@ export function shareOf({ idempotency }: StateBytes, { keyBytes, recordBytes }: 
   return keyBytes - Math.min(Math.max(0, idempotency - recordBytes), Math.floor(keyBytes / 2));
 }
 
+/** Below command level 5, records are in memory whole. They then get what the share leaves of half the budget. */
+export function withRecordsInMemory(limits: StateLimits): StateLimits {
+  const { keyBytes, recordBytes, valueBytes } = limits;
+  return { ...limits, recordBytes: Math.max(recordBytes, valueBytes - keyBytes) };
+}
+
 /** `before`: the result of the last call. */
 export function assess(
   state: StateBytes,
@@ -52,7 +58,14 @@ export function assess(
     if (isOver && state.queues >= reserveBytes) check("leases", "queues", extended, share + reserveBytes);
   }
   check("parked", "parked", state.parked, limits.parkedBytes);
-  if (largeRecordBytes > 0) check("records", "idempotency", largeRecordBytes, limits.recordBytes);
+  if (largeRecordBytes > 0) {
+    // They may also take the part of the share that they would reduce, while it is unused.
+    const unused = Math.min(
+      Math.max(0, limits.keyBytes - used - state.values),
+      Math.floor(limits.keyBytes / 2),
+    );
+    check("records", "idempotency", largeRecordBytes, limits.recordBytes + unused);
+  }
   if (state.values > 0) check("values", "values", used + state.values, limits.valueBytes);
   return { shortfalls, roomBytes };
 }

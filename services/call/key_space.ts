@@ -18,17 +18,27 @@ export interface KeySpace {
   readonly isShort: boolean;
   /** Null if all replicas of the group have room for it. Default: `entries`. */
   fullIndexOf(group: GroupId, growth?: Growth): FullIndex | null;
-  /**
-   * Reserves room for a command of this node that will be parked, and returns the function that releases it, or what is full.
-   * Otherwise a whole burst would be admitted before any of it is parked.
-   */
-  reserveParked(bytes: number): (() => void) | FullIndex;
+  /** Reserves room for a command that this node proposes. Returns the function that releases it; null if it has to wait. */
+  reserveParked(bytes: number): (() => void) | null;
+  /** Calls `admit` once that room is reserved. Returns a function that ends the wait; null if too many wait. */
+  awaitParked(claim: ParkedClaim, admit: (release: () => void) => void): (() => void) | null;
+  /** Describes that room, for a refusal. */
+  parkedFull(): FullIndex;
+}
+
+export interface ParkedClaim {
+  /** The command's memory while it is parked, and while it waits for that. */
+  readonly bytes: number;
+  readonly waitingBytes: number;
+  readonly timeoutMs: number;
 }
 
 export const unlimitedKeys: KeySpace = {
   isShort: false,
   fullIndexOf: () => null,
   reserveParked: () => () => {},
+  awaitParked: () => null,
+  parkedFull: () => ({ growth: "parked", kind: "parked", limitBytes: Infinity, node: "" }),
 };
 
 /** These divide one share of the budget among them. */
@@ -58,7 +68,10 @@ export const stateTexts: Readonly<Record<StateKind, { readonly name: string; rea
   },
   parked: { name: "the backlog of parked commands", remedy: "wait until their groups have voted" },
   values: { name: "the in-memory data", remedy: "delete keys or trim logs" },
-  idempotency: { name: "the idempotency table", remedy: "finish the upgrade (carillon upgrade finish)" },
+  idempotency: {
+    name: "the idempotency table",
+    remedy: "finish the upgrade (carillon upgrade finish), after which it cannot be rolled back",
+  },
 };
 
 const refusedTexts: Readonly<Record<Growth, string>> = {
@@ -78,10 +91,12 @@ export function fullText({ node, growth, kind, limitBytes }: FullIndex): string 
   } MiB of memory, so ${refusedTexts[growth]}`;
 }
 
-/** A sentence without a full stop. */
+/** A sentence without a full stop. What cannot be undone comes last. */
 export function remedyText({ kind }: Shortfall): string {
   const { remedy } = stateTexts[kind];
-  return `${remedy[0]!.toUpperCase()}${remedy.slice(1)}, or give that node more memory (node.memoryMb)`;
+  return kind === "parked"
+    ? "Try again later, or give that node more memory (node.memoryMb)"
+    : `Give that node more memory (node.memoryMb), or ${remedy}`;
 }
 
 /** Leases and parked commands end without an operator, so their refusals may be retried. */

@@ -9,14 +9,14 @@ import { type Effects, effectsOf, withOutcome } from "./effects.ts";
 import { plainKey } from "../machines/idempotency/tenant.ts";
 import { inProgress, parseScopedKey } from "./idempotency.ts";
 import { refuseBlocked, until } from "./blocked.ts";
-import { claimBytes, type Parked } from "../machines/parking/parked.ts";
+import type { Parked } from "../machines/parking/parked.ts";
 import { KeyInUse } from "../machines/parking/errors.ts";
 import { keyedBit, stamp, withKey } from "../machines/command.ts";
 import type { BadRequest, Reply } from "../machines/machine.ts";
 import { timerOf } from "../phases.ts";
 import { fewClaims } from "./growth.ts";
-import { indexFull } from "./key_space.ts";
 import { refuseGrowth } from "./new_keys.ts";
+import { inTurn } from "./parked_turn.ts";
 import { sendWithinQuotas } from "./quotas/admit.ts";
 import { checkStrict, passedByAll } from "./strict.ts";
 import { changedNothing } from "./writes.ts";
@@ -171,6 +171,13 @@ function keyFreed(
 }
 
 function send<T>(context: Context, command: Command, parts: number): Promise<T> {
+  const { claims = 0, isAdmitted } = command;
+  return (claims > fewClaims || context.keySpace.isShort && !isAdmitted) && isMultiGroup(command)
+    ? inTurn(context, command, (command) => sendChecked<T>(context, command, parts))
+    : sendChecked(context, command, parts);
+}
+
+function sendChecked<T>(context: Context, command: Command, parts: number): Promise<T> {
   if (context.keySpace.isShort && !command.isAdmitted) {
     const checking = refuseGrowth(context, command, isMultiGroup(command));
     if (checking !== null) return checking.then(() => sendFitting(context, command, parts));
@@ -186,11 +193,7 @@ function sendFitting<T>(context: Context, command: Command, parts: number): Prom
 }
 
 function sendAdmitted<T>(context: Context, command: Command, parts: number): Promise<T> {
-  const { what, options, service, group, groups, awaited, bytes, partOf, claims = 0 } = command;
-  const release = claims > fewClaims && isMultiGroup(command)
-    ? context.keySpace.reserveParked(claimBytes * claims)
-    : null;
-  if (release !== null && "node" in release) return Promise.reject(indexFull(what(), release));
+  const { what, options, service, group, groups, awaited, bytes, partOf } = command;
   const { orderer, limits, outages, requests, commit, restoreGate } = context;
   let end = null as (() => void) | null;
   const replies = requests.ask<T>({ what, options, write: true, parts }, function start(request): void {
@@ -212,7 +215,6 @@ function sendAdmitted<T>(context: Context, command: Command, parts: number): Pro
     }
   });
   if (isMultiGroup(command)) replies.then(() => end?.(), () => end?.());
-  if (release !== null) replies.then(release, release);
   const effects = effectsOf(options);
   if (effects !== undefined) record(effects, replies as Promise<Ordered>);
   return replies;

@@ -26,16 +26,6 @@ for (const subject of subjects) {
 
 function withOpenFinding(title: string, body: Body): Body {
   if (!title.startsWith("0.3.0")) return body;
-  if (title.includes('held: "crawler"')) {
-    return expectedFailure(
-      "hold-refuses-transact",
-      /too-large: .* idempotency table .* Finish the upgrade/,
-      body,
-    );
-  }
-  if (/embedded.*"bulk load"/.test(title)) {
-    return expectedFailure("embedded-burst-overloaded", /overloaded: .* backlog of parked commands/, body);
-  }
   if (title.includes('finished: "backup with a reminder"')) {
     return expectedFailure("old-backup-save-fails", /"backup save".* the node stopped before the end/, body);
   }

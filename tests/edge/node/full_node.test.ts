@@ -3,7 +3,7 @@ import { expect, spyOn, test } from "bun:test";
 import type { CarillonError } from "../../../core/errors.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
-import type { StateBytes, Txn } from "../../../services/api.ts";
+import type { CallOptions, StateBytes, Txn } from "../../../services/api.ts";
 import { DataStore } from "../../../edge/storage/data/store.ts";
 import { DataFile } from "../../../services/machines/store/data_file.ts";
 import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
@@ -153,7 +153,7 @@ slow.test("the catalog fills a node that has none of the logs", async () => {
   const log = (n: number) => cluster.node("other").log(long("log", n, 128));
   const failure = await fill(cluster, 200, (n) => log(n).create({ group: "rest" }));
   expect(failure).toMatchObject(refused("catalog"));
-  expect(failure.message).toContain("Delete logs");
+  expect(failure.message).toContain("Give that node more memory (node.memoryMb), or delete logs");
   await log(0).append("record");
   for (let at = 0; at < 1_500; at += 250) {
     await Promise.all(Array.from({ length: 250 }, (_, n) => log(at + n).delete()));
@@ -283,13 +283,13 @@ slow.test("parked commands refuse further ones until they are decided or blocked
     delayMs: (from, to) => from !== to && (from === 3 || to === 3) ? 60 : 0,
   });
   const node = cluster.node("large");
-  const write = (n: number, bytes: number) =>
-    node.txn().put(`a/${n}`, new Uint8Array(bytes)).put(`x/${n}`, "").commit();
+  const write = (n: number, bytes: number, options?: CallOptions) =>
+    node.txn().put(`a/${n}`, new Uint8Array(bytes)).put(`x/${n}`, "").commit(options);
   const first = failureOf(write(0, 300 << 10));
   while ((await stateOf(cluster)).parked === 0) await cluster.sleep(1);
   const heal = cluster.partition(["other"]);
   await cluster.sleep(50);
-  expect(await failureOf(write(1, 1))).toMatchObject(refused("parked", "overloaded"));
+  expect(await failureOf(write(1, 1, { timeoutMs: 100 }))).toMatchObject(refused("parked", "overloaded"));
   expect(await failureOf(node.kv.put("a/0", ""))).toMatchObject(refused("parked", "overloaded"));
   await node.kv.put("unrelated", "");
   await cluster.sleep(3_000);
@@ -302,20 +302,66 @@ slow.test("parked commands refuse further ones until they are decided or blocked
   expect((await write(1, 1)).ok).toBe(true);
 });
 
-slow.test("a burst of wide transactions is refused before it is parked", async () => {
-  await using cluster = await start({
-    delayMs: (from, to) => from !== to && (from === 3 || to === 3) ? 60 : 0,
+/** A transaction that takes a fifth of the room for parked commands at node `small`. */
+function wide(
+  cluster: Cluster,
+  node: string,
+  n: number,
+  options?: CallOptions,
+): Promise<CarillonError | null> {
+  const txn = cluster.node(node).txn().put(`x/${n}`, "");
+  for (let key = 0; key < 200; key++) txn.delete(`a/${n}/${key}`);
+  return failureOf(txn.commit(options));
+}
+
+const distant: ClusterOptions = { delayMs: (from, to) => from !== to && (from === 3 || to === 3) ? 60 : 0 };
+
+slow.test("a burst of wide transactions waits for room, in turn", async () => {
+  await using cluster = await start(distant);
+  const order: number[] = [];
+  const burst = Promise.all(
+    Array.from({ length: 20 }, (_, n) => wide(cluster, "small", n).finally(() => order.push(n))),
+  );
+  let mostBytes = 0;
+  await until("all have ended", async () => {
+    mostBytes = Math.max(mostBytes, (await stateOf(cluster)).parked);
+    return order.length === 20;
   });
-  const write = (n: number) => {
-    const txn = cluster.node("small").txn().put(`x/${n}`, "");
-    for (let key = 0; key < 200; key++) txn.delete(`a/${n}/${key}`);
-    return failureOf(txn.commit());
-  };
-  const failures = await Promise.all(Array.from({ length: 20 }, (_, n) => write(n)));
-  expect(failures.filter((one) => one === null).length).toBeWithin(5, 13);
-  expect(failures.at(-1)).toMatchObject(refused("parked", "overloaded"));
-  await cluster.sleep(400);
-  expect(await write(20)).toBeNull();
+  expect((await burst).filter((one) => one !== null)).toEqual([]);
+  expect(mostBytes).toBeWithin(1, 1 << 20);
+  expect(order.filter((n, at) => Math.abs(n - at) > 4)).toEqual([]);
+});
+
+slow.test("a wait for room ends at the deadline or by the signal, and nothing is written", async () => {
+  await using cluster = await start(distant);
+  const first = Promise.all(Array.from({ length: 12 }, (_, n) => wide(cluster, "small", n)));
+  const stop = new AbortController();
+  const late = wide(cluster, "small", 20, { timeoutMs: 50 });
+  const cancelled = wide(cluster, "small", 21, { signal: stop.signal });
+  const last = wide(cluster, "small", 22);
+  expect(await late).toMatchObject(refused("parked", "overloaded"));
+  stop.abort();
+  expect(await cancelled).toMatchObject({ code: "cancelled", outcome: "none" });
+  expect([...await first, await last].filter((one) => one !== null)).toEqual([]);
+  expect((await cluster.node("other").kv.scan({ start: "x/20", end: "x/3" })).entries.map(({ key }) => key))
+    .toEqual(["x/22"]);
+});
+
+slow.test("a burst also waits for room at another replica, but not for room for keys", async () => {
+  await using cluster = await start(distant);
+  const burst = (from: number) =>
+    Promise.all(Array.from({ length: 12 }, (_, n) => wide(cluster, "large", from + n)));
+  const first = burst(0);
+  const { keySpace } = cluster.at("large").context;
+  while (!keySpace.isShort) await cluster.sleep(1);
+  expect([...await burst(20), ...await first].filter((one) => one !== null)).toEqual([]);
+
+  await fillKeys(cluster);
+  const txn = cluster.node("large").txn().put("x/new", "");
+  for (let key = 0; key < 200; key++) txn.put(`new/${key}`, "");
+  const sinceMs = cluster.at("large").context.mono();
+  expect(await failureOf(txn.commit())).toMatchObject(refused("keys"));
+  expect(cluster.at("large").context.mono() - sinceMs).toBeLessThan(50);
 });
 
 slow.test("deleted counters leave the cache of every replica alike", async () => {

@@ -172,12 +172,29 @@ test.each<[Partial<StateBytes>, string]>([
   expect(shortfalls.map(({ growth, kind }) => `${growth}: ${kind}`).join(", ")).toBe(refused);
 });
 
-test("large idempotency records are refused while an unfinished upgrade keeps them in memory", () => {
-  expect(assess({ ...empty, idempotency: 20 }, limits, [], 20).shortfalls).toEqual([{
-    growth: "records",
-    kind: "idempotency",
-    limitBytes: 20,
-  }]);
+test.each<[Partial<StateBytes> & { idempotency: number }, string]>([
+  [{ keys: 99, idempotency: 300 }, ""],
+  [{ keys: 10, idempotency: 349 }, ""],
+  [{ keys: 10, idempotency: 350 }, "records: idempotency"],
+  [{ keys: 90, idempotency: 310 }, "entries: keys, records: idempotency"],
+])("during a hold, a node with %j in large records refuses [%s]", (state, refused) => {
+  const clock = new ManualClock();
+  const notices: string[] = [];
+  const indexes = new FullIndexes({
+    self: 1,
+    topology: parseTopology({ nodes: [{ name: "n1" }] }),
+    clock,
+    limits,
+    commandLevel: () => 4,
+    measure: () => ({ ...empty, ...state }),
+    largeRecordBytes: () => state.idempotency,
+    send() {},
+    log: (notice) => void notices.push(notice),
+  });
+  indexes.start();
+  indexes.close();
+  expect(indexes.own.map(({ growth, kind }) => `${growth}: ${kind}`).join(", ")).toBe(refused);
+  for (const notice of notices) expect(notice).toContain(". Give that node more memory (node.memoryMb), or ");
 });
 
 test.each([4, 5])(
