@@ -106,7 +106,7 @@ export class Access {
   /** For shedding load before authentication. Requests are admitted through their session. */
   readonly admission: Pick<
     Admission,
-    "callsPerBatch" | "full" | "isFull" | "count" | "refusal" | "refuse" | "room"
+    "callsPerBatch" | "full" | "isFull" | "count" | "readers" | "refusal" | "refuse" | "room"
   >;
   readonly position: () => Version;
   readonly now: () => Now;

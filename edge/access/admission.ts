@@ -8,6 +8,7 @@ import type { Load } from "../../services/call/peers/transport.ts";
 import type { Connection } from "../runtime.ts";
 import type { Timers } from "../util/timer.ts";
 import { OpenStreams, type StreamKind, type StreamLimits } from "./open_streams.ts";
+import { queuedBytesMax, Readers } from "./readers.ts";
 
 export interface AdmissionLimits extends StreamLimits {
   /** Maximum requests in flight while the node keeps up. */
@@ -18,6 +19,8 @@ export interface AdmissionLimits extends StreamLimits {
   readonly requestBytesMax: number;
   /** Further requests in flight, which only renewals may use. */
   readonly renewalsMax: number;
+  /** What clients have yet to read of all streams. */
+  readonly streamBytes: number;
 }
 
 export const defaultAdmissionLimits: AdmissionLimits = {
@@ -26,6 +29,7 @@ export const defaultAdmissionLimits: AdmissionLimits = {
   requestsMin: 128,
   requestBytesMax: 64 << 20,
   renewalsMax: 1_024,
+  streamBytes: queuedBytesMax,
   streamsMax: 4_096,
   watchesMax: 1_000_000,
   watchStreamsMax: 100_000,
@@ -81,6 +85,7 @@ interface SharedProgress {
 
 export class Admission {
   readonly clock: Timers;
+  readonly readers: Readers;
   readonly #usual: AdmissionLimits;
   #limits: AdmissionLimits;
   #room: number;
@@ -98,6 +103,7 @@ export class Admission {
     this.#usual = this.#limits = { ...defaultAdmissionLimits, ...limits };
     this.#room = this.#limits.requestsMax;
     this.#open = new OpenStreams(this.#usual);
+    this.readers = new Readers(clock, this.#usual.streamBytes);
   }
 
   /**

@@ -13,7 +13,6 @@ import type { ForwardingLimits } from "../network/forwarding/peer_requests.ts";
 import { heldBytesMax } from "../network/forwarding/responder.ts";
 import { payloadBytesMax } from "../network/link/queue.ts";
 import { responseBytesMax } from "../protocols/http/large_responses.ts";
-import { queuedBytesMax } from "../protocols/http/streams/readers.ts";
 import { delayedBytesMax } from "../protocols/http/token_refusals.ts";
 import type { Resources } from "../runtime.ts";
 import {
@@ -39,9 +38,8 @@ export interface Budget {
   readonly backlogBytes: number;
   /** The send queue of each payload lane of a link. */
   readonly laneBytes: number;
-  /** What clients have yet to read of large responses, and of streams. */
+  /** What clients have yet to read of large responses. */
   readonly responseBytes: number;
-  readonly streamBytes: number;
   /** Requests with invalid tokens that wait for their refusal. */
   readonly refusalBytes: number;
   readonly core: Partial<Limits>;
@@ -91,7 +89,6 @@ export function budgetOf(
     laneBytes: Math.min(payloadBytesMax, 2 * pendingBytes),
     // The largest page, in base64.
     responseBytes: share(16, responseBytesMax, 24),
-    streamBytes: share(32, queuedBytesMax),
     refusalBytes: share(32, delayedBytesMax),
     core: {
       pendingBytes,
@@ -125,6 +122,7 @@ export function budgetOf(
       ...admission,
       requestsMax: share(512 << 10, admission.requestsMax),
       requestBytesMax: share(32, admission.requestBytesMax, 8),
+      streamBytes: share(32, admission.streamBytes),
       streamsMax: share(256 << 10, admission.streamsMax),
       renewalsMax: share(1 << 20, admission.renewalsMax),
       watchesMax: watches ?? share(4 << 10, admission.watchesMax),

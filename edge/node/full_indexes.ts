@@ -6,7 +6,15 @@ import { type AdvisoryOn, asIndex, type Growth, type Shortfall } from "../../cor
 import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
 import { replicates, type Topology } from "../../core/topology.ts";
 import type { StateBytes } from "../../services/api/status.ts";
-import { type FullIndex, fullText, type KeySpace, type ParkedClaim, remedyText } from "../../services/call/key_space.ts";
+import {
+  type FullIndex,
+  fullText,
+  type KeySpace,
+  type ParkedClaim,
+  remedyText,
+} from "../../services/call/key_space.ts";
+import type { StreamRoom } from "../../services/call/stream_room.ts";
+import { peerRoom, type Readers } from "../access/readers.ts";
 import { nameOf } from "../health/status.ts";
 import type { Clock } from "../runtime.ts";
 import { ParkedRoom } from "./parked_room.ts";
@@ -25,6 +33,7 @@ export interface FullIndexesOptions {
   readonly topology: Topology;
   readonly clock: Clock;
   readonly limits: StateLimits;
+  readonly readers?: Readers;
   /** Of all groups of this node. */
   readonly measure: () => StateBytes;
   readonly largeRecordBytes: () => number;
@@ -98,6 +107,11 @@ export class FullIndexes implements KeySpace {
   parkedFull(): FullIndex {
     const { self, topology, limits: { parkedBytes: limitBytes } } = this.#options;
     return { growth: "parked", kind: "parked", limitBytes, node: nameOf(topology.nodes)(self) };
+  }
+
+  streamRoom(signal: AbortSignal): StreamRoom | undefined {
+    const { readers } = this.#options;
+    return readers && peerRoom(readers, signal);
   }
 
   /** The limits at the cluster's command level. */

@@ -4,7 +4,6 @@ import type { App } from "../protocols/http/app.ts";
 import type { HttpOptions } from "../protocols/http/context.ts";
 import { hostNames, hostOf, nameOf } from "../protocols/http/guard.ts";
 import { LargeResponses } from "../protocols/http/large_responses.ts";
-import { Readers } from "../protocols/http/streams/readers.ts";
 import { TimeSlices } from "../protocols/http/streams/time_slices.ts";
 import type { HttpServer, Runtime } from "../runtime.ts";
 import type { Timers } from "../util/timer.ts";
@@ -46,11 +45,10 @@ export async function openHttpPort(
 /** The limits that apply to all HTTP apps of a node together. */
 export function sharedByApps(
   clock: Timers,
-  { responseBytes, streamBytes, refusalBytes }: Budget,
+  { responseBytes, refusalBytes }: Budget,
 ): HttpOptions {
   return {
     responses: new LargeResponses(clock, responseBytes),
-    readers: new Readers(clock, streamBytes),
     slices: new TimeSlices(clock),
     refusalBytes,
   };

@@ -56,6 +56,7 @@ export class NodeMemory {
       topology,
       clock,
       limits: budget,
+      readers: admission.readers,
       measure: () => {
         const state = this.#measure();
         if (state.counters > budget.counterBytes) trimmer.trim(services().context, budget.counterBytes);

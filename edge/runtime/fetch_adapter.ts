@@ -206,6 +206,8 @@ async function send(
   // The client of a stream should see the status before the first event comes.
   outgoing.flushHeaders?.();
   const reader = body.getReader();
+  // A stream that is dropped because its client stalls is not read again.
+  reader.closed.catch(() => outgoing.destroy());
   let wake = (): void => {};
   outgoing.on("drain", () => wake());
   outgoing.on("close", () => {

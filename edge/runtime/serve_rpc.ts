@@ -36,6 +36,10 @@ export interface Exchange {
   respond(status: number, headers: Fields, isLast?: boolean): void;
   /** Resolves when more may be written. A client that does not read is cut off. */
   write(bytes: Uint8Array): Promise<void>;
+  /** The write that waits for the client; null if none does. */
+  readonly blocked: object | null;
+  /** Closes it immediately, and discards what has not been sent. */
+  abort(): void;
   /** Trailers are sent only over HTTP/2. */
   end(bytes?: Uint8Array, trailers?: Fields): void;
 }
@@ -196,6 +200,14 @@ abstract class Bodies {
       };
       this.#output.on("drain", wake);
     });
+  }
+
+  get blocked(): object | null {
+    return this.#drained;
+  }
+
+  abort(): void {
+    this.#output.destroy();
   }
 
   protected get isWritable(): boolean {

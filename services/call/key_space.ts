@@ -7,6 +7,7 @@ import type { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { errorFrom } from "../../core/reasons.ts";
 import type { StateBytes } from "../api/status.ts";
+import type { StreamRoom } from "./stream_room.ts";
 
 export interface FullIndex extends Shortfall {
   /** The node's name. */
@@ -24,6 +25,8 @@ export interface KeySpace {
   awaitParked(claim: ParkedClaim, admit: (release: () => void) => void): (() => void) | null;
   /** Describes that room, for a refusal. */
   parkedFull(): FullIndex;
+  /** The room of a stream that another node reads, until the signal aborts. */
+  streamRoom?(signal: AbortSignal): StreamRoom | undefined;
 }
 
 export interface ParkedClaim {

@@ -19,6 +19,7 @@ import { binaryText } from "../memory/text.ts";
 import type { Hosted } from "../replica/replicas.ts";
 import type { Feed } from "../stream/feed.ts";
 import type { GroupSource, Merger } from "../stream/merger.ts";
+import { unreservedBytes } from "../call/stream_room.ts";
 import { KvEntry } from "./entry.ts";
 import type { RenewedEntries } from "./renewed.ts";
 
@@ -123,10 +124,13 @@ export class LocalChanges implements GroupSource<KeyChange> {
     });
   }
 
-  /** A value that is only on disk is read first. The store reads ahead if the next ones follow it there. */
+  /** A large value waits for room, and one that is only on disk is read first. The store reads ahead if the next ones follow it there. */
   isReady(): boolean {
     if (this.#isLoading || this.isLost) return false;
-    const loading = this.#hosted.machine.history.load(this.#cursor);
+    const { history } = this.#hosted.machine;
+    const { room } = this.#feed;
+    const bytes = room === undefined ? 0 : history.sizeAt(this.#cursor);
+    const loading = (bytes > unreservedBytes ? room!.reserve(bytes) : null) ?? history.load(this.#cursor);
     if (loading === null) return true;
     this.#isLoading = true;
     void loading.then(() => {

@@ -24,6 +24,7 @@ import { eachDelivered, headerBytes, keyedBit, multicastService, readKey } from 
 import { type Filter, refill, shareOf } from "../stream/source.ts";
 import { type Cbor, Reading } from "../call/values.ts";
 import { type Message as Sent, parseMessage } from "../machines/multicast/command.ts";
+import { unreservedBytes } from "../call/stream_room.ts";
 import type { StreamContext } from "../stream/shared.ts";
 import { Recall } from "./recall.ts";
 import { ReplicaWait } from "./replica_wait.ts";
@@ -127,6 +128,11 @@ class Messages implements Filter<Arrived> {
 
   sizeOf({ byteLength }: Arrived): number {
     return byteLength;
+  }
+
+  buffered(): { readonly first: Arrived; readonly bytes: number } | null {
+    if (this.#bytes <= unreservedBytes || this.#recall !== null) return null;
+    return { first: this.#queue[0]!.event, bytes: this.#bytes };
   }
 
   take(wake: () => void): Arrived | null {

@@ -4,6 +4,7 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { Endable } from "../call/context.ts";
+import { roomOf, type StreamRoom } from "../call/stream_room.ts";
 
 export interface FeedSource<T> {
   /** The next item if there is one now. May throw, which ends the stream with that error. */
@@ -18,6 +19,8 @@ interface Pending<T> {
 }
 
 export class Feed<T> implements AsyncIterableIterator<T, undefined>, Endable {
+  /** Undefined unless the stream is sent to a client or a peer. */
+  readonly room: StreamRoom | undefined;
   #source: FeedSource<T>;
   readonly #feeds: Set<Endable>;
   readonly #signal: AbortSignal | undefined;
@@ -32,6 +35,7 @@ export class Feed<T> implements AsyncIterableIterator<T, undefined>, Endable {
     this.#source = source;
     this.#feeds = feeds;
     this.#signal = signal;
+    this.room = roomOf(signal);
     feeds.add(this);
     signal?.addEventListener("abort", this.#abort, { once: true });
     if (signal?.aborted) this.#abort();

@@ -9,6 +9,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { mark } from "../../core/mark.ts";
 import {
+  before as positionBefore,
   comparePositions,
   formatPosition,
   latest,
@@ -24,6 +25,7 @@ import { parseAfter } from "../call/parse.ts";
 import { boundary } from "../call/peers/positions.ts";
 import { type Loss, type Losses, lostError } from "../machines/kv/losses.ts";
 import { learns, unreachableGroup } from "../replica/replicas.ts";
+import { unreservedBytes } from "../call/stream_room.ts";
 import { type Joinable, Shared, type StreamContext, type Subscriber } from "./shared.ts";
 import { type Filter, type Notice, type Positioned, Source, type StartPoint } from "./source.ts";
 
@@ -286,7 +288,7 @@ class Merged<E extends Positioned> implements Subscriber {
   /** The surviving events come first, so a reader that resumes after the loss misses none of them. */
   #takeUntilLoss(): E | Notice | null {
     const [event, loss] = [this.#take(), this.#loss];
-    if (loss === undefined) return event;
+    if (loss === undefined || event === null && this.#feed.isPaused) return event;
     const isReached = event === null
       ? this.#sentCaughtUp && this.#isEmpty && this.#own?.isCaughtUp !== false
       : "position" in event && event.position >= formatPosition(loss.until);
@@ -302,6 +304,7 @@ class Merged<E extends Positioned> implements Subscriber {
       const before = this.position;
       const event = this.#shared === null ? this.#own!.take() : this.#shared.take(this);
       if (event !== null) {
+        if (!this.#reserveFor(event, before)) return null;
         this.position = event.position;
         this.#reported ??= start;
       }
@@ -317,6 +320,29 @@ class Merged<E extends Positioned> implements Subscriber {
       }
       if (event !== null || this.#shared !== null || !this.#share()) return event;
     }
+  }
+
+  /** Whether there is room for the event, and for those that the stream's own source has buffered. */
+  #reserveFor(event: E, emitted: Version): boolean {
+    if (this.#feed.room === undefined) return true;
+    const { filter } = this.#shared?.source ?? this.#own!;
+    const bytes = filter.sizeOf(event) + (this.#own?.filter.buffered?.()?.bytes ?? 0);
+    return bytes <= unreservedBytes || this.#reserve(bytes, event, emitted);
+  }
+
+  /** Without room, the stream keeps nothing, and continues with the event `first` once there is. */
+  #reserve(bytes: number, first: E, emitted: Version): boolean {
+    const wait = this.#feed.room!.reserve(bytes);
+    if (wait === null) return true;
+    void wait.then(this.#feed.pause());
+    this.position = emitted;
+    if (this.#own === null) this.next--;
+    else {
+      this.#own.close();
+      this.#own = null;
+      this.drop(positionBefore(parsePosition(first.position)!));
+    }
+    return false;
   }
 
   /** Whether no message is waiting for its duplicate check. */
@@ -368,6 +394,8 @@ class Merged<E extends Positioned> implements Subscriber {
 
   wake(): void {
     this.#feed.wake();
+    const buffered = this.#feed.room && !this.#stopped && this.#own?.filter.buffered?.();
+    if (buffered) this.#reserve(buffered.bytes, buffered.first, this.position);
   }
 
   stall(notice: Notice): void {

@@ -39,6 +39,8 @@ export interface Filter<E extends Positioned> {
   take(wake: () => void): E | null;
   /** Bytes of payload that an event keeps in memory. */
   sizeOf(event: E): number;
+  /** The first of the buffered events, and the bytes of all. Absent if they are small. */
+  buffered?(): { readonly first: E; readonly bytes: number } | null;
   /** The position to resume from for a reader that has all events up to `position`. Default: the same one. */
   resumeFrom?(position: Position): Position;
   /** The unavailable group for which the next event waits, if any. */

@@ -121,7 +121,7 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
     find("edge/", /export const largeBytes: number = ([\d <]+)/),
   ],
   "Unread stream data": () =>
-    ["queuedBytesMax", "burstFactor", "readingMs"].map((name) => constant("edge/protocols/http", name)),
+    ["queuedBytesMax", "burstFactor", "readingMs"].map((name) => constant("edge/access", name)),
   "Undecided commands": () => [core.pendingCommands, core.pendingBytes],
   "Concurrent backups": () => [constant("edge/", "backupsMax")],
   "Backups read from one replica": () => [constant("services/backup", "sourcesMax")],

@@ -24,6 +24,7 @@ export function openRpcPort(
 function exchangeOf(call: HttpCall): Exchange {
   let unread = call.body;
   let isClosed = false;
+  let blocked: Promise<void> | null = null;
   call.whenClosed(() => isClosed = true);
   return {
     method: call.method,
@@ -42,7 +43,14 @@ function exchangeOf(call: HttpCall): Exchange {
     whenClosed: (callback) => call.whenClosed(callback),
     respond: (status, headers, isLast) =>
       isLast ? call.reply({ status, headers }, null) : call.respond({ status, headers }),
-    write: (bytes) => call.write(bytes),
+    write(bytes) {
+      const written = blocked = call.write(bytes);
+      return written.then(() => void (blocked === written && (blocked = null)));
+    },
+    get blocked() {
+      return blocked;
+    },
+    abort: () => call.cut(),
     end(bytes) {
       if (bytes !== undefined) void call.write(bytes);
       call.end();

@@ -14,7 +14,7 @@ import { accepted, envelope, streamItem } from "../../protocols/http/negotiate.t
 import { type Query, queryOf } from "../../protocols/http/params.ts";
 import { problemReply, type Reply } from "../../protocols/http/reply.ts";
 import { consoleResponse } from "../../protocols/http/routes/console.ts";
-import { Readers } from "../../protocols/http/streams/readers.ts";
+import { Readers } from "../../access/readers.ts";
 import { streamReply } from "../../protocols/http/streams/streams.ts";
 import { TimeSlices } from "../../protocols/http/streams/time_slices.ts";
 import { neverSent } from "../../requests/failure.ts";

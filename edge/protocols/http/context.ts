@@ -13,7 +13,6 @@ import type { Query } from "./params.ts";
 import { isGuarded } from "./public_paths.ts";
 import type { Reply } from "./reply.ts";
 import { type DeclaredRoute, RouteCall } from "./route.ts";
-import { Readers } from "./streams/readers.ts";
 import { SharedItems } from "./streams/shared_items.ts";
 import { TimeSlices } from "./streams/time_slices.ts";
 import { TokenRefusals } from "./token_refusals.ts";
@@ -22,7 +21,6 @@ export interface HttpOptions {
   readonly limits?: Partial<HttpLimits>;
   /** These are shared by all apps of a node, since their limits are the node's. */
   readonly responses?: LargeResponses;
-  readonly readers?: Readers;
   readonly slices?: TimeSlices;
   /** The memory for requests that wait for the refusal of their token. */
   readonly refusalBytes?: number;
@@ -89,7 +87,6 @@ export class ServerContext {
   readonly options: HttpOptions;
   readonly limits: HttpLimits;
   readonly responses: LargeResponses;
-  readonly readers: Readers;
   readonly slices: TimeSlices;
   readonly changes: SharedItems;
   readonly refusals: TokenRefusals;
@@ -110,9 +107,8 @@ export class ServerContext {
     this.limits = { ...defaultHttpLimits, ...access.limits, batchBodyBytesMax, ...options.limits };
     this.refusals = new TokenRefusals(access.clock, () => this.access.isDraining(), options.refusalBytes);
     this.responses = options.responses ?? new LargeResponses(access.clock);
-    this.readers = options.readers ?? new Readers(access.clock);
     this.slices = options.slices ?? new TimeSlices(access.clock);
-    this.changes = new SharedItems(access.clock);
+    this.changes = new SharedItems(access.clock, access.admission.readers);
   }
 
   /** `route`: the method and the path, such as `GET /v1/kv/{key}`. */

@@ -17,6 +17,7 @@ import { type CommandEvent, type CommandOptions, openCommands, Periods } from ".
 import { Feed } from "../../stream/feed.ts";
 import { type Handover, type MergedFeed, type MergedOptions, startPointOf } from "../../stream/merged.ts";
 import { Merger } from "../../stream/merger.ts";
+import { setRoom } from "../../call/stream_room.ts";
 import type { StreamContext } from "../../stream/shared.ts";
 import type { Notice, Positioned } from "../../stream/source.ts";
 import type { Stalled } from "../../stream/stalls.ts";
@@ -156,7 +157,17 @@ class Gathered<E extends Event, Args> {
       feed.wake();
     });
     const onStalled = (stall: Stall): void => this.#stall(stall);
-    const remote = { merger, after, stream, args, what, trail, repeatsCaughtUp: false, onStalled };
+    const remote = {
+      merger,
+      after,
+      stream,
+      args,
+      what,
+      trail,
+      repeatsCaughtUp: false,
+      onStalled,
+      room: feed.room,
+    };
     this.#sources = groups.map((group, index) => {
       const fail = feed.guard((error: unknown) => this.#fail(this.#sources[index]!, error));
       return new RemoteSource(context, group, { ...remote, reader: { wake, fail } });
@@ -260,6 +271,7 @@ const messagesStream = peerStream(
   "messages",
   (context, request: GroupRequest & Addressed, signal) => {
     const { group, addressed, after, takesLaterStart } = request;
+    setRoom(signal, context.keySpace.streamRoom?.(signal));
     return served(
       after === "start" && !takesLaterStart ? { ...request, after: formatPosition(start) } : request,
       (options) =>

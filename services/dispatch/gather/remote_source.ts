@@ -16,6 +16,7 @@ import { boundary } from "../../call/peers/positions.ts";
 import { Backoff, isTemporary, policies } from "../../call/retry.ts";
 import type { Feed } from "../../stream/feed.ts";
 import type { CaughtUp, GroupSource, Merger } from "../../stream/merger.ts";
+import { type StreamRoom, unreservedBytes } from "../../call/stream_room.ts";
 import type { Stalled } from "../../stream/stalls.ts";
 
 /** What one group's stream consists of. Its reader sends positions, and gets `caught-up` once the group has passed them. */
@@ -63,6 +64,7 @@ export interface RemoteOptions<E, Args> extends Pick<Opening, "what" | "trail"> 
   /** A watch reports a position unasked when older ones are about to become too old to resume from. */
   readonly repeatsCaughtUp: boolean;
   readonly onStalled: ((stall: Stall) => void) | undefined;
+  readonly room?: StreamRoom | undefined;
 }
 
 /** While the merger waits for one group, this much is read ahead from each of the others. */
@@ -176,6 +178,7 @@ export class RemoteSource<E, Args> implements GroupSource<E> {
     const { signal } = this.#stop;
     const backoff = new Backoff(platform, policies.replica);
     while (!signal.aborted) {
+      let room: Promise<void> | null = null;
       const attempt = new AbortController();
       const abort = (): void => attempt.abort();
       signal.addEventListener("abort", abort);
@@ -188,6 +191,8 @@ export class RemoteSource<E, Args> implements GroupSource<E> {
           if (signal.aborted) return;
           MARK: mark?.("watch: returns from a peer to the own replica", "items" in reply);
           const items = Array.isArray(reply) ? reply : "items" in reply ? reply.items : [reply];
+          // The replica sends it again once there is room.
+          if ((room = this.#reserve(items)) !== null) break;
           for (const item of items) this.#accept(connection, item);
           if (this.isConnected) backoff.reset();
           reader.wake();
@@ -215,8 +220,16 @@ export class RemoteSource<E, Args> implements GroupSource<E> {
       }
       [this.#connection, this.#asked, this.isStalled] = [null, null, false];
       reader.wake();
-      await backoff.pause(undefined, signal);
+      await (room ?? backoff.pause(undefined, signal));
     }
+  }
+
+  #reserve(items: readonly GroupItem<E>[]): Promise<void> | null {
+    const { room } = this.#options;
+    if (room === undefined || this.#after === undefined) return null;
+    let bytes = 0;
+    for (const item of items) if (item.kind === "events") bytes += item.bytes;
+    return bytes > unreservedBytes ? room.reserve(this.#bytes + bytes) : null;
   }
 
   #accept(connection: Connection<E>, item: GroupItem<E>): void {
@@ -267,6 +280,10 @@ export async function* repliesOf<T, E>(
       if (item?.kind === "renew") bytes += item.keyBytes.byteLength + itemBytes;
       event = bytes < replyBytesMax ? feed.poll() : null;
     }
-    if (items.length > 0) yield listOf(items);
+    if (items.length === 0) continue;
+    // The events, and their encoding. This resumes when the reply has been sent.
+    const release = bytes > unreservedBytes ? feed.room?.hold(items, 2 * bytes) : undefined;
+    yield listOf(items);
+    release?.();
   }
 }

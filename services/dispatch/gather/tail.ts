@@ -7,6 +7,7 @@ import type { Context } from "../../call/context.ts";
 import { parseFrom } from "../../log/offsets.ts";
 import { LocalTail, tailPage, type TailReader } from "../../log/tail.ts";
 import { Feed } from "../../stream/feed.ts";
+import { valueBytesOf } from "../../call/stream_room.ts";
 import { persistently } from "../../call/persistently.ts";
 
 const longPoll = { consistency: "session", waitMs: 30_000, bytes: 256 << 10 } as const;
@@ -29,16 +30,19 @@ export function tail(
   let taken = 0;
   let isReading = false;
 
+  /** A page for which there is no room is read again once there is. */
   const turn = (records: readonly LogRecord[]): void => {
+    const wait = feed.room?.reserve(valueBytesOf(records));
+    if (wait) return waitFor(wait.then(() => null));
     page = records;
     taken = 0;
     next += records.length;
   };
-  const waitFor = (reading: Promise<readonly LogRecord[]>): void => {
+  const waitFor = (reading: Promise<readonly LogRecord[] | null>): void => {
     isReading = true;
     reading.then((records) => {
       isReading = false;
-      turn(records);
+      if (records !== null) turn(records);
       feed.wake();
     }, (error: unknown) => feed.fail(error));
   };
@@ -68,7 +72,10 @@ export function tail(
     {
       take() {
         if (taken === page.length && !isReading) readNext();
-        return taken < page.length ? page[taken++]! : null;
+        const record = page[taken] ?? null;
+        // The stream's room counts the record from here on.
+        if (record !== null && ++taken === page.length) [page, taken] = [[], 0];
+        return record;
       },
       stop() {
         stop.abort();

@@ -28,6 +28,7 @@ import { type KeyRange, parseRange } from "../../machines/keys.ts";
 import type { Stored } from "../../machines/kv/outcome.ts";
 import { groupedBy } from "../../memory/grouped.ts";
 import { Feed } from "../../stream/feed.ts";
+import { readWithin, setRoom } from "../../call/stream_room.ts";
 import { StallRelay } from "../../stream/stalls.ts";
 import { byPosition, ChangeList } from "./change_list.ts";
 import { type FormerOwners, formerOwners } from "./former_owners.ts";
@@ -142,6 +143,7 @@ class Watcher {
       what,
       trail: owned.size === 1 ? this.#trail : undefined,
       repeatsCaughtUp: true,
+      room: reader.room,
     };
     const open: OtherSources["open"] = (group, merger, passed) => {
       if (isReadHere(context, group)) return null;
@@ -263,12 +265,16 @@ class Watcher {
       keysOnly: false,
     };
     const options = { consistency: "session", after: this.#beganForReplicas, signal } as const;
-    const { entries, cursor, position } = await persistently(
-      this.#context,
-      signal,
-      () => readParts(this.#context, this.#partitions, scan, options),
+    const read = (): ReturnType<typeof readParts> =>
+      persistently(this.#context, signal, () => readParts(this.#context, this.#partitions, scan, options));
+    const existing = (entries: readonly Stored[]): Stored[] =>
+      entries.filter(({ version }) => comparePositions(version, this.#began) <= 0);
+    const { entries, cursor, position } = await readWithin(
+      this.feed.room,
+      read,
+      ({ entries }) => existing(entries).reduce((sum, { bytes }) => sum + bytes.byteLength, 0),
     );
-    this.#page = entries.filter(({ version }) => comparePositions(version, this.#began) <= 0).reverse();
+    this.#page = existing(entries).reverse();
     this.#unread = cursor === null ? null : `${entries.at(-1)!.key}\0`;
     this.#isReading = false;
     // Entries that were written later are emitted as changes, so the watch is caught up only after those.
@@ -305,6 +311,7 @@ const changesStream = peerStream(
     const { group, keys, owned, after, takesStalls, readsEntries, renewals } = request;
     if (!owns(context, group, owned)) throw keysMoving(what());
     const stalls = takesStalls ? new StallRelay() : undefined;
+    setRoom(signal, context.keySpace.streamRoom?.(signal));
     const feed = watchGroup<WatchEvent>(context, group, keys, {
       after: parseAfter(after!),
       signal,

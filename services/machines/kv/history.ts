@@ -562,6 +562,15 @@ export class History {
     });
   }
 
+  /** The stored size of the change that `seek` has found. */
+  sizeAt({ keepAlive, next }: Cursor): number {
+    if (keepAlive !== null) return 0;
+    const { files } = this.#changes, run = this.#changes.runOf(next);
+    return run.kind(next - run.first) === deleteKind
+      ? 0
+      : files.size(files.follow(run.written(next - run.first)));
+  }
+
   /** Returns the change that `seek` has found and `load` has made ready, and moves the cursor past it. */
   take(cursor: Cursor): Changed {
     const { keepAlive, next, item } = cursor;

@@ -1,5 +1,6 @@
 /** `watch`: a stream of snapshots of up to ten keys. Like Deno's own, it may skip states that last only briefly. */
 import { isTemporary, policies } from "../../../../services/call/retry.ts";
+import { readWithin, roomOf, valueBytesOf } from "../../../../services/call/stream_room.ts";
 import { type Platform, sleep } from "../../../util/timer.ts";
 import type { Store } from "../position.ts";
 import * as pb from "../protobuf.ts";
@@ -28,7 +29,10 @@ export async function* watch(
       for await (const found of snapshots(platform, store, keys, signal)) {
         const entries = found.map(({ entries: [entry] }) => entry);
         const versions = entries.map((entry) => entry?.version).join();
-        if (versions === sent) continue;
+        if (versions === sent) {
+          roomOf(signal)?.reserve(0);
+          continue;
+        }
         sent = versions;
         // Deno 2.9 shows a key that is reported as unchanged as deleted. Clients compare versionstamps anyway.
         const outputs = entries.map((entry) => ({
@@ -58,7 +62,13 @@ async function* snapshots(
   const ending = new AbortController();
   const signal = AbortSignal.any([outer, ending.signal]);
   const reads = keys.map((key) => readKey(kv, key));
-  const first = await whenAvailable(platform, signal, () => snapshot(store, reads, { signal }));
+  const room = roomOf(outer);
+  const bytesOf = (found: readonly Found[]): number => valueBytesOf(found.flatMap(({ entries }) => entries));
+  const first = await readWithin(
+    room,
+    () => whenAvailable(platform, signal, () => snapshot(store, reads, { signal })),
+    bytesOf,
+  );
   let shown = first[0]?.position ?? "";
   let latest = shown;
   let wake = (): void => {};
@@ -78,8 +88,11 @@ async function* snapshots(
       signal.throwIfAborted();
       if (latest === shown) await new Promise<void>((resolve) => wake = resolve);
       else {
-        const at = shown = latest;
-        yield await Promise.all(reads.map((read) => read({ at, signal: outer })));
+        const readLatest = (): Promise<Found[]> => {
+          const at = shown = latest;
+          return Promise.all(reads.map((read) => read({ at, signal: outer })));
+        };
+        yield await readWithin(room, readLatest, bytesOf);
       }
     }
   } finally {

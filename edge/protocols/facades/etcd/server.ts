@@ -1,6 +1,7 @@
 /** The etcd port: finds the method of a request, authenticates and admits it, and runs it. */
 import { CarillonError } from "../../../../core/errors.ts";
 import { PhaseTimer } from "../../../../services/phases.ts";
+import { setRoom, type StreamRoom } from "../../../../services/call/stream_room.ts";
 import type { Admitted, Arrival } from "../../../access/admission.ts";
 import type { Session } from "../../../access/session.ts";
 import { formatAddress } from "../../../config/read.ts";
@@ -272,6 +273,7 @@ export class EtcdServer {
     interrupted.catch(() => {});
     try {
       this.#streams.add(stop);
+      setRoom(signal, this.#roomFor(exchange));
       exchange.whenClosed(() => stop.abort(new ClientGone()));
       releases.push(session.onRevoked((reason) => stop.abort(reason)));
       releases.push(
@@ -299,6 +301,29 @@ export class EtcdServer {
       stop.abort();
       for (const release of releases) release();
     }
+  }
+
+  /** It lasts until the client has read what is queued, which may be after the call. */
+  #roomFor(exchange: Exchange): StreamRoom {
+    const room = this.#facade.options.access.admission.readers.open(1);
+    let blocked: object | null = null;
+    let sinceMs = Infinity;
+    room.reader = {
+      get stalledSince(): number {
+        return sinceMs;
+      },
+      poll(now: number): void {
+        if (exchange.blocked === blocked) return;
+        blocked = exchange.blocked;
+        sinceMs = blocked === null ? Infinity : now;
+      },
+      drop(): void {
+        room.close();
+        exchange.abort();
+      },
+    };
+    exchange.whenClosed(() => room.close());
+    return room;
   }
 
   async #get(exchange: Exchange, path: string): Promise<void> {

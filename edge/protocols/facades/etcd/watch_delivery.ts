@@ -3,6 +3,7 @@
  * starts in the past, or if the stream was full when the feed had an event for it. The stream reads the history for those,
  * as fast as its client reads, until they have had the last event that the feed skipped.
  */
+import { roomOf, type StreamRoom, unreservedBytes } from "../../../../services/call/stream_room.ts";
 import { hasCode } from "../../../util/errors.ts";
 import type { Encodable } from "../protobuf.ts";
 import type { Duplex, Facade } from "./call.ts";
@@ -34,7 +35,6 @@ const fragmentBytes = 1.5 * 2 ** 20;
 /** A stream is full when this much waits in it. The lower bound applies while all streams together hold too much. */
 const unsentBytesMax = 1 << 20;
 const unsentBytesMin = 16 << 10;
-const nodeUnsentBytesMax = 64 << 20;
 /** What a message costs in memory, besides its events. */
 const messageBytes = 128;
 
@@ -45,9 +45,12 @@ export class Delivery implements Follower<Watcher> {
   readonly #facade: Facade;
   readonly #stream: Stream;
   readonly #onRemoved: (watcher: Watcher) => void;
+  readonly #room: StreamRoom | undefined;
   #unsentBytes = 0;
+  /** The part of that which is not in large events, which streams share. */
+  #smallBytes = 0;
   /** The messages that will be written together. */
-  #unsent = { written: Promise.resolve(), bytes: 0 };
+  #unsent = { written: Promise.resolve(), bytes: 0, smallBytes: 0, releases: [] as (() => void)[] };
   /** The watchers that are behind, and wait for the next round of catching up. */
   #waiting = new Set<Watcher>();
   /** The latest `missed` of any watcher. */
@@ -67,10 +70,11 @@ export class Delivery implements Follower<Watcher> {
     this.#facade = facade;
     this.#stream = stream;
     this.#onRemoved = onRemoved;
+    this.#room = roomOf(stream.signal);
   }
 
   get isFull(): boolean {
-    return this.#unsentBytes > (this.feed.unsentBytes > nodeUnsentBytesMax ? unsentBytesMin : unsentBytesMax);
+    return this.#unsentBytes > (this.#room?.isShort ? unsentBytesMin : unsentBytesMax);
   }
 
   /** Resolves once everything so far has been written. */
@@ -105,7 +109,7 @@ export class Delivery implements Follower<Watcher> {
 
   offer(watcher: Watcher, batch: Batch, events: readonly Event[]): void {
     if (batch.position <= watcher.reached.position) return;
-    if (watcher.missed === null && !this.isFull) this.#deliver(watcher, batch, events);
+    if (watcher.missed === null && !this.isFull && this.#fit(events)) this.#deliver(watcher, batch, events);
     else this.skip(watcher, { position: batch.position, revision: batch.revision });
   }
 
@@ -136,6 +140,16 @@ export class Delivery implements Follower<Watcher> {
 
   #reachedBy({ reached, missed }: Watcher): Mark {
     return missed === null ? latest(reached, this.feed.reached!) : reached;
+  }
+
+  /** Whether the node has room to keep these for this stream. If not, it reads them from the history in its turn. */
+  #fit(events: readonly Event[]): boolean {
+    for (const event of events) {
+      if (event.bytes > unreservedBytes && this.#room?.fits(event, heldBytesOf(event)) === false) {
+        return false;
+      }
+    }
+    return true;
   }
 
   #isOpen(watcher: Watcher): boolean {
@@ -186,9 +200,10 @@ export class Delivery implements Follower<Watcher> {
       if (watcher.to > to) to = watcher.to;
       if (watcher.reached.position < reached.position) reached = watcher.reached;
     }
-    const reader = this.#reader = new EventReader(this.#facade, { from, to }, index, reached);
+    const reader = this.#reader = new EventReader(this.#facade, { from, to }, index, reached, this.#room);
     try {
       for (;;) {
+        while (this.isFull) await this.written;
         for (const batch of await reader.take()) {
           reached = { position: batch.position, revision: batch.revision };
           for (const [watchers, events] of index.match(batch.events)) {
@@ -221,6 +236,8 @@ export class Delivery implements Follower<Watcher> {
       return;
     } finally {
       reader.stop();
+      // It may have read an event that no watcher wants.
+      this.#room?.reserve(0);
     }
     for (const watcher of round) {
       this.#advance(watcher, reached);
@@ -245,25 +262,40 @@ export class Delivery implements Follower<Watcher> {
     let from = 0, bytes = 0;
     for (let at = 0; at < events.length; bytes += events[at++]!.bytes) {
       if (!watcher.takesFragments || at === from || bytes + events[at]!.bytes <= fragmentBytes) continue;
-      this.#send({ header, watch_id, fragment: true, events: events.slice(from, at) }, bytes);
+      const fragment = events.slice(from, at);
+      this.#send({ header, watch_id, fragment: true, events: fragment }, bytes, fragment);
       [from, bytes] = [at, 0];
     }
-    this.#send({ header, watch_id, events: from === 0 ? events : events.slice(from) }, bytes);
+    if (from > 0) events = events.slice(from);
+    this.#send({ header, watch_id, events }, bytes, events);
   }
 
-  #send(response: Encodable<m.WatchResponse>, bytes: number): void {
+  #send(response: Encodable<m.WatchResponse>, bytes: number, events: readonly Event[] = []): void {
     const written = this.#stream.send(response);
     if (written !== this.#unsent.written) {
-      const unsent = this.#unsent = { written, bytes: 0 };
+      const unsent = this.#unsent = { written, bytes: 0, smallBytes: 0, releases: [] as (() => void)[] };
       written.catch(this.fail);
       const release = (): void => {
         this.#unsentBytes -= unsent.bytes;
-        this.feed.unsentBytes -= unsent.bytes;
+        this.#room?.count(this.#smallBytes -= unsent.smallBytes);
+        for (const release of unsent.releases.splice(0)) release();
       };
       written.then(release, release);
     }
     this.#unsent.bytes += bytes;
     this.#unsentBytes += bytes;
-    this.feed.unsentBytes += bytes;
+    if (this.#room === undefined) return;
+    for (const event of events) {
+      if (event.bytes <= unreservedBytes) continue;
+      this.#unsent.releases.push(this.#room.hold(event, heldBytesOf(event)));
+      bytes -= event.bytes;
+    }
+    this.#unsent.smallBytes += bytes;
+    this.#room.count(this.#smallBytes += bytes);
   }
+}
+
+/** An event keeps its encoding. */
+function heldBytesOf({ bytes }: Event): number {
+  return 2 * bytes;
 }

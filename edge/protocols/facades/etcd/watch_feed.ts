@@ -39,8 +39,6 @@ const restartMs = 50;
 const feeds = new WeakMap<Facade, WatchFeed>();
 
 export class WatchFeed {
-  /** The bytes that wait in all streams of the node. */
-  unsentBytes = 0;
   readonly #facade: Facade;
   readonly #watchers = new WatcherIndex<Fed>();
   /** Null while there are no watchers. */

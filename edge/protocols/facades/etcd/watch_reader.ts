@@ -2,6 +2,7 @@
 import type { Change, Version, Watch } from "../../../../services/api.ts";
 import { sleep } from "../../../../services/call/activities.ts";
 import { binaryBytes, binaryString } from "../../../../services/memory/bytes.ts";
+import { setRoom, type StreamRoom } from "../../../../services/call/stream_room.ts";
 import { hasCode } from "../../../util/errors.ts";
 import { SharedEvent } from "../../shared_event.ts";
 import type { Encodable } from "../protobuf.ts";
@@ -87,8 +88,9 @@ export class EventReader {
   #wakeTaker = (): void => {};
   #wakeReader = (): void => {};
 
-  /** `keys`: null for all. They are read with the node's own rights. */
-  constructor(facade: Facade, keys: StoredRange | null, interest: Interest, after: Mark) {
+  /** `keys`: null for all. They are read with the node's own rights, and within `room`. */
+  constructor(facade: Facade, keys: StoredRange | null, interest: Interest, after: Mark, room?: StreamRoom) {
+    setRoom(this.#stop.signal, room);
     this.seen = after;
     this.#facade = facade;
     this.#keys = keys;

@@ -1,6 +1,7 @@
 /** Reads of a log: one record, a page, a stream up to the tail, or a stream that follows the tail. */
 import type { GenerationOptions, LogPage, LogReadOptions, LogRecord } from "../../../../services/api.ts";
 import { pastTail } from "../../../../services/log/offsets.ts";
+import { readWithin, roomOf, valueBytesOf } from "../../../../services/call/stream_room.ts";
 import { recordData } from "../../../formats/documents.ts";
 import { badRequest } from "../../../formats/problems.ts";
 import { joined } from "../../../util/text.ts";
@@ -9,7 +10,7 @@ import { type Mutable, partOf, wholeNumber } from "../params.ts";
 import type { Reply } from "../reply.ts";
 import type { RouteCall } from "../route.ts";
 import { isEventSource } from "../streams/event_source.ts";
-import { follows, streamFor, streamReply } from "../streams/streams.ts";
+import { firstPage, follows, streamFor, streamReply, wholeBytesMax } from "../streams/streams.ts";
 import { readCondition } from "./conditions.ts";
 import { pageOptions, pageReply } from "./pages.ts";
 import { valueHeaders } from "./value_headers.ts";
@@ -115,11 +116,12 @@ function resumePoint(id: string): Pick<LogReadOptions, "from" | "generation" | "
  * continues after the tail. `seen`: the client's `Last-Event-ID`.
  */
 async function streamLog(
-  { server, service, request, format, log }: RouteCall,
+  call: RouteCall,
   options: Mutable<LogReadOptions>,
   isEndless: boolean,
   seen: string | null,
 ): Promise<Reply> {
+  const { server, service, request, format, log } = call;
   // Browsers send the last id back as it is, so each event can be followed by an id with the generation. Other clients
   // may do arithmetic on it, as earlier releases of the library do.
   const echoesIds = format === "sse" && (isEventSource(request) || seen?.includes("@") === true);
@@ -131,7 +133,8 @@ async function streamLog(
   if (options.from === undefined && isEndless) options.from = "tail-0";
   options.limit = Math.min(limit, streamPageRecords);
   options.bytes ??= streamPageBytes;
-  const first = await log.read(options);
+  const bytesOf = ({ records }: LogPage): number => valueBytesOf(records);
+  const [first, room] = await firstPage(call, () => log.read(options), bytesOf);
   const { next, tail, position: after } = first;
   const generation = first.generation!;
   const begin = first.records[0]?.offset ?? next;
@@ -154,6 +157,7 @@ async function streamLog(
     },
     position: after,
     initialId: () => initialId,
+    room,
     open: async function* (signal) {
       let from = next;
       while (page !== null) {
@@ -164,15 +168,17 @@ async function streamLog(
         if (left <= 0 || from >= tail) break;
         // A replica that has reached the first page's position has everything up to the tail, so no quorum is needed.
         const rest = Math.min(tail - from, streamPageRecords);
-        page = await log.read({
-          from,
-          limit: rest,
-          bytes: options.bytes!,
-          consistency: "session",
-          after,
-          generation,
-          signal,
-        });
+        const read = (): Promise<LogPage> =>
+          log.read({
+            from,
+            limit: rest,
+            bytes: options.bytes!,
+            consistency: "session",
+            after,
+            generation,
+            signal,
+          });
+        page = await readWithin(roomOf(signal), read, bytesOf);
         from = page.next;
       }
       if (left <= 0 || !isEndless) return;
@@ -188,6 +194,15 @@ async function streamLog(
     const shown = records.slice(0, left);
     left -= shown.length;
     resumeFrom = (shown.at(-1)?.offset ?? resumeFrom - 1) + 1;
+    const [record] = shown;
+    if (shown.length !== 1 || record!.bytes().byteLength <= wholeBytesMax) return itemsOf(shown);
+    const { offset, position, appendedAtMs } = record!;
+    const id = echoesIds && echoedId(offset, position);
+    const name = `record ${id} ${offset} ${position} ${appendedAtMs} ${generation} ${log.name}`;
+    return server.changes.large(name, format, () => itemsOf(shown));
+  }
+
+  function itemsOf(shown: readonly LogRecord[]): Uint8Array {
     return joined(shown.flatMap((record) => {
       const item = streamItem(format, recordData(format, record), "record", String(record.offset));
       // An id without data dispatches no event, so the page still sees the offset as the record's `lastEventId`.

@@ -1,12 +1,20 @@
 /** The handlers for a range of keys: scans, deletions, reverts and purges. */
-import type { Entry, KeyBounds, RevertOptions, ScanOptions, WatchRange } from "../../../../services/api.ts";
+import type {
+  Entry,
+  KeyBounds,
+  Page,
+  RevertOptions,
+  ScanOptions,
+  WatchRange,
+} from "../../../../services/api.ts";
+import { readWithin, roomOf, valueBytesOf } from "../../../../services/call/stream_room.ts";
 import { entryData, revertedData } from "../../../formats/documents.ts";
 import { badRequest } from "../../../formats/problems.ts";
 import { mediaTypeOf, streamItems } from "../negotiate.ts";
 import type { Mutable } from "../params.ts";
 import type { Reply } from "../reply.ts";
 import type { RouteCall } from "../route.ts";
-import { streamFor, streamReply } from "../streams/streams.ts";
+import { firstPage, streamFor, streamReply } from "../streams/streams.ts";
 import { writeCondition } from "./conditions.ts";
 import { pageOptions, pageReply, piecesOf } from "./pages.ts";
 
@@ -45,40 +53,38 @@ export async function scan(call: RouteCall<ScanOptions>): Promise<Reply> {
 }
 
 /** The first page is read before the response begins, so that its errors still get a status. */
-async function streamScan(
-  { server, request, format, service: { kv } }: RouteCall,
-  options: Mutable<ScanOptions>,
-): Promise<Reply> {
+async function streamScan(call: RouteCall, options: Mutable<ScanOptions>): Promise<Reply> {
+  const { server, request, format, service: { kv } } = call;
   const limit = options.limit ?? Infinity;
   const keysOnly = options.keysOnly ?? false;
   options.limit = Math.min(limit, streamPageEntries);
-  const first = await kv.scan(options);
+  const bytesOf = ({ entries }: Page): number => valueBytesOf(entries);
+  const [first, room] = await firstPage(call, () => kv.scan(options), bytesOf);
   const encoded = (piece: readonly Entry[]): Uint8Array =>
     streamItems(format, piece.map((entry) => entryData(format, entry, keysOnly)));
   const [piece = [], ...others] = piecesOf(first.entries);
   if (others.length === 0 && (first.cursor === null || first.entries.length >= limit)) {
     // The result is complete and small, so a stream would cost more than the entries.
+    room?.close();
     const headers = { "content-type": mediaTypeOf(format) };
     return { status: 200, headers, body: encoded(piece), position: first.position };
   }
+  // The stream must not keep its first page.
+  const pages = [first];
   return streamReply({
     ...streamFor(server, request),
     format,
     position: first.position,
+    room,
     open: async function* (signal) {
-      let page = first;
       for (let left = limit;;) {
-        for (const piece of piecesOf(page.entries)) {
-          yield encoded(piece);
-        }
-        left -= page.entries.length;
-        if (page.cursor === null || left <= 0) return;
-        page = await kv.scan({
-          ...options,
-          cursor: page.cursor,
-          limit: Math.min(left, streamPageEntries),
-          signal,
-        });
+        const { cursor, entries: { length } } = pages[0]!;
+        const pieces = [...piecesOf(pages.pop()!.entries)];
+        while (pieces.length > 0) yield encoded(pieces.shift()!);
+        left -= length;
+        if (cursor === null || left <= 0) return;
+        const next = { ...options, cursor, limit: Math.min(left, streamPageEntries), signal };
+        pages.push(await readWithin(roomOf(signal), () => kv.scan(next), bytesOf));
       }
     },
   });

@@ -15,7 +15,7 @@ import type { Reply } from "../reply.ts";
 import { route, type RouteCall, type Routes } from "../route.ts";
 import { traced } from "../sessions.ts";
 import { isEventSource } from "../streams/event_source.ts";
-import { resumedAfter, streamFor, streamReply } from "../streams/streams.ts";
+import { resumedAfter, streamFor, streamReply, wholeBytesMax } from "../streams/streams.ts";
 
 /** Each report of progress needs a quorum. */
 const progressMsMin = 100;
@@ -97,6 +97,14 @@ function watch(call: RouteCall<WatchRange & WatchQuery>): Promise<Reply> {
     last = id ?? last;
     isDone = left <= 0 && isLast;
     const item = (): Uint8Array => streamItem(format, changeData(format, change), change.kind, id);
+    if (change.kind === "put" && isLast && change.entry.bytes().byteLength > wholeBytesMax) {
+      const { version, expiresAtMs, keyBytes } = change.entry;
+      return server.changes.large(
+        `key ${id} ${version} ${expiresAtMs} ${binaryString(keyBytes)}`,
+        format,
+        item,
+      );
+    }
     // An item with an id has the key's last change at that position, whichever range is watched. Renewals change its expiry time.
     if (server.changes.users < 2 || renewals || id === null || change.kind === "caught-up") return item();
     const { keyBytes } = change.kind === "put" ? change.entry : change;

@@ -2,6 +2,7 @@
  * The common part of /v1/deliveries and /v1/order: a resumable stream of the events of some groups, in merged order.
  */
 import type { DeliveryEvent } from "../../../../services/api.ts";
+import { Arrived } from "../../../../services/multicast/deliveries.ts";
 import type { CommandEvent } from "../../../../services/stream/commands.ts";
 import type { MergedOptions } from "../../../../services/stream/merged.ts";
 import { type Format, streamItem } from "../negotiate.ts";
@@ -9,7 +10,7 @@ import { checkedPosition } from "../params.ts";
 import type { Reply } from "../reply.ts";
 import type { RouteCall } from "../route.ts";
 import { traced } from "../sessions.ts";
-import { resumedAfter, streamFor, streamReply } from "./streams.ts";
+import { resumedAfter, streamFor, streamReply, wholeBytesMax } from "./streams.ts";
 
 type Ordered = DeliveryEvent | CommandEvent;
 
@@ -37,6 +38,12 @@ export function orderedStream<E extends Ordered>(
     if (after !== "start") last = position;
     onOpened();
   };
+  const itemOf = (event: E, id: string | null): Uint8Array => {
+    const item = (): Uint8Array => streamItem(format, encode(format, event), event.kind, id);
+    return event instanceof Arrived && event.byteLength > wholeBytesMax
+      ? server.changes.large(`message ${id} ${event.groups}`, format, item)
+      : item();
+  };
   return streamReply({
     ...streamFor(server, request),
     format,
@@ -54,7 +61,7 @@ export function orderedStream<E extends Ordered>(
       ) {
         const id = idOf(event);
         last = id ?? last;
-        yield streamItem(format, encode(format, event), event.kind, id);
+        yield itemOf(event, id);
         if (counts(event) && --left <= 0) return;
       }
     },

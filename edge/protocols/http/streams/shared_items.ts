@@ -1,7 +1,8 @@
-/** Finds the `SharedEvent` of a recent change by its name, because each HTTP watch reads its own copy of the change. */
+/** Finds the encoding of a recent item by its name, because each HTTP stream reads its own copy of the item. */
+import type { Readers } from "../../../access/readers.ts";
 import type { Timers } from "../../../util/timer.ts";
 import { SharedEvent } from "../../shared_event.ts";
-import { chunkBytes } from "./readers.ts";
+import { wholeBytesMax } from "./streams.ts";
 
 /** The streams that keep up get an item within this time. */
 const keptMs = 250;
@@ -15,9 +16,30 @@ export class SharedItems {
   readonly #clock: Timers;
   readonly #events = new Map<string, SharedEvent>();
   #bytes = 0;
+  readonly #readers: Readers;
+  readonly #large = new Map<string, Uint8Array>();
+  /** Added to those since they were last pruned. */
+  #largeBytes = 0;
+  #isPruneDue = false;
 
-  constructor(clock: Timers) {
+  constructor(clock: Timers, readers: Readers) {
     this.#clock = clock;
+    this.#readers = readers;
+  }
+
+  /**
+   * Like `get`, for a value of more than `wholeBytesMax`. It is also kept while a stream holds it, so that clients that stall
+   * at one item take the room of one.
+   */
+  large(name: string, format: string, encode: () => Uint8Array): Uint8Array {
+    const key = `${format} ${name}`;
+    let item = this.#large.get(key);
+    if (item !== undefined) return item;
+    if (this.#largeBytes > keptBytesMax) this.#prune();
+    this.#large.set(key, item = encode());
+    this.#largeBytes += item.length;
+    this.#pruneLater();
+    return item;
   }
 
   /**
@@ -28,7 +50,7 @@ export class SharedItems {
     const event = this.#events.get(name) ?? this.#add(name);
     if (event === null) return encode();
     const item = event.encoded(format, () => this.#kept(encode()));
-    return item.length > chunkBytes ? item : item.slice();
+    return item.length > wholeBytesMax ? item : item.slice();
   }
 
   /** Null if too much is kept already. An event that is kept may still get its other formats. */
@@ -45,6 +67,21 @@ export class SharedItems {
   #kept(item: Uint8Array): Uint8Array {
     this.#bytes += item.length + itemBytes;
     return new Uint8Array(item);
+  }
+
+  #prune(): void {
+    for (const [key, item] of this.#large) if (!this.#readers.isHeld(item)) this.#large.delete(key);
+    this.#largeBytes = 0;
+  }
+
+  #pruneLater(): void {
+    if (this.#isPruneDue || this.#large.size === 0) return;
+    this.#isPruneDue = true;
+    this.#clock.after(keptMs, () => {
+      this.#isPruneDue = false;
+      this.#prune();
+      this.#pruneLater();
+    });
   }
 
   #clear(): void {

@@ -4,7 +4,9 @@
  */
 import { CarillonError } from "../../../../core/errors.ts";
 import type { Trail } from "../../../../services/call/peers/trail.ts";
+import { readWithin, setRoom } from "../../../../services/call/stream_room.ts";
 import type { Admitted } from "../../../access/admission.ts";
+import type { ReaderRoom, Readers } from "../../../access/readers.ts";
 import { pathOf } from "../../../formats/path.ts";
 import { asCarillonError, badRequest, problemDocument } from "../../../formats/problems.ts";
 import { every, sleep, type Timers } from "../../../util/timer.ts";
@@ -13,7 +15,6 @@ import { type Format, heartbeatOf, lastEventId, mediaTypeOf, streamItem } from "
 import type { Reply } from "../reply.ts";
 import type { RouteCall } from "../route.ts";
 import { sessionOf } from "../sessions.ts";
-import { chunkBytes, type Readers } from "./readers.ts";
 import type { TimeSlices } from "./time_slices.ts";
 
 /** Encoded items, one or several in each piece. */
@@ -23,6 +24,11 @@ const utf8 = new TextEncoder();
 
 /** How long the response waits for the first item. A stream that fails within this time gets a status. */
 const firstItemMs = 5;
+/**
+ * A larger piece is sent in copied chunks. Otherwise a client would seem stalled until it has read all of it, and the runtime
+ * would keep all of it after the stream has been dropped.
+ */
+export const wholeBytesMax: number = 16 << 10;
 
 /** The format of another protocol. It has no item for an error, so the stream just ends. */
 interface Framing {
@@ -47,7 +53,9 @@ export interface StreamOptions extends StreamPacing {
   readonly signal: AbortSignal;
   /** The request, which now counts as a stream. */
   readonly admitted?: Admitted | undefined;
-  /** Produces the pieces. The signal is aborted when the stream ends, for any reason. */
+  /** From `firstPage`. */
+  readonly room?: ReaderRoom | null;
+  /** Produces the pieces. The signal is aborted when the stream ends, for any reason, and identifies its room. */
   readonly open: (signal: AbortSignal) => AsyncIterable<Uint8Array>;
   /**
    * The query parameters with which a new request continues after the last item that was sent; undefined
@@ -97,7 +105,7 @@ export function streamFor(
   const session = sessionOf(request);
   return {
     clock: server.access.clock,
-    readers: server.readers,
+    readers: server.access.admission.readers,
     slices: server.slices,
     heartbeatMs,
     stallMs,
@@ -131,32 +139,78 @@ export function follows({ format, streams, given }: RouteCall<{ readonly follow?
   );
 }
 
+/**
+ * Reads the page that precedes a stream's response, once there is room for it. Throws `overloaded` at the call's deadline. The
+ * caller passes the room to `streamReply`, or closes it.
+ */
+export async function firstPage<T>(
+  { server: { access: { admission, clock }, limits }, request, format, options }: RouteCall,
+  read: () => Promise<T>,
+  bytesOf: (page: T) => number,
+): Promise<[page: T, room: ReaderRoom | null]> {
+  const { readers } = admission;
+  let room = null as ReaderRoom | null;
+  let ended: Promise<never> | null = null;
+  let cancel = (): void => {};
+  const reserve = (bytes: number): Promise<void> | null => {
+    if (bytes > readers.share) room ??= readers.open(growthIn(format));
+    const wait = room?.reserve(bytes) ?? null;
+    if (wait === null) return null;
+    // It must not keep other requests out.
+    sessionOf(request)?.admitted?.linger();
+    ended ??= new Promise((_, reject) => {
+      const refuse = (): void => reject(admission.refuse("other clients have not read their streams yet"));
+      cancel = clock.after(options.timeoutMs ?? limits.timeoutMs, refuse);
+      request.signal.addEventListener("abort", refuse, { once: true });
+    });
+    return Promise.race([wait, ended]);
+  };
+  try {
+    return [await readWithin({ reserve }, read, bytesOf), room];
+  } catch (error) {
+    room?.close();
+    throw error;
+  } finally {
+    cancel();
+  }
+}
+
 /** An error before the first item is thrown, so that the client gets a status. A later error becomes the last item. */
 export async function streamReply(options: StreamOptions): Promise<Reply> {
   const { clock, slices, format, headers = {} } = options;
   headers["content-type"] = typeof format === "string" ? mediaTypeOf(format) : format.type;
   // nginx would otherwise send nothing until its buffer is full.
   headers["x-accel-buffering"] = "no";
-  if (options.headOnly) return { status: 200, headers, ...positionOf(options) };
-  options.admitted?.linger();
-  const room = options.admitted && options.readers.room(chunkBytes);
-  if (room) await room;
+  if (options.headOnly) {
+    options.room?.close();
+    return { status: 200, headers, ...positionOf(options) };
+  }
+  try {
+    options.admitted?.linger();
+  } catch (error) {
+    options.room?.close();
+    throw error;
+  }
+  const room = options.room ?? options.readers.open(growthIn(format));
   const waits = slices.next();
   if (waits !== null) await waits;
   const ending = new AbortController();
-  const pieces = options.open(ending.signal)[Symbol.asyncIterator]();
-  const first = pieces.next();
-  // If it fails before anything waits for it, the runtime would report an unhandled rejection.
-  first.catch(() => {});
+  setRoom(ending.signal, room);
+  let pieces: Pieces;
+  // The body takes it out, so that the reply does not keep the first piece.
+  const first: Promise<IteratorResult<Uint8Array>>[] = [];
   let cancelTimer!: () => void;
   const waited = new Promise<void>((resolve) => cancelTimer = clock.after(firstItemMs, resolve));
   let late = false;
   try {
+    pieces = options.open(ending.signal)[Symbol.asyncIterator]();
+    first.push(pieces.next());
     const quiet = (options.opened?.then(() => waited) ?? waited)
       .then(() => options.trail?.opening?.then(() => sleep(clock, firstItemMs)));
-    late = await Promise.race([first, quiet]) === undefined;
+    late = await Promise.race([first[0]!.then(() => true), quiet]) === undefined;
   } catch (error) {
     ending.abort();
+    room.close();
     throw error;
   } finally {
     cancelTimer();
@@ -169,8 +223,13 @@ export async function streamReply(options: StreamOptions): Promise<Reply> {
     status: 200,
     headers,
     ...positionOf(options),
-    body: (ended) => bodyOf(options, pieces, first, ending, opening, ended),
+    body: (ended) => bodyOf(options, room, pieces, first, ending, opening, ended),
   };
+}
+
+/** JSON has six bytes for a control character. */
+function growthIn(format: Format | Framing): number {
+  return format === "ndjson" || format === "sse" ? 5 : 0;
 }
 
 function heartbeatIn(format: Format | Framing): Uint8Array | null {
@@ -183,50 +242,48 @@ function positionOf({ position }: StreamOptions): { readonly position?: string }
 
 function bodyOf(
   options: StreamOptions,
+  room: ReaderRoom,
   pieces: Pieces,
-  first: Promise<IteratorResult<Uint8Array>>,
+  first: Promise<IteratorResult<Uint8Array>>[],
   ending: AbortController,
   opening: Uint8Array | null,
   ended: () => void,
 ): ReadableStream<Uint8Array> {
   const { clock, readers, slices, format, heartbeatMs, stallMs, signal, resume, onCut, onRevoked } = options;
   const heartbeat = heartbeatIn(format);
-  const highWaterMark = readers.queueShare();
+  const highWaterMark = readers.share;
   let controller!: ReadableStreamDefaultController<Uint8Array>;
   let stopBeat = (): void => {};
   let forget = (): void => {};
-  let unwatch = (): void => {};
   /** Whether no item has been sent since the last heartbeat. */
   let quiet = true;
   /** Null while the stream is open. Once it is closed: the bytes that were unread at the last poll. */
   let rest: number | null = null;
-  let next: Promise<IteratorResult<Uint8Array>> | null = first;
-  /** The part of a large piece that has not been queued yet. */
+  /** The part of a large piece that has not been queued yet, and what releases the piece. */
   let unsent: Uint8Array | null = null;
-  /** The size of the last piece. The next one is likely to be similar. */
-  let pieceBytes = 0;
+  let release = (): void => {};
+  /** The size of the last chunk. While the client stalls, the runtime's buffer has about as much. */
+  let chunkBytes = 0;
+  /** The reason for which the stream ends after `unsent`. */
+  let failure: CarillonError | null = null;
 
   const reader = {
     stalledSince: Infinity,
-    stallMs,
-    queued(): number {
-      const room = controller.desiredSize ?? 0;
-      const bytes = highWaterMark - room + (unsent?.byteLength ?? 0);
-      if (rest === null) return bytes;
+    poll(now: number): void {
+      if (rest === null) {
+        if (failure !== null || now - reader.stalledSince < stallMs) return count();
+        onCut?.();
+        return endWith(stalled(stallMs, resume?.()));
+      }
       // `desiredSize` is 0 once a closed stream has been read to its end.
-      if (room === 0) leave();
+      if (!controller.desiredSize) return leave();
       // `pull` is not called after the end, so this is the only way to see that the client reads.
-      if (bytes !== rest) reader.stalledSince = clock.mono();
-      rest = bytes;
-      return room === 0 ? 0 : bytes;
-    },
-    cut(): void {
-      if (rest !== null) return;
-      onCut?.();
-      endWith(stalled(stallMs, resume?.()));
+      const bytes = highWaterMark - controller.desiredSize;
+      if (bytes !== rest) reader.stalledSince = now;
+      room.count(rest = bytes);
     },
     drop(): void {
-      if (rest === null) onCut?.();
+      if (rest === null && failure === null) onCut?.();
       leave();
       controller.error(
         new Error("Cannot continue this stream: its client does not read, and others need the room"),
@@ -249,26 +306,36 @@ function bodyOf(
   function leave(): void {
     end();
     unsent = null;
-    unwatch();
+    room.close();
     signal.removeEventListener("abort", leave);
   }
 
-  function add(bytes: Uint8Array): void {
+  function count(spent = 0): void {
+    const free = controller.desiredSize ?? 0;
+    room.count(highWaterMark - free + (free <= 0 ? chunkBytes : 0), spent);
+  }
+
+  function add(bytes: Uint8Array, spent = 0): void {
+    chunkBytes = bytes.byteLength;
     controller.enqueue(bytes);
     if ((controller.desiredSize ?? 0) <= 0) reader.stalledSince = clock.mono();
+    count(spent);
   }
 
   function addChunkOf(piece: Uint8Array): void {
-    const chunk = new Uint8Array(piece.subarray(0, chunkBytes));
-    add(chunk);
-    readers.note(-chunk.byteLength);
-    unsent = piece.byteLength > chunkBytes ? piece.subarray(chunkBytes) : null;
+    const bytes = Math.max(wholeBytesMax, readers.share);
+    unsent = piece.byteLength > bytes ? piece.subarray(bytes) : null;
+    add(new Uint8Array(piece.subarray(0, bytes)));
+    if (unsent !== null) return;
+    release();
+    if (failure !== null) endWith(failure);
   }
 
   function close(): void {
     end();
     controller.close();
     rest = 0;
+    room.reserve(0);
   }
 
   /** Adds the reason as the last item. The client sees it after everything that is queued. */
@@ -278,7 +345,8 @@ function bodyOf(
       return controller.error(reason);
     }
     end();
-    while (unsent !== null) addChunkOf(unsent);
+    // Queuing the rest of a piece now would copy it for each of the streams that share it.
+    if (unsent !== null) return void (failure = reason);
     if (typeof format === "string") {
       controller.enqueue(streamItem(format, problemDocument(reason), "problem", null));
     }
@@ -295,7 +363,7 @@ function bodyOf(
         }
         quiet = true;
       });
-      unwatch = readers.watchOver(reader);
+      room.reader = reader;
       signal.addEventListener("abort", leave);
       if (signal.aborted) return leave();
       forget = onRevoked?.(endWith) ?? forget;
@@ -303,22 +371,18 @@ function bodyOf(
     async pull(): Promise<void> {
       reader.stalledSince = Infinity;
       try {
-        const room = unsent === null && pieceBytes > chunkBytes ? readers.room(pieceBytes) : null;
-        if (room !== null) await room;
         const waits = slices.next();
         if (waits !== null) await waits;
         if (unsent !== null) {
           addChunkOf(unsent);
           return slices.end();
         }
-        const { done, value } = await (next ?? pieces.next());
-        next = null;
+        const { done, value } = await (first.pop() ?? pieces.next());
         quiet = false;
         slices.end();
         if (done) return close();
-        pieceBytes = value.byteLength;
-        if (pieceBytes <= chunkBytes) return add(value);
-        readers.note(pieceBytes);
+        if (value.byteLength <= wholeBytesMax) return add(value, value.byteLength);
+        release = room.hold(value, value.byteLength);
         addChunkOf(value);
       } catch (thrown) {
         // The status has been sent, so the error becomes the last item, unless the client has disconnected.

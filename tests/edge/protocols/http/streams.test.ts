@@ -3,9 +3,10 @@ import { beforeEach, expect, test } from "bun:test";
 import { runtime } from "#runtime";
 import { CarillonError } from "../../../../core/errors.ts";
 import { type StreamOptions, streamReply } from "../../../../edge/protocols/http/streams/streams.ts";
+import { roomOf } from "../../../../services/call/stream_room.ts";
 import { elapse, until } from "../../../harness/until.ts";
 import { inRealTime, onVirtualTime } from "../../../harness/virtual_time.ts";
-import { Readers } from "../../../../edge/protocols/http/streams/readers.ts";
+import { Readers } from "../../../../edge/access/readers.ts";
 import { TimeSlices } from "../../../../edge/protocols/http/streams/time_slices.ts";
 
 onVirtualTime();
@@ -171,9 +172,9 @@ test("above the limit of queued bytes, the longest stalled clients are dropped, 
     bodies.push(await open(index));
     if (index < 10) await elapse(2, "these clients have to stall at different times");
   }
-  await until("six streams end", () => ended.length >= 6);
-  // 64 of a megabyte each.
-  expect(ended).toEqual([0, 1, 2, 3, 4, 5]);
+  await until("streams end", () => ended.length > 0);
+  // 56 fit, with a megabyte and two chunks each.
+  expect(ended).toEqual(Array.from({ length: 14 }, (_, index) => index));
   await expect(bodies[0]!.getReader().read()).rejects.toThrow("its client does not read");
   expect((await bodies[69]!.getReader().read()).value!.byteLength).toBe(64 << 10);
   const waiting = idle.read();
@@ -187,12 +188,13 @@ function large(
   more: Partial<StreamOptions>,
   onPiece = (): void => {},
 ): Promise<ReadableStream<Uint8Array>> {
-  return bodyOf(options(async function* () {
+  return bodyOf(options(async function* (signal) {
     for (let piece = 0; piece < count; piece++) {
+      await roomOf(signal)!.reserve(1 << 20);
       onPiece();
       yield new Uint8Array(1 << 20).fill(65);
     }
-  }, { heartbeatMs: 60_000, ...more }));
+  }, { heartbeatMs: 60_000, format: "cbor-seq", ...more }));
 }
 
 test("a burst ends no client that reads, even if one piece takes it long", async () => {
@@ -202,7 +204,8 @@ test("a burst ends no client that reads, even if one piece takes it long", async
   const read = await Promise.all(bodies.map(async (body) => {
     let bytes = 0;
     for await (const chunk of body) {
-      bytes += chunk.byteLength;
+      // A stream that waits for room begins with a heartbeat.
+      if (chunk.byteLength > 1) bytes += chunk.byteLength;
       await elapse(chunk.byteLength / 256, "a client that reads a piece in four seconds");
     }
     return bytes;
@@ -210,21 +213,40 @@ test("a burst ends no client that reads, even if one piece takes it long", async
   expect([cuts, read]).toEqual([0, bodies.map(() => 3 << 20)]);
 });
 
-test("clients that have stopped reading delay large pieces and new streams until they are dropped", async () => {
-  pacing = { ...pacing, readers: new Readers(runtime.clock, 1 << 20) };
-  let [cuts, pieces, isOpen] = [0, 0, false];
-  const stopped = await Promise.all(
-    Array.from({ length: 6 }, () => large(Infinity, { onCut: () => cuts++ })),
-  );
-  const text = new Response(await large(3, {}, () => pieces++)).text();
-  const admitted = { linger: () => {} } as StreamOptions["admitted"];
-  const opened = large(1, { admitted }, () => isOpen = true);
+test("clients that have stopped reading delay large pieces until they are dropped, but not small ones", async () => {
+  const readers = new Readers(runtime.clock, 1 << 20);
+  pacing = { ...pacing, readers };
+  let [cuts, pieces] = [0, 0];
+  for (let index = 0; index < 2; index++) await large(Infinity, { onCut: () => cuts++ });
+  const bytes = new Response(await large(3, {}, () => pieces++)).arrayBuffer();
+  const small = await textOf(options(async function* (signal) {
+    expect(roomOf(signal)!.reserve(60_000)).toBeNull();
+    yield utf8.encode("a\n");
+  }));
   await elapse(1_000, "they still count as reading");
-  expect([cuts, pieces, isOpen]).toEqual([0, 1, false]);
+  expect([cuts, pieces, small]).toEqual([0, 0, "a\n"]);
   await elapse(1_500, "now they have stalled");
-  expect([cuts, pieces, isOpen]).toEqual([6, 3, true]);
-  expect((await text).length).toBe(3 << 20);
-  await Promise.allSettled([...stopped, await opened].map((body) => body.cancel()));
+  expect([cuts, pieces]).toEqual([2, 3]);
+  expect((await bytes).byteLength).toBe((3 << 20) + 1);
+  await until("nothing is counted", () => readers.bytes === 0);
+});
+
+test("streams get room in turn, also for an item that is larger than all of it, and may leave the queue", async () => {
+  const readers = new Readers(runtime.clock, 1 << 20);
+  const [holder, huge, leaving, last] = [readers.open(), readers.open(), readers.open(), readers.open()];
+  const granted: string[] = [];
+  expect(holder.reserve(2 << 20)).toBeNull();
+  void huge.reserve(8 << 20)!.then(() => granted.push("huge"));
+  const left = leaving.reserve(1 << 20)!;
+  void last.reserve(100_000)!.then(() => granted.push("last"));
+  leaving.close();
+  await left;
+  holder.close();
+  await elapse(1, "the next gets its turn");
+  expect([granted, readers.bytes]).toEqual([["huge"], 8 << 20]);
+  await until("the unused reservation is given up", () => granted.length === 2, 11_000);
+  expect(readers.bytes).toBe(100_000);
+  for (const room of [huge, last]) room.close();
 });
 
 test("a client does not count as stalled while the event loop is blocked", async () => {
@@ -241,7 +263,7 @@ test("a client does not count as stalled while the event loop is blocked", async
 });
 
 test("neither a heartbeat nor the final problem lands inside a large piece", async () => {
-  const body = await large(Infinity, { heartbeatMs: 10, stallMs: 500 });
+  const body = await large(Infinity, { heartbeatMs: 10, stallMs: 500, format: "ndjson" });
   await elapse(1_000, "the client is cut off");
   const text = await new Response(body).text();
   expect(text.search(/[^A]/)).toBe(1 << 20);

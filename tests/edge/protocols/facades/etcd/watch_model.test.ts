@@ -2,7 +2,7 @@
  * Random etcd watches on virtual time, compared with a model. Their clients stall, cancel and ask for progress, while keys
  * are written and a replica restarts. n4 has no replica.
  */
-import { expect } from "bun:test";
+import { expect, spyOn } from "bun:test";
 import { parseTopology } from "../../../../../core/topology.ts";
 import { Deframer, frame } from "../../../../../edge/protocols/facades/etcd/grpc.ts";
 import * as m from "../../../../../edge/protocols/facades/etcd/messages.ts";
@@ -62,9 +62,14 @@ class Stream implements Exchange {
     this.#stall = isOn ? this.#stall ?? Promise.withResolvers() : null;
   }
 
+  get blocked(): object | null {
+    return this.#stall;
+  }
+
   header = (name: string): string | undefined => name === "content-type" ? "application/grpc" : undefined;
   address = (): null => null;
   whenClosed(): void {}
+  abort = (): void => this.end();
   respond(): void {}
   end = (): void => void (this.hasEnded = true);
 
@@ -211,3 +216,39 @@ slow.test.each(sample(1, [1, 2, 3, 4, 5, 6, 7, 8]))(
     for (const stream of streams) check(stream, history);
   },
 );
+
+slow.test("streams that stall at large events get them only while the node has room, and are then dropped", async () => {
+  let serve!: (exchange: Exchange) => void;
+  await using cluster = await Cluster.start(parseTopology({ nodes: [{ name: "n1" }] }), {
+    durability: "sync",
+    hasPageCache: true,
+    options: () => ({ etcd: { host: "127.0.0.1", port: 2_371 } }),
+    runtime: (runtime) => ({
+      ...runtime,
+      resources: { ...runtime.resources, memoryLimit: () => ({ bytes: 32 << 20, source: "container" }) },
+      serveRpc: (address, given) => runtime.serveRpc(address, serve = given),
+    }),
+  });
+  await cluster.ready();
+  const streams = Array.from({ length: 20 }, (_, n) => {
+    const stream = new Stream();
+    serve(stream);
+    stream.send({ create_request: { key: bytes(`k${n}`) } });
+    return stream;
+  });
+  await until("all watch", () => streams.every(({ received }) => received.length === 1));
+  const reading = streams.at(-1)!;
+  for (const stream of streams) stream.stall(stream !== reading);
+  const written = spyOn(Stream.prototype, "write");
+  for (const n of streams.keys()) {
+    const body = JSON.stringify({ key: btoa(`k${n}`), value: "eHh4".repeat(70_000) });
+    expect((await fetch(`${cluster.node("n1").etcdUrl}/v3/kv/put`, { method: "POST", body })).ok).toBe(true);
+  }
+  await cluster.sleep(100);
+  const servedCount = new Set(written.mock.contexts).size;
+  written.mockRestore();
+  // Three times 1 MiB, for events of 210 kB and their encodings.
+  expect(servedCount).toBe(7);
+  await until("the client that reads has its event", () => reading.received.length === 2, 10_000);
+  expect([streams[0]!.hasEnded, reading.hasEnded]).toEqual([true, false]);
+});
