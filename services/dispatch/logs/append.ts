@@ -22,7 +22,7 @@ import { find, withoutConsistency } from "../../log/find.ts";
 import { tombstoneOffset } from "../../machines/log/tombstone.ts";
 import { parseLogName } from "../../log/names.ts";
 import type { LogResult } from "../../machines/log/outcome.ts";
-import { checked } from "./relocation.ts";
+import { checked, confirmed } from "./relocation.ts";
 import { Logs, unexpectedResult } from "../../log/logs.ts";
 
 export async function appendToLogs(
@@ -35,25 +35,27 @@ export async function appendToLogs(
   checkNames(names, context.limits.logsMax);
   const rest = withoutConsistency(options);
   let logs = await Promise.all(names.map((name) => find(context, name, rest)));
-  for (let isRetry = false;; isRetry = true) {
+  for (let isConfirmed = false;;) {
     // While one log was awaited, another may have left its group, and that group may have been removed.
     while (logs.some(({ home }) => !hasGroup(context.orderer.topology, home))) {
       logs = await Promise.all(names.map((name) => find(context, name, rest)));
     }
-    const appended = await appendTo(context, logs, records, options, isRetry);
-    if (appended !== null) return appended;
-    logs = await Promise.all(logs.map((log) => checked(context, log, rest)));
+    const appended = await appendTo(context, logs, records, options, isConfirmed);
+    if (typeof appended !== "string") return appended;
+    isConfirmed = appended === "incomplete";
+    const follow = isConfirmed ? confirmed : checked;
+    logs = await Promise.all(logs.map((log) => follow(context, log, rest)));
   }
 }
 
-/** Null if one of the logs may have been deleted or moved, and nothing was appended now. */
+/** `refused`: a log has been deleted or has moved. `incomplete`: a replay lacks some offsets. Nothing was appended then. */
 async function appendTo(
   context: Context,
   logs: readonly Homed[],
   records: readonly Content[],
   options: IdempotentOptions | undefined,
-  isRetry: boolean,
-): Promise<Appended[] | null> {
+  isConfirmed: boolean,
+): Promise<Appended[] | "refused" | "incomplete"> {
   const homes = [...new Set(logs.map(({ home }) => home))];
   const created = logs.map(asCreated);
   const what = () => `append to logs ${logs.map(({ name }) => plainName(name)).join(", ")}`;
@@ -69,7 +71,7 @@ async function appendTo(
     identity,
   }, homes);
   if ([...replies.values()].some(({ result: { kind } }) => kind === "gone" || kind === "moved")) {
-    return null;
+    return "refused";
   }
   const appended = new Map<Homed, Appended>();
   for (const [home, reply] of replies) {
@@ -90,7 +92,7 @@ async function appendTo(
   }
   if (appended.size === logs.length) return logs.map((log) => appended.get(log)!);
   // With a stale catalog, a repeated request misses the group that has the other offsets.
-  if (!isRetry) return null;
+  if (!isConfirmed) return "incomplete";
   throw errorFrom("key-reused", {
     action: what(),
     text: "it was applied with this idempotency key, but not all groups remember the offsets",

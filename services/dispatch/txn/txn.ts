@@ -2,7 +2,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
-import { comparePositions, formatPosition, type Position, start } from "../../../core/position.ts";
+import { formatPosition, type Position, start } from "../../../core/position.ts";
 import { groupById, groupsReaching } from "../../../core/topology.ts";
 import type { Entry, IdempotentOptions, TxnOutcome, TxnResult, Version } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
@@ -47,7 +47,7 @@ import { load } from "../../txn/load.ts";
 import { isOnJob, isOnLog } from "../../machines/txn/kinds.ts";
 import { jobOperation } from "./jobs.ts";
 import { countSince, withDeadlines } from "./range_checks.ts";
-import { checked } from "../logs/relocation.ts";
+import { checked, confirmed } from "../logs/relocation.ts";
 
 /** A version that no entry has. */
 const never: Position = start;
@@ -62,6 +62,8 @@ interface Attempt {
   readonly numbersParts: boolean;
   /** Only a retry asks other nodes for numbers and deleted logs. The first attempt rarely needs them. */
   readonly isRetry: boolean;
+  /** A replay has lacked the result of an append, so the groups of the logs are confirmed by quorums. */
+  confirmsLogs: boolean;
   /** Why a stored number cannot be used. Thrown unless the idempotency key shows that the transaction was applied. */
   refusal: CarillonError | null;
   /** Routes the adds instead of the current time: the position of an earlier attempt, and then of this one. */
@@ -101,8 +103,8 @@ export class Transaction extends Steps {
         step.kind === "add" && earlierAttempt(context, this.#partitions, step, options) || []
       );
     let position = earlier.length === 0 ? undefined : (await Promise.all(earlier)).find(Boolean);
-    for (let isRetry = false;; isRetry = true) {
-      const attempt: Attempt = { options, numbersParts, isRetry, refusal: null, position };
+    for (let [isRetry, confirmsLogs] = [false, false];; isRetry = true) {
+      const attempt: Attempt = { options, numbersParts, isRetry, confirmsLogs, refusal: null, position };
       // Without lookups it is proposed immediately, as a put is, so that later calls do not overtake it.
       const placed = steps.every((step) => this.#isPlain(step, isRetry))
         ? steps.map((step) => this.#placePlain(step, attempt))
@@ -112,7 +114,7 @@ export class Transaction extends Steps {
       if (result !== null) return result;
       if (attempt.refusal !== null) throw attempt.refusal;
       // A key or a log has moved, or a number has changed since it was read.
-      ({ position } = attempt);
+      ({ position, confirmsLogs } = attempt);
     }
   }
 
@@ -236,7 +238,7 @@ export class Transaction extends Steps {
     }
   }
 
-  async #log(name: string, { options, isRetry }: Attempt): Promise<Homed> {
+  async #log(name: string, { options, isRetry, confirmsLogs }: Attempt): Promise<Homed> {
     const { orderer } = this.#context;
     const rest = withoutConsistency(options);
     const log = await find(this.#context, name, rest);
@@ -249,7 +251,7 @@ export class Transaction extends Steps {
       );
     }
     if (!isRetry && !learns(orderer, log.home)) return log;
-    return await checked(this.#context, log, rest);
+    return await (confirmsLogs ? confirmed : checked)(this.#context, log, rest);
   }
 
   /**
@@ -305,7 +307,7 @@ export class Transaction extends Steps {
     operations: readonly Operation[],
     attempt: Attempt,
   ): Promise<TxnResult | null> {
-    const { options, isRetry, refusal } = attempt;
+    const { options, confirmsLogs, refusal } = attempt;
     const context = this.#context;
     const groups = groupsOf(operations);
     if (groups.length === 1) context.replicas.kv(groups[0]!);
@@ -361,7 +363,9 @@ export class Transaction extends Steps {
       return null;
     }
     // With a stale catalog, a repeated request misses the group that has the result of an append.
-    if (!isRetry && refusal === null && isDone && lacksAppend(operations, replies)) {
+    if (!confirmsLogs && refusal === null && isDone && lacksAppend(operations, replies)) {
+      MARK: mark?.("txn: a replay lacks an append");
+      attempt.confirmsLogs = true;
       return null;
     }
     const done = isDone
@@ -370,15 +374,6 @@ export class Transaction extends Steps {
     if (
       isDone && steps.some((step) => !isCheck(step) && !done.some(({ number }) => number === step.number))
     ) {
-      MARK: mark?.(
-        "txn: a retry trusts a lagging replica of a log",
-        operations.filter((one) => lacksAppend([one], replies)).some(({ group, key }) => {
-          const own = context.peers.has(group) && context.replicas.log(group);
-          // The replica may have caught up during this attempt.
-          return own &&
-            (comparePositions(own.replica.applied, first!.position) < 0 || own.machine.isElsewhere(key));
-        }),
-      );
       throw forgotten();
     }
     // Only the commands of an earlier release get here with too many reads or a rounded number.
