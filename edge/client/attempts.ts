@@ -5,9 +5,11 @@
 import type { CarillonError } from "../../core/errors.ts";
 import { withOutcome } from "../../services/call/effects.ts";
 import { isOverQuota } from "../../services/call/rate_pacer.ts";
+import { Resends, resendsOf, type Sent } from "../../services/call/resends.ts";
 import { backoffMs, policies } from "../../services/call/retry.ts";
 import { isRefusedStream, neverSent, NoResponse } from "../requests/failure.ts";
 import { randomFraction } from "../util/timer.ts";
+import type { CallSettings } from "./call.ts";
 import type { Node, Nodes } from "./nodes.ts";
 import { foreignPosition, isTooEarly } from "./seen.ts";
 import type { Throttle } from "./throttle.ts";
@@ -25,9 +27,10 @@ export class Attempts {
   node: Node;
   /** Whether an earlier attempt may have been applied. A later failure must then not report `none`. */
   mayHaveApplied = false;
+  /** Null without an idempotency key. */
+  readonly resends: Resends | null;
   readonly #nodes: Nodes;
   readonly #throttle: Throttle;
-  readonly #isKeyed: boolean;
   readonly #endsAt: number;
   #order: readonly Node[] | null = null;
   #tried = 0;
@@ -38,11 +41,12 @@ export class Attempts {
   /** The client's position, if a node has found it far in the future. */
   #foreign: string | undefined;
 
-  constructor(nodes: Nodes, throttle: Throttle, first: Node, isKeyed: boolean, endsAt: number) {
+  constructor(nodes: Nodes, throttle: Throttle, first: Node, settings: CallSettings, endsAt: number) {
     this.#nodes = nodes;
     this.#throttle = throttle;
     this.node = first;
-    this.#isKeyed = isKeyed;
+    const isKeyed = settings.idempotencyKey !== undefined;
+    this.resends = isKeyed ? resendsOf(settings) ?? new Resends(nodes.platform.clock) : null;
     this.#endsAt = endsAt;
   }
 
@@ -50,7 +54,10 @@ export class Attempts {
    * Returns how long to pause before the next attempt, or else the call's error. Every node is tried once. Retries
    * continue until the timeout only to resolve an unknown outcome, or to wait for a node's load or clock.
    */
-  failed(error: CarillonError, source: Source, sentAt: number): number | CarillonError {
+  failed(error: CarillonError, source: Source, sent: Sent): number | CarillonError {
+    if (this.resends?.resolves(error)) return 0;
+    if (error.outcome !== "none") this.resends?.doubt(sent);
+    const sentAt = sent.monoMs;
     if (isRefusedStream(error.cause) && this.#resends++ < resendsMax) return 0;
     if (error instanceof NoResponse) this.#nodes.timedOut(this.node, sentAt, error.ms);
     else {
@@ -58,7 +65,7 @@ export class Attempts {
       if (isAboutNode(error, source)) this.#nodes.leave(this.node);
     }
     const isRetryable = error.retryable || error.code === "closed";
-    const isDoubtful = this.#isKeyed && error.outcome === "unknown";
+    const isDoubtful = this.resends !== null && error.outcome === "unknown";
     if (!isRetryable || error.outcome !== "none" && !isDoubtful) return this.#final(error);
     this.mayHaveApplied ||= isDoubtful;
     // A credential's quota says nothing about the node, and its caller has to see it.
@@ -97,7 +104,8 @@ export class Attempts {
   }
 
   /** The error of a call that this client has ended with `error`. */
-  ended(error: CarillonError): CarillonError {
+  ended(error: CarillonError, sent?: Sent): CarillonError {
+    if (sent !== undefined && error.outcome !== "none") this.resends?.doubt(sent);
     return error.outcome === "none" && error.code === "timeout" ? this.#reported ?? error : error;
   }
 

@@ -1,6 +1,7 @@
 /** What the scheduler records about a call until it has ended. */
 import { CarillonError } from "../../core/errors.ts";
 import { withOutcome } from "../../services/call/effects.ts";
+import { resendsOf, type Sent } from "../../services/call/resends.ts";
 import type { Attempts } from "./attempts.ts";
 import type { Operation } from "./call.ts";
 import type { InContext } from "./context.ts";
@@ -18,6 +19,7 @@ export interface Batch {
   readonly node: Node;
   readonly calls: (Pending | null)[];
   readonly controller: AbortController;
+  readonly sent: Sent;
   open: number;
   /** Some call no longer waits for its result, so the response may take long to end. */
   isAbandoned: boolean;
@@ -60,6 +62,19 @@ export function isListed({ verb, item }: Operation<unknown>, verbs: readonly str
 
 export function canFailOver({ writes, settings }: Operation<unknown>): boolean {
   return !writes || settings.idempotencyKey !== undefined;
+}
+
+/** See `Resends.token`. */
+export function resendOf({ attempts, operation }: Pending): string | undefined {
+  return (attempts?.resends ?? resendsOf(operation.settings))?.token;
+}
+
+/**
+ * Whether it may share a batch with resends. That has one token for all calls, in a header, because earlier releases would
+ * refuse a new field. It must not mark a first attempt, and has no room for the proofs of many calls.
+ */
+export function joinsResends(call: Pending): boolean {
+  return call.operation.settings.idempotencyKey === undefined || resendOf(call)?.includes(",") === false;
 }
 
 /** The error for a result that cannot be parsed. */

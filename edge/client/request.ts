@@ -6,6 +6,7 @@ import type { CallOptions, IdempotentOptions, Key } from "../../services/api.ts"
 import { checkDuration } from "../../services/call/duration.ts";
 import { carrying, effectsOf } from "../../services/call/effects.ts";
 import { parseIdempotencyKey } from "../../services/call/idempotency.ts";
+import { resendsOf, withResends } from "../../services/call/resends.ts";
 import { checkTtl } from "../../services/kv/ttl.ts";
 import { defaultServiceLimits } from "../../services/limits.ts";
 import { parseBound } from "../../services/machines/keys.ts";
@@ -187,7 +188,8 @@ export function writeOf(options: IdempotentOptions): CallSettings {
   const { signal, timeoutMs, strict, idempotencyKey } = options;
   const given = idempotencyKey ?? (inBrowser ? randomId(globalPlatform) : undefined);
   const key = given === undefined ? undefined : parseIdempotencyKey(given);
-  return carrying({ signal, timeoutMs, strict, idempotencyKey: key }, effectsOf(options));
+  const settings = { signal, timeoutMs, strict, idempotencyKey: key };
+  return withResends(carrying(settings, effectsOf(options)), resendsOf(options));
 }
 
 /** The longest time that a node waits in one request. */

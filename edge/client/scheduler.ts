@@ -7,6 +7,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import { errorFrom } from "../../core/reasons.ts";
 import { effectsOf } from "../../services/call/effects.ts";
+import { type Sent, sentNow } from "../../services/call/resends.ts";
 import { cancelled, closed, errorOfProblem, NoResponse } from "../requests/failure.ts";
 import type { Send } from "../requests/send.ts";
 import type { Timers } from "../util/timer.ts";
@@ -26,10 +27,12 @@ import {
   canFailOver,
   isListed,
   itemOf,
+  joinsResends,
   leftMs,
   outcomeOf,
   type Pending,
   pollMs,
+  resendOf,
   unreadable,
 } from "./pending.ts";
 import { type Pipeline, Pipelines } from "./pipelines.ts";
@@ -279,15 +282,20 @@ export class Scheduler {
     const calls = this.#held.get(node)!.filter(({ state }) => state === "held");
     this.#held.delete(node);
     if (failure === null) this.#send(node, calls);
-    else for (const call of calls) this.#lost(call, node, failure);
+    else {for (const call of calls) {
+        this.#lost(call, node, failure, { ...sentNow(this.#clock), monoMs: call.sentAt });
+      }}
     for (const resolve of this.#behindHeld.splice(0)) resolve();
   }
 
   /** Only consecutive calls share a batch, so that none overtakes another. `nodes`: how many get calls in this tick. */
   #send(node: Node, calls: readonly Pending[], nodes = 1): void {
     const sizes = this.#resultSizes;
+    const hasResends = calls.some((call) => resendOf(call) !== undefined);
+    const isJoined = (a: Pending, b: Pending | undefined): boolean =>
+      joins(a, b, node.verbs, sizes) && (!hasResends || joinsResends(a) && joinsResends(b!));
     for (let from = 0, to = 1; from < calls.length; from = to++) {
-      while (node.hasBatches === true && joins(calls[to - 1]!, calls[to], node.verbs, sizes)) to++;
+      while (node.hasBatches === true && isJoined(calls[to - 1]!, calls[to])) to++;
       if (to - from === 1) this.#sendAlone(calls[from]!);
       else for (const some of split(calls.slice(from, to), nodes, sizes)) void this.#sendBatch(node, some);
     }
@@ -328,6 +336,7 @@ export class Scheduler {
       node,
       calls,
       controller,
+      sent: sentNow(this.#clock, nodes.seen.position),
       open: calls.length,
       isAbandoned: false,
       isDraining: false,
@@ -342,6 +351,8 @@ export class Scheduler {
     const headers: Record<string, string> = {};
     routes?.addTo(headers);
     if (calls.some(({ operation }) => operation.writes)) nodes.seen.addTo(headers);
+    const [resend] = calls.filter((call) => resendOf(call) !== undefined).map(resendOf).sort();
+    if (resend !== undefined) headers["carillon-resend"] = resend;
     const failure = await sendBatch({
       node,
       headers,
@@ -371,7 +382,7 @@ export class Scheduler {
     for (const call of batch.calls) {
       if (call === null) continue;
       this.#leaveBatch(call);
-      this.#lost(call, node, cause);
+      this.#lost(call, node, cause, batch.sent);
     }
   }
 
@@ -403,7 +414,7 @@ export class Scheduler {
         }
         const { valueBytes } = error.facts;
         if (error.code !== "too-large" || typeof valueBytes !== "number") {
-          return this.#retry(call, batch.node, error, batch.isDraining ? "node" : "cluster");
+          return this.#retry(call, batch.node, error, batch.isDraining ? "node" : "cluster", batch.sent);
         }
         // The response had no room left for the value.
         this.#resultSizes.add(operation, valueBytes);
@@ -420,7 +431,7 @@ export class Scheduler {
     }
   }
 
-  #lost(call: Pending, node: Node, failure: BatchFailure): void {
+  #lost(call: Pending, node: Node, failure: BatchFailure, sent: Sent): void {
     if (failure.kind === "refused") return this.#sendAlone(call);
     const error = call.operation.writes ? failure.ofWrite : failure.ofRead;
     // A node that refuses batches still has room for a renewal.
@@ -429,7 +440,7 @@ export class Scheduler {
     }
     // A proxy has stopped passing on batches, but may pass on this call.
     if (failure.isForeign && !error.retryable && error.outcome === "none") return this.#sendAlone(call);
-    this.#retry(call, node, error, failure.source);
+    this.#retry(call, node, error, failure.source, sent);
   }
 
   /**
@@ -443,18 +454,17 @@ export class Scheduler {
   }
 
   #attemptsOf(call: Pending, first: Node): Attempts {
-    const isKeyed = call.operation.settings.idempotencyKey !== undefined;
     return call.attempts ??= new Attempts(
       this.#options.nodes,
       call.lane.throttle,
       first,
-      isKeyed,
+      call.operation.settings,
       call.endsAt,
     );
   }
 
-  #retry(call: Pending, node: Node, error: CarillonError, source: Source): void {
-    const next = this.#attemptsOf(call, node).failed(error, source, call.sentAt);
+  #retry(call: Pending, node: Node, error: CarillonError, source: Source, sent: Sent): void {
+    const next = this.#attemptsOf(call, node).failed(error, source, sent);
     if (next instanceof CarillonError) return this.#fail(call, next);
     const now = this.#clock.mono();
     if (next === 0 && now < call.endsAt) return this.#makeReady(call);
@@ -499,8 +509,9 @@ export class Scheduler {
     if (call.state === "paused") return this.#makeReady(call);
     const shareMs = Math.ceil(call.timeoutMs / this.#options.nodes.shares);
     const error = new NoResponse(node.url, shareMs, call.operation.writes ? "unknown" : "none");
+    const { sent } = call.batch!;
     this.#abandon(call);
-    this.#retry(call, node, error, "connection");
+    this.#retry(call, node, error, "connection", sent);
   }
 
   #succeed(call: Pending, value: unknown): void {

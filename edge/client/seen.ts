@@ -16,6 +16,10 @@ export class Seen {
     }
   }
 
+  get position(): string {
+    return this.#position;
+  }
+
   covers(position: string): boolean {
     return position <= this.#position;
   }

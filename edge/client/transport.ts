@@ -4,6 +4,7 @@ import { errorFrom } from "../../core/reasons.ts";
 import { type Activities, sleep } from "../../services/call/activities.ts";
 import { checkDuration } from "../../services/call/duration.ts";
 import { effectsOf } from "../../services/call/effects.ts";
+import { sentNow } from "../../services/call/resends.ts";
 import { isAmbiguous, pathOf } from "../formats/path.ts";
 import {
   cancelled,
@@ -86,7 +87,7 @@ interface Scope {
 /** What decides whether a request may be sent again. */
 interface Sending {
   readonly isWrite: boolean;
-  readonly isKeyed: boolean;
+  readonly settings: CallSettings;
   readonly subject?: Subject | undefined;
 }
 
@@ -95,6 +96,8 @@ interface Attempt {
   readonly node: Node;
   /** Where an error in the response comes from. */
   source: Source;
+  /** See `Resends.token`. */
+  readonly resend: string | undefined;
 }
 
 export class Transport {
@@ -338,7 +341,7 @@ export class Transport {
     const deadline = new Deadline(this.clock, request.signal, this.#closing, defaultTimeoutMs);
     deadline.disarm();
     try {
-      return await this.#exchange({ isWrite: write, isKeyed: false }, deadline, null, async ({ node }) => {
+      return await this.#exchange({ isWrite: write, settings: {} }, deadline, null, async ({ node }) => {
         const response = await passUntil(
           request.signal,
           this.#closing,
@@ -407,7 +410,7 @@ export class Transport {
 
   /** Tries the nodes in turn. `earlier`: the attempts that the call has had in batches; null if it bypasses the scheduler. */
   async #exchange<T>(
-    { isWrite, isKeyed, subject }: Sending,
+    { isWrite, settings, subject }: Sending,
     deadline: Deadline,
     earlier: Attempts | null,
     send: (attempt: Attempt) => Promise<T>,
@@ -417,16 +420,16 @@ export class Transport {
     const nodes = this.#nodes;
     const first = subject && this.#routes?.nodeOf(this.#routes.shardOf(subject));
     const attempts = earlier ??
-      new Attempts(nodes, this.#throttle, first ?? nodes.current, isKeyed, this.clock.mono() + deadline.ms);
+      new Attempts(nodes, this.#throttle, first ?? nodes.current, settings, this.clock.mono() + deadline.ms);
     for (;;) {
       const { node } = attempts;
       const before = this.#ended(deadline, node, attempts.mayHaveApplied);
       if (before !== null) throw before;
-      const sentAt = this.clock.mono();
+      const began = sentNow(this.clock, nodes.seen.position);
       let sent = false;
-      const attempt: Attempt = { node, source: "node" };
+      const attempt: Attempt = { node, source: "node", resend: attempts.resends?.token };
       try {
-        if (isWrite && !isKeyed && !nodes.isTrusted(node)) await this.#probe(node, deadline);
+        if (isWrite && attempts.resends === null && !nodes.isTrusted(node)) await this.#probe(node, deadline);
         sent = isWrite;
         const result = await send(attempt);
         attempts.succeeded();
@@ -435,13 +438,13 @@ export class Transport {
         const unknown = sent && !neverSent(error);
         const ended = this.#ended(deadline, node, unknown || attempts.mayHaveApplied);
         // A late attempt may have had only a moment.
-        if (ended instanceof NoResponse && this.clock.mono() - sentAt > ended.ms / 2) {
-          nodes.timedOut(node, sentAt, ended.ms);
+        if (ended instanceof NoResponse && this.clock.mono() - began.monoMs > ended.ms / 2) {
+          nodes.timedOut(node, began.monoMs, ended.ms);
         }
-        if (ended !== null) throw attempts.ended(ended);
+        if (ended !== null) throw attempts.ended(ended, began);
         const next = error instanceof CarillonError
-          ? attempts.failed(error, attempt.source, sentAt)
-          : attempts.failed(unreachable(node.url, error, unknown), "connection", sentAt);
+          ? attempts.failed(error, attempt.source, began)
+          : attempts.failed(unreachable(node.url, error, unknown), "connection", began);
         if (next instanceof CarillonError) throw next;
         if (next > 0) await sleep(this.clock.after, next, deadline.signal);
       }
@@ -463,6 +466,7 @@ export class Transport {
     if (writes(call)) this.#nodes.seen.addTo(headers);
     if (writes(call) && call.session !== undefined) headers["carillon-session"] = call.session;
     if (call.strict === true) headers["carillon-strict"] = "true";
+    if (attempt.resend !== undefined) headers["carillon-resend"] = attempt.resend;
     if (idempotencyKey !== undefined) {
       headers["idempotency-key"] = `"${idempotencyKey.replace(/["\\]/g, "\\$&")}"`;
     }
@@ -560,7 +564,7 @@ export class Transport {
 }
 
 function sendingOf(call: Call): Sending {
-  return { isWrite: writes(call), isKeyed: call.idempotencyKey !== undefined, subject: call.subject };
+  return { isWrite: writes(call), settings: call, subject: call.subject };
 }
 
 function newRoutes(nodes: Nodes, nearest: Nearest, discovers: boolean): Routes {

@@ -82,7 +82,7 @@ export const problems: Readonly<Record<ErrorCode, Problem>> = {
   compacted: problem(
     410,
     "Compacted",
-    "The node no longer retains the history after this position, only that after `oldest`, whose time is `oldestAtMs`. If there is no `oldest`, the position belongs to a history that was lost or restored. Restart without a position.",
+    "The node no longer retains the history after this position, only that after `oldest`, whose time is `oldestAtMs`. If there is no `oldest`, the position belongs to a history that was lost or restored. Restart without a position. For a write with `Carillon-Resend`, the group may have evicted the record of an earlier attempt.",
   ),
   "too-large": problem(
     413,

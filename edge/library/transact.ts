@@ -5,6 +5,7 @@ import type * as api from "../../services/api.ts";
 import { withOutcome } from "../../services/call/effects.ts";
 import { refuseIdempotencyKey } from "../../services/call/idempotency.ts";
 import { parseCount } from "../../services/call/parse.ts";
+import { Resends, withResends } from "../../services/call/resends.ts";
 import { isTemporary } from "../../services/call/retry.ts";
 import type { TakeSnapshot } from "../../services/dispatch/gather/snapshot.ts";
 import { getMany } from "../../services/kv/get_many.ts";
@@ -326,9 +327,11 @@ class Run implements api.JobTransaction {
     await this.#finish();
     if (this.isReadOnly || this.#lost !== null) return await this.#validate();
     this.#fate = "sent";
+    const attempts = new Resends(this.#clock);
+    const options = withResends({ idempotencyKey }, attempts);
     for (let isDoubtful = false;;) {
       try {
-        const conflict = await this.#send(this.#writes.addTo, { idempotencyKey });
+        const conflict = await attempts.send(() => this.#send(this.#writes.addTo, options));
         this.#fate = conflict === null ? "committed" : "discarded";
         if (conflict === null) this.#nesting.noteCommit();
         return conflict;

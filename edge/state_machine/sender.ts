@@ -4,6 +4,7 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { Appended, IdempotentOptions, Log, Txn, Version } from "../../services/api.ts";
+import { Resends, withResends } from "../../services/call/resends.ts";
 import { isTemporary } from "../../services/call/retry.ts";
 import { type Platform, randomId, sleep } from "../util/timer.ts";
 import type { Logs } from "./api.ts";
@@ -89,11 +90,12 @@ export class Sender {
     const idempotencyKey = calls[0]!.terms.idempotencyKey ?? randomId(this.#platform);
     const deadline = Math.max(...calls.map((call) => call.deadline));
     for (const call of calls) call.outcome = "unknown";
+    const resends = new Resends(clock);
     for (let mayBeStored = false; calls.some(({ isOver }) => !isOver); await sleep(clock, resendMs)) {
       try {
         // It ends a little earlier than the call, since its error knows more.
         const timeoutMs = Math.max(1, Math.floor((deadline - clock.mono()) * 0.95));
-        const stored = await write({ idempotencyKey, timeoutMs });
+        const stored = await resends.send(() => write(withResends({ idempotencyKey, timeoutMs }, resends)));
         for (const call of calls) call.outcome = "applied";
         return stored;
       } catch (error) {

@@ -36,7 +36,9 @@ export function levelOf(service: number, bytes: Uint8Array): Level {
   const reader = new Reader().reset(bytes, headerBytes);
   if (service >= keyedBit) {
     reader.skip(16);
-    reader.skip(reader.u8());
+    const length = reader.u8();
+    if (length === 0) return currentLevel;
+    reader.skip(length);
   }
   switch (service % keyedBit) {
     case kvService:

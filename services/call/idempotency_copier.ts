@@ -5,7 +5,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { type Position, start } from "../../core/position.ts";
-import { storedMark } from "../machines/idempotency/adopted.ts";
+import { arrivalRecord, isArrival, storedMark } from "../machines/idempotency/adopted.ts";
 import { type KeyedRecord, keyedRecordBytes, writeKeyedRecord } from "../machines/idempotency/record.ts";
 import { type DataFilter, narrowed } from "../machines/idempotency/scope.ts";
 import { ageMicrosMax } from "../machines/idempotency/table.ts";
@@ -78,6 +78,7 @@ export class IdempotencyCopier {
     let page: KeyedRecord[] = [];
     let bytes = 0;
     let examined = 0;
+    let oldest = Infinity;
     for await (const batch of this.#records(from)) {
       if ((examined += batchBytes) >= stepBytes) {
         examined = 0;
@@ -86,7 +87,8 @@ export class IdempotencyCopier {
       for (const whole of batch) {
         examined += keyedRecordBytes(whole);
         const record = narrowed(whole, this.#moving.filter);
-        if (record === null) continue;
+        if (record === null || isArrival(record)) continue;
+        oldest = Math.min(oldest, record.position.major);
         page.push(this.#moving.hasScopes ? record : { ...record, scope: undefined });
         bytes += keyedRecordBytes(record);
         if (bytes < pageBytes) continue;
@@ -96,6 +98,17 @@ export class IdempotencyCopier {
     }
     if (page.length > 0) await this.#pipeline.add(bytes, () => this.#send(page));
     await this.#pipeline.settle();
+    if (this.#context.upgraded.reached(6)) await this.#sendArrival(from, oldest);
+  }
+
+  /** Tells the target which records it may lack. `oldest`: the least major of those that it has just been sent. */
+  async #sendArrival(from: Position, oldest: number): Promise<void> {
+    const { replica: { idempotency, applied } } = this.#context.replicas.kv(this.#source);
+    // The target has dropped what has expired by its timestamps, and this node has seen those.
+    const expired = this.#context.orderer.session.latest() - ageMicrosMax;
+    const rememberedMs = idempotency.rememberedMs(oldest <= expired ? Math.min(expired, applied.major) : -1);
+    const hasLost = from === start ? rememberedMs < Infinity : idempotency.ofHome.evictedUpTo >= from.major;
+    if (hasLost || oldest < Infinity) await this.#send([arrivalRecord(rememberedMs)]);
   }
 
   async *#records(from: Position): AsyncGenerator<readonly KeyedRecord[]> {

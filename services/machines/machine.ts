@@ -93,6 +93,8 @@ export interface Machine extends Partial<State> {
   readonly outcomes?: Outcomes;
   /** Idempotency records that came from other groups. They apply to all machines of the replica. */
   readonly adopted?: AdoptedRecords;
+  /** KV machine only: the lost stretches of the group's history. */
+  readonly losses?: { readonly all: readonly { readonly cause: string; readonly until: Position }[] };
   /** KV machine only: etcd's revision, which has a checkpoint section of its own, and adds to the claims of commands. */
   readonly revisions?: State & { claims(position: Position, claims: readonly Claim[]): readonly Claim[] };
   /** Multicast machine only: the messages for listeners, which have a checkpoint section of their own. */

@@ -181,8 +181,9 @@ export class Replica {
       this.home,
       this.groups,
       limits,
-      this.#machines[kvService]?.adopted,
+      machines[kvService] ?? undefined,
       this.#files,
+      () => options.orderer.multiGroup.clock().mono,
     );
     const body = new Reader();
     this.idempotency.scopeOf = ({ service, position, bytes, bodyAt, end }) =>
@@ -322,6 +323,7 @@ export class Replica {
         loader.finish();
         this.#files = files;
         this.#hooks.skip(position);
+        this.idempotency.reached(position);
         // After a restart, the node learns the cluster's level only a moment later.
         this.storesHistory ||= loader.hasHistory;
         this.storesMessages ||= loader.hasMessages;
@@ -358,6 +360,7 @@ export class Replica {
   /** To be called about once a second, so that an idle replica frees space: see `History.poll`. */
   poll(now: Millis, unreadMs: Millis): void {
     this.#machines[kvService]?.poll?.(now, unreadMs);
+    this.idempotency.reached(this.#applied);
   }
 
   /** Position of the last command delivered. The machines hold the state right after it, except for what is parked. */
@@ -540,8 +543,16 @@ export class Replica {
     const machine = this.#machines[bytes[at]! - keyedBit] ?? null;
     const ours = this.#isOurs(origin);
     const request = requestOf(bytes, at);
-    const { key, fingerprint } = keyed;
+    const { fingerprint } = keyed;
     const known = this.idempotency.find(keyed, position);
+    // A command that was parked has passed this check, and other replicas may have applied it.
+    const isNew = known.length === 0 && position === this.#applied;
+    const refusal = isNew ? this.idempotency.refusal(keyed, position) : null;
+    if (refusal !== null) {
+      machine?.passOver?.(position);
+      if (ours && machine !== null) this.#answer(request, refusal);
+      return;
+    }
     if (known.length === 0) {
       // Kept even if another replica has the machine: all replicas of the group must know the used keys.
       const scope = this.idempotency.scopeOf({
@@ -556,9 +567,7 @@ export class Replica {
       this.keyed = null;
       this.#files.settle();
       const outcome = result === null ? "" : machine!.outcomes!.write(result);
-      if (outcome !== null) {
-        this.idempotency.for(position).keep(key, { fingerprint, position, outcome, scope });
-      }
+      if (outcome !== null) this.idempotency.keep(keyed, { fingerprint, position, outcome, scope });
       if (ours && result !== null) {
         this.#requests.settle(request, { position, result } satisfies Reply<object>, this.home);
       }

@@ -9,6 +9,7 @@ import { ports, sleeps, suites } from "./testing.ts";
 /** All that a library on top of Carillon may import. It then works alike embedded and in a browser. */
 const publicInterface = [
   "services/api",
+  "services/call/resends.ts",
   "services/call/retry.ts",
   "core/errors.ts",
   "core/reasons.ts",

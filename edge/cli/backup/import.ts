@@ -2,6 +2,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import { extended } from "../../../core/reasons.ts";
 import type { Log, LogInfo } from "../../../services/api.ts";
+import { Resends, withResends } from "../../../services/call/resends.ts";
 import { widestServiceLimits } from "../../../services/limits.ts";
 import { keysPrefix, metadataOf } from "../../../services/machines/kv/etcd_layout.ts";
 import { binaryString } from "../../../services/memory/bytes.ts";
@@ -87,7 +88,8 @@ export async function importRecords(call: Call): Promise<number> {
         info ??= await open(call, log, renumber ? 0 : offset);
         if (renumber) {
           const once = { ...options, generation: info.generation, idempotencyKey: crypto.randomUUID() };
-          await withRetries(() => log.appendAll(records, once));
+          const resends = new Resends(call.runtime.clock);
+          await withRetries(() => resends.send(() => log.appendAll(records, withResends(once, resends))));
           counts.records += records.length;
           return;
         }

@@ -16,6 +16,7 @@ import type {
 import { durationMsMax, readDuration } from "../../../services/call/duration.ts";
 import { carrying } from "../../../services/call/effects.ts";
 import { parseMoment } from "../../../services/call/moment.ts";
+import { Resends, withResends } from "../../../services/call/resends.ts";
 import { whyNoPosition } from "../../../services/call/parse.ts";
 import { pathOf } from "../../formats/path.ts";
 import { badRequest, quote } from "../../formats/problems.ts";
@@ -236,7 +237,22 @@ export function writeOptions(request: Request, query: Query, limits: HttpLimits)
     );
   }
   options.idempotencyKey = quoted === null ? text : quoted[1]!.replace(/\\(["\\])/g, "$1");
-  return options;
+  const token = resendToken(request);
+  return token === null ? options : withResends(options, Resends.given(token));
+}
+
+/** The header `Carillon-Resend`, in the form of `Resends.token`. */
+export function resendToken(request: Request): string | null {
+  const text = request.headers.get("carillon-resend");
+  if (text === null) return null;
+  const items = text.split(",").map((item) => item.trim());
+  if (items.every((item) => /^(0|[\da-f]{20}|[\da-f]{36})$/.test(item))) return items.join();
+  throw badRequest(
+    `Cannot use the header "carillon-resend" ${
+      quote(text)
+    }: it is 0, a position, or the member "checked" of a refusal`,
+    { header: "carillon-resend" },
+  );
 }
 
 const levels: readonly string[] = ["linearizable", "session", "local"];

@@ -12,6 +12,7 @@ import { learns, unreachableGroup } from "../../replica/replicas.ts";
 import type { Context } from "../context.ts";
 import { effectsOf, withOutcome } from "../effects.ts";
 import { prolongedOutage } from "../outages.ts";
+import { Resends, resendsOf } from "../resends.ts";
 import { Bundles } from "./bundles.ts";
 import { type Kind, Packed, PeerCodec } from "./codec.ts";
 import { Broken, errorOfPeer, type Exchange, noReply, single, type Turn } from "./exchange.ts";
@@ -82,6 +83,7 @@ export class Peers {
   readonly #exchanges: Set<AbortController>;
   /** That of the node's own context, which may be this one. */
   readonly #own: Peers;
+  readonly #clocks = { mono: () => this.#context.mono(), unixMs: () => this.#context.now() / 1_000 };
   #lastStream = 0;
   /** The groups for which `#isNeeded` was computed. The array is replaced when the topology changes. */
   #groups: Topology["groups"] | null = null;
@@ -188,9 +190,12 @@ export class Peers {
     const endsIfSilent = effect !== "write";
     const effects = effect === "read" ? undefined : effectsOf(options);
     effects?.add();
+    const given = effect === "read" ? undefined : resendsOf(options);
+    const resends = given ?? (effect === "repeatable" ? new Resends(this.#clocks) : undefined);
     try {
-      const result = await this.#atNearest(groups, calling, (node, alternatives, turn) => {
-        if (request instanceof Packed) {
+      const attempt: Attempt<Result> = (node, alternatives, turn) => {
+        const resend = resends?.token;
+        if (request instanceof Packed && resend === undefined) {
           return this.#bundles.add(node, {
             head,
             args: request,
@@ -211,8 +216,16 @@ export class Peers {
           turn,
           trail,
         };
-        return single(this.#exchange(node, request, exchange)) as Promise<Result>;
-      });
+        const bytes = resend === undefined ? request as Uint8Array : this.#resent(head, request, resend);
+        return single(this.#exchange(node, bytes, exchange)) as Promise<Result>;
+      };
+      const result = await this.#atNearest<Result>(
+        groups,
+        calling,
+        resends === undefined
+          ? attempt
+          : (node, others, turn) => resends.send(() => attempt(node, others, turn)),
+      );
       if ((result as { readonly ok?: unknown } | null | undefined)?.ok === false) effects?.remove();
       return result;
     } catch (error) {
@@ -273,6 +286,12 @@ export class Peers {
     );
     if (trail !== undefined) trail.opening = opened.catch(() => {});
     return await opened;
+  }
+
+  /** Reuses the encoded arguments, because the caller may have changed its own since. */
+  #resent(head: CallHead, first: Packed | Uint8Array, resend: string): Uint8Array {
+    const args = first instanceof Packed ? first : (this.#codec.decode(first) as { args: unknown }).args;
+    return this.#codec.encode({ kind: "call", ...head, resend, args } satisfies PeerRequest);
   }
 
   /** A replica that lags still serves what no other node could. */

@@ -11,6 +11,7 @@ import { PhaseTimer, withTimer } from "../../phases.ts";
 import { unreachableGroup } from "../../replica/replicas.ts";
 import type { Context } from "../context.ts";
 import { prolongedOutage } from "../outages.ts";
+import { Resends, withResends } from "../resends.ts";
 import { BundleReplies } from "./bundle_replies.ts";
 import type { Packed, PeerCodec } from "./codec.ts";
 import { callNamed, streamNamed } from "./operations.ts";
@@ -138,13 +139,14 @@ export class PeerServer {
   }
 
   #run(
-    { name, groups, timeoutMs, own }: CallHead,
+    { name, groups, timeoutMs, own, resend }: CallHead,
     args: unknown,
     signal: AbortSignal,
     timer?: PhaseTimer,
   ): unknown {
     this.#checkServes(groups ?? []);
     const options = withTimer(timeoutMs === undefined ? { signal } : { signal, timeoutMs }, timer);
+    if (resend !== undefined) withResends(options, Resends.given(resend));
     return this.#counted(callNamed(name) ?? unknown(name)).run(
       own ? this.#context : this.applications,
       args as never,

@@ -54,6 +54,8 @@ export interface CallHead {
   readonly timed?: true | undefined;
   /** It serves a node or a restore, so it may use closed data. 0.2.0 omits and ignores it. */
   readonly own?: true | undefined;
+  /** See `Resends.token`. Releases before 0.5.0 omit and ignore it. */
+  readonly resend?: string;
 }
 
 /** Consecutive calls of a bundle that differ only in their arguments. */

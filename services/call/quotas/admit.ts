@@ -75,6 +75,8 @@ export function refusalOfQuota(
 function reservePut({ quotas }: Context, { service, group, bytes }: Command): boolean {
   if (service !== kvService && service !== kvService + keyedBit) return false;
   let at = headerBytes;
+  // A resend has another layout.
+  if (service >= keyedBit && bytes[at + fingerprintBytes] === 0) return false;
   if (service >= keyedBit) at += fingerprintBytes + 1 + bytes[at + fingerprintBytes]!;
   if (bytes[at] !== opPut && bytes[at] !== opPutFor) return false;
   at += bytes[at + 1] === ifAtVersion ? 4 + positionBytes : 4;

@@ -5,16 +5,20 @@
  * They are stored apart from the group's own records because idempotency keys are scoped to a group: the same one may
  * identify different requests in the two groups. Each group records its own part of a transaction, so a request has several
  * records if the keys of several parts have moved here.
+ *
+ * The records of resends are also kept here. Their first attempts may still arrive, after the group's own table has turned over.
  */
-import { type Position, start } from "../../../core/position.ts";
+import type { Millis } from "../../../core/ids.ts";
+import { formatPosition, type Position, start } from "../../../core/position.ts";
 import type { Reader } from "../../memory/bytes.ts";
 import { Hash } from "../../memory/hash.ts";
-import type { Keyed } from "../command.ts";
+import { fingerprintBytes, type Keyed } from "../command.ts";
 import type { State } from "../machine.ts";
 import type { Loader } from "../restore.ts";
 import type { Items } from "../snapshot.ts";
 import { DataFiles } from "../store/data_files.ts";
 import { adoptedTag } from "../store/metadata.ts";
+import type { Gap } from "./horizon.ts";
 import { OlderAdoptedRecords } from "./older_adopted.ts";
 import { type KeyedRecord, readKeyedRecord } from "./record.ts";
 import { type DataFilter, encodeScope, isWithin, namesOf } from "./scope.ts";
@@ -25,9 +29,26 @@ import { ageMicrosMax } from "./table.ts";
 /** From command level 5, this byte precedes the records of a `remember` command. No record begins with it. */
 export const storedMark = 0;
 
+/** No request has this idempotency key. */
+const arrivalKey = "\x02arrival";
+const gapsMax = 16;
 const labelBytesMax = 512;
 const olderPerBatch = 64;
 const none: readonly Known[] = [];
+
+/**
+ * From command level 6, this record follows those of a move, and the target stores it at its own position. The source has
+ * sent all records of the last `rememberedMs`.
+ */
+export function arrivalRecord(rememberedMs: Millis): KeyedRecord {
+  // No target takes it for expired.
+  const position = { ...start, major: Number.MAX_SAFE_INTEGER };
+  return { key: arrivalKey, fingerprint: "0".repeat(fingerprintBytes), position, outcome: `${rememberedMs}` };
+}
+
+export function isArrival({ key }: Keyed): boolean {
+  return key === arrivalKey;
+}
 
 export class AdoptedRecords implements State {
   readonly tags: readonly number[] = [adoptedTag];
@@ -36,6 +57,10 @@ export class AdoptedRecords implements State {
   readonly #countMax: number;
   #files: DataFiles;
   #store: RecordStore;
+  /** Not replicated. In ascending order. */
+  #gaps: Gap[] = [];
+  /** Not replicated. The major at which records have last arrived. */
+  #arrivedAt = -1;
 
   /** Keeps the newest records, twice `countMax` of them. */
   constructor(countMax: number, files: DataFiles = new DataFiles()) {
@@ -61,11 +86,27 @@ export class AdoptedRecords implements State {
   /** The records of this request, if it was applied before its keys moved here. */
   find(keyed: Keyed, position: Position): readonly Known[] {
     if (this.isBlank) return none;
-    this.#store.evict(Infinity, position.major - ageMicrosMax);
+    this.#evict(position.major - ageMicrosMax);
+    if (this.older.size === 0 && this.#store.index.find(keyed.key).length === 0) return none;
     return [
       ...this.older.find(keyed, position).map((record) => ({ ...record, outcome: () => record.outcome })),
       ...this.#idsOf(keyed).map((id) => this.#store.known(id)),
     ];
+  }
+
+  /** Whatever records are missing, here or at a move's source, their data had arrived by this major. Replicated. */
+  get horizon(): number {
+    const { index } = this.#store;
+    const arrival = index.find(arrivalKey).at(-1);
+    const isFull = index.size >= this.#countMax;
+    return Math.max(
+      arrival === undefined ? -1 : index.major(arrival),
+      isFull ? index.major(index.oldest) : -1,
+    );
+  }
+
+  get gaps(): readonly Gap[] {
+    return this.#gaps;
   }
 
   has(record: KeyedRecord): boolean {
@@ -85,20 +126,51 @@ export class AdoptedRecords implements State {
   }
 
   /** Takes the records of a `remember` command. `keys`: the moving keys, unless logs move. */
-  take(reader: Reader, keys?: DataFilter): void {
+  take(position: Position, reader: Reader, keys?: DataFilter): void {
     const isStored = reader.left > 0 && reader.bytes[reader.at] === storedMark;
     if (isStored) reader.skip(1);
     const records: KeyedRecord[] = [];
     for (let record; (record = readKeyedRecord(reader)) !== null;) records.push(record);
     if (!isStored) return records.forEach((record) => this.older.keep(record));
-    const label = labelOf(records, keys);
+    this.#arrivedAt = position.major;
+    const [first] = records;
+    if (first === undefined || !isArrival(first)) return this.#add(records, labelOf(records, keys));
+    this.#addGap(Number(first.outcome));
+    // With its position as the outcome, it equals no earlier one.
+    this.keep({ ...first, position, outcome: formatPosition(position) });
+  }
+
+  /** Stores a record that stays when data leaves. Requires command level 6. */
+  keep(record: KeyedRecord): void {
+    this.#add([record], "");
+  }
+
+  #add(records: readonly KeyedRecord[], label: string): void {
     let { major } = this.#store.runs.at(-1)?.id ?? start;
     for (const record of records) {
       if (this.has(record)) continue;
       const key = { ...record, checksum: checksumOf(record) };
       this.#files.announce(this.#store.add(key, record, { ...start, major: ++major }, label));
-      this.#store.evict(this.#countMax, 0);
+      this.#evict(0);
     }
+  }
+
+  #evict(majorMin: number): void {
+    const { size } = this.#store.index;
+    this.#store.evict(this.#countMax, majorMin);
+    if (this.#store.index.size < size) this.#addGap(0);
+  }
+
+  /** Positions of other groups prove nothing about this group's order, so a gap is placed at the last arrival. */
+  #addGap(olderMs: Millis): void {
+    if (olderMs === Infinity) return;
+    const gaps = this.#gaps;
+    gaps.push({ major: this.#arrivedAt, olderMs });
+    const isRepeated = gaps.at(-2)?.major === this.#arrivedAt;
+    if (!isRepeated && gaps.length <= gapsMax) return;
+    const at = isRepeated ? gaps.length - 2 : 0;
+    const [earlier, later] = [gaps[at]!, gaps[at + 1]!];
+    gaps.splice(at, 2, { major: later.major, olderMs: Math.min(earlier.olderMs, later.olderMs) });
   }
 
   /** Drops the records that came with data which the group has deleted because another owns it. */
@@ -125,6 +197,8 @@ export class AdoptedRecords implements State {
     const stored = new StoreLoader(store, () => {
       older.finish();
       [this.#files, this.#store] = [files, store];
+      this.#arrivedAt = this.horizon;
+      this.#gaps = [{ major: this.#arrivedAt, olderMs: 0 }];
     });
     const loaders = hasMetadata ? [stored, older] : [older];
     return {

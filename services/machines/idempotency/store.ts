@@ -41,6 +41,8 @@ const itemBytes = 80;
 
 export class RecordStore {
   readonly index: RecordIndex = new RecordIndex();
+  /** The greatest major that `evict` has removed since the store was created or loaded. */
+  evictedUpTo = -1;
   readonly #files: DataFiles;
   readonly #tag: number;
   readonly #group: number;
@@ -110,6 +112,7 @@ export class RecordStore {
     const { index } = this;
     while (index.size > countMax || index.size > 0 && index.major(index.oldest) < majorMin) {
       const run = this.#runOf(index.oldest);
+      this.evictedUpTo = Math.max(this.evictedUpTo, index.major(index.oldest));
       index.removeOldest();
       if (--run.live === 0) this.#free(run);
     }

@@ -48,6 +48,8 @@ export class IdempotencyTable {
   readonly #group: GroupId;
   #files: DataFiles;
   #store: RecordStore;
+  /** The horizon of the checkpoint from which it was restored. */
+  #restoredHorizon = -1;
 
   constructor(limits: IdempotencyLimits, group: GroupId = 0, files: DataFiles = new DataFiles()) {
     this.#limits = limits;
@@ -100,6 +102,23 @@ export class IdempotencyTable {
     return isFull || now.major - position.major > ageMax ? null : "";
   }
 
+  /**
+   * No evicted record has a greater major, if the last command is at `now`. It is derived from the records, so all replicas
+   * agree on it, whichever release has written their checkpoints.
+   */
+  horizon(now: Position): number {
+    const { countMax, ageMax } = this.#limits;
+    const { index } = this.#store;
+    // The record that was kept last may be that of a parked command, and so be older than an evicted one.
+    const oldestSafe = index.ids[index.size - Math.max(1, countMax - 1)];
+    return Math.max(now.major - ageMax, oldestSafe === undefined ? -1 : index.major(oldestSafe));
+  }
+
+  /** Like `horizon`, but exact for the evictions that this replica has made itself. Not replicated. */
+  get evictedUpTo(): number {
+    return Math.max(this.#restoredHorizon, this.#store.evictedUpTo);
+  }
+
   /** See `RecordStore.from`. */
   from(position: Position, data?: DataFilter): AsyncGenerator<readonly KeyedRecord[]> {
     return this.#store.from(position, data);
@@ -129,6 +148,7 @@ export class IdempotencyTable {
     let [last, hasScopes] = [start, hasMetadata];
     const finish = (): void => {
       [this.#files, this.#store] = [files, store];
+      this.#restoredHorizon = this.horizon(position);
       // After a restart, the node learns the cluster's level only a moment later.
       this.storesScopes ||= hasScopes;
     };

@@ -3,7 +3,8 @@
  * keys.
  */
 import { CarillonError } from "../../../core/errors.ts";
-import type { GroupId } from "../../../core/ids.ts";
+import type { GroupId, Millis } from "../../../core/ids.ts";
+import { mark } from "../../../core/mark.ts";
 import { comparePositions, type Position } from "../../../core/position.ts";
 import { binaryBytes, Reader } from "../../memory/bytes.ts";
 import { Hash } from "../../memory/hash.ts";
@@ -12,9 +13,10 @@ import { adoptedKind, idempotencyKind, type Section } from "../checkpoint.ts";
 import type { Keyed } from "../command.ts";
 import type { Machine, Reply } from "../machine.ts";
 import type { DataFiles } from "../store/data_files.ts";
+import { type Gap, mayBeEvicted, Progress } from "./horizon.ts";
 import type { Known } from "./store.ts";
-import type { KeyedRecord } from "./record.ts";
-import type { DataFilter } from "./scope.ts";
+import type { IdempotencyRecord, KeyedRecord } from "./record.ts";
+import { bounded, type DataFilter } from "./scope.ts";
 import { type IdempotencyLimits, IdempotencyTable, keyReused } from "./table.ts";
 
 interface CommandBody {
@@ -26,23 +28,35 @@ interface CommandBody {
   readonly end?: number;
 }
 
+/** The progress is sampled this often while a table turns over, and at least once in so many microseconds of records. */
+const samplesPerTable = 256;
+const sampleMicros = 1_000_000;
+
 export class IdempotencyTables {
   /** Derives the scope for a command's record. The replica sets it, since it has the machines. */
   scopeOf: (command: CommandBody) => string | undefined = () => undefined;
   readonly #home: GroupId;
   readonly #own: ReadonlyMap<GroupId, IdempotencyTable>;
   readonly #adopted: AdoptedRecords | undefined;
+  readonly #losses: Machine["losses"];
+  readonly #limits: IdempotencyLimits;
+  readonly #progress: Progress;
+  #unsampled = 0;
 
   constructor(
     home: GroupId,
     groups: readonly GroupId[],
     limits: IdempotencyLimits,
-    adopted: AdoptedRecords | undefined,
+    kv: Pick<Machine, "adopted" | "losses"> | undefined,
     files?: DataFiles,
+    mono: () => Millis = () => 0,
   ) {
     this.#home = home;
     this.#own = new Map(groups.map((group) => [group, new IdempotencyTable(limits, group, files)]));
-    this.#adopted = adopted;
+    this.#adopted = kv?.adopted;
+    this.#losses = kv?.losses;
+    this.#limits = limits;
+    this.#progress = new Progress(mono);
   }
 
   /** From now on, checkpoints include the scopes. Call it once all nodes have command level 4. */
@@ -84,6 +98,59 @@ export class IdempotencyTables {
     // The same idempotency key may have identified a different request in this group.
     const isOther = own?.fingerprint !== keyed.fingerprint && adopted.length > 0;
     return own === undefined || isOther ? adopted : [own, ...adopted];
+  }
+
+  /** Stores the record of a request that `find` did not find. */
+  keep({ key, since }: Keyed, record: IdempotencyRecord): void {
+    const { position, outcome, scope } = record;
+    const table = this.for(position);
+    table.keep(key, record);
+    if (since !== undefined && outcome !== "" && table === this.ofHome) {
+      this.#adopted?.keep({ ...record, key, scope: scope && bounded(scope) });
+    }
+    const isDue = ++this.#unsampled * samplesPerTable >= this.#limits.countMax;
+    if (isDue || position.major - this.#progress.major > sampleMicros) this.reached(position);
+  }
+
+  /** Notes the time. The replica must have received all commands up to the position. */
+  reached({ major }: Position): void {
+    this.#unsampled = 0;
+    // Under `rr`, where no record expires, further commands may have the same major.
+    this.#progress.sample(this.#limits.ageMax === Infinity ? major - 1 : major);
+  }
+
+  /**
+   * For the log's current command, which has no record: the error if it is a resend whose record may have been evicted.
+   * All replicas agree on whether there is one.
+   */
+  refusal({ key, since }: Keyed, position: Position): CarillonError | null {
+    if (since === undefined) return null;
+    const table = this.for(position);
+    // The other replicas of a spanning group have other adopted records.
+    const isHome = table === this.ofHome;
+    const ofData = isHome ? Math.max(this.#adopted?.horizon ?? -1, this.#restoredUpTo) : -1;
+    if (since > Math.max(table.horizon(position), ofData)) return null;
+    MARK: mark?.("idempotency: a resend is from before the horizon");
+    const gaps = this.#gaps(table).filter(({ major }) => major >= since);
+    const group = isHome ? this.#home : position.group;
+    return mayBeEvicted(key, { ...position, group }, this.#progress.ageMs(gaps));
+  }
+
+  /** For how long no record of the home group has been lost, if those up to `droppedUpTo` count as lost too. */
+  rememberedMs(droppedUpTo: number): Millis {
+    const gaps = [...this.#gaps(this.ofHome), { major: droppedUpTo, olderMs: 0 }];
+    return this.#progress.ageMs(gaps.filter(({ major }) => major >= 0));
+  }
+
+  #gaps(table: IdempotencyTable): readonly Gap[] {
+    const own = { major: table.evictedUpTo, olderMs: 0 };
+    if (table !== this.ofHome) return [own];
+    return [own, { major: this.#restoredUpTo, olderMs: 0 }, ...this.#adopted?.gaps ?? []];
+  }
+
+  /** A backup has the effects of commands, but not their records. */
+  get #restoredUpTo(): number {
+    return this.#losses?.all.findLast(({ cause }) => cause === "restore")?.until.major ?? -1;
   }
 
   /** The records of commands from `position` on, from all tables. See `IdempotencyTable.from`. */

@@ -119,7 +119,7 @@ export class MoveSteps {
         return moves.check(move) ?? this.#adopt(move, readPage(move, reader), position, entries);
       case opRemember:
       case opRememberScoped:
-        return moves.check(move) ?? this.#remember(move, reader);
+        return moves.check(move) ?? this.#remember(move, position, reader);
       case opYield:
         this.#history.depart(move, entries.keys(move, 1).length > 0);
         return moves.yield(move);
@@ -215,8 +215,8 @@ export class MoveSteps {
     return taken;
   }
 
-  #remember(move: Move, reader: Reader): KvResult {
-    this.#adopted.take(reader, amongKeys(move));
+  #remember(move: Move, position: Position, reader: Reader): KvResult {
+    this.#adopted.take(position, reader, amongKeys(move));
     return taken;
   }
 

@@ -170,7 +170,7 @@ export class LogMoves implements Machine {
     if (comparePositions(position, step.after) <= 0) return { kind: "early" };
     if (op === command.opOwn) return this.#own(number, batch);
     if (op === command.opCopy) return this.#copy(position, number, batch, reader);
-    this.#machines.adopted.take(reader);
+    this.#machines.adopted.take(position, reader);
     return applied;
   }
 

@@ -12,7 +12,7 @@ import { mark } from "../../../core/mark.ts";
 import { before, comparePositions, type Position, start } from "../../../core/position.ts";
 import { Reader } from "../../memory/bytes.ts";
 import { Hash } from "../../memory/hash.ts";
-import { type Keyed, kvService } from "../command.ts";
+import { kvService } from "../command.ts";
 import { badRequest, type Machine, type Memo } from "../machine.ts";
 import type { Loader } from "../restore.ts";
 import { type Replay, replay } from "../idempotency/tables.ts";
@@ -193,6 +193,8 @@ export class Parking implements Machine {
       if (hasParticipants) this.#repeated(parked, machine);
       return hasParticipants;
     }
+    const refusal = keyed && idempotency.refusal(keyed, position);
+    if (refusal !== null) return this.#refuse(parked, refusal);
     const waitsFor = this.#claims.conflicts(parked.claims);
     if (!hasParticipants && waitsFor.size === 0) return false;
     const load = this.#loads[Math.min(waitsFor.size, 1)]!;
@@ -541,12 +543,11 @@ export class Parking implements Machine {
 
   #remember(parked: Parked, result: object): void {
     const { keyed, position, service } = parked;
-    const outcome = keyed === null ? null : this.#host.machines[service]!.outcomes?.write(result) ?? null;
-    if (outcome === null) return;
-    const { key, fingerprint } = keyed as Keyed;
-    const idempotency = this.#host.idempotency.for(position);
-    if (idempotency.find(key, position, fingerprint) !== undefined) return;
-    idempotency.keep(key, { fingerprint, position, outcome, scope: this.#host.idempotency.scopeOf(parked) });
+    const outcome = keyed && (this.#host.machines[service]!.outcomes?.write(result) ?? null);
+    if (keyed === null || outcome === null) return;
+    const [{ key, fingerprint }, { idempotency }] = [keyed, this.#host];
+    if (idempotency.for(position).find(key, position, fingerprint) !== undefined) return;
+    idempotency.keep(keyed, { fingerprint, position, outcome, scope: idempotency.scopeOf(parked) });
   }
 
   #replace(taken: readonly Taken[], commits: Commits, position: Position): void {

@@ -21,7 +21,7 @@ function record(tenant: string, major: number, outcome = "done"): KeyedRecord {
 function arrive(adopted: AdoptedRecords, tenant: string, records: readonly KeyedRecord[]): void {
   const writer = new Writer(records.reduce((sum, one) => sum + keyedRecordBytes(one), 1)).u8(storedMark);
   for (const one of records) writeKeyedRecord(writer, one);
-  adopted.take(new Reader().reset(writer.out), only(tenant));
+  adopted.take(start, new Reader().reset(writer.out), only(tenant));
 }
 
 async function majors(adopted: AdoptedRecords): Promise<number[]> {

@@ -5,6 +5,7 @@
 import { CarillonError } from "../../../../core/errors.ts";
 import type { Txn, TxnResult, Version } from "../../../../services/api.ts";
 import { withOutcome } from "../../../../services/call/effects.ts";
+import { Resends, withResends } from "../../../../services/call/resends.ts";
 import { backoffMs, policies } from "../../../../services/call/retry.ts";
 import type { Service } from "../../../access/service.ts";
 import { type Platform, randomId, sleep } from "../../../util/timer.ts";
@@ -21,13 +22,15 @@ export interface Write {
 
 /** Once an attempt may have been applied, no error reports the outcome `none`. */
 export async function commitOnce(platform: Platform, build: () => Txn, deadline: number): Promise<TxnResult> {
-  const idempotencyKey = randomId(platform);
+  const resends = new Resends(platform.clock);
+  const options = withResends({ idempotencyKey: randomId(platform) }, resends);
   for (let tries = 0;; tries++) {
     try {
-      return await build().commit({ idempotencyKey });
+      return await resends.send(() => build().commit(options));
     } catch (error) {
       if (!(error instanceof CarillonError) || tries === 0 && error.outcome === "none") throw error;
-      const mayHelp = error.code !== "closed" && (error.retryable || error.outcome === "unknown");
+      const mayHelp = error.code !== "closed" && error.code !== "compacted" &&
+        (error.retryable || error.outcome === "unknown");
       if (!mayHelp || platform.clock.mono() > deadline) throw withOutcome(error, "unknown");
     }
     await pause(platform, tries);

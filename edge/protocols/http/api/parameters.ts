@@ -317,6 +317,10 @@ export const writeHeaders = {
     "1 to 255 printable ASCII characters of your choice. A write that is retried with the same idempotency key is applied only once.",
     '"order-42 paid"',
   ),
+  "carillon-resend": plain(
+    "Marks the retry of a write with an idempotency key, which is then refused with `compacted` if the record of an earlier attempt may have been evicted. `0`, the `Carillon-After` of the first attempt, or `checked` of such a refusal.",
+    "0",
+  ),
   ...timeoutHeader,
 };
 

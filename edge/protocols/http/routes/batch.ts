@@ -1,6 +1,7 @@
 /** POST /v1/batch runs independent calls concurrently, and streams each result as soon as it is ready. */
 import type { Consumer, Kv, Taken } from "../../../../services/api.ts";
 import { withOutcome } from "../../../../services/call/effects.ts";
+import { Resends, withResends } from "../../../../services/call/resends.ts";
 import { callOn } from "../../../../services/operations/operation.ts";
 import { PhaseTimer, withTimer } from "../../../../services/phases.ts";
 import { needsOf } from "../../../access/intents.ts";
@@ -15,7 +16,7 @@ import type { Method, ServerContext } from "../context.ts";
 import { leftMs } from "../deadline.ts";
 import { accepted, type Format } from "../negotiate.ts";
 import { followClient } from "../order.ts";
-import { writeOptions } from "../params.ts";
+import { resendToken, writeOptions } from "../params.ts";
 import type { Reply } from "../reply.ts";
 import { route, type RouteCall, type Routes } from "../route.ts";
 import { sessionOf } from "../sessions.ts";
@@ -61,7 +62,7 @@ async function serve({ server, limits, request, query }: RouteCall): Promise<Rep
     server,
     request,
     format,
-    { timeoutMs, strict },
+    { timeoutMs, strict, resend: resendToken(request) },
     followClient(server, request, query),
   );
   batch.start(calls, results);
@@ -70,13 +71,20 @@ async function serve({ server, limits, request, query }: RouteCall): Promise<Rep
   return { ...reply, timer: batch.lastEnded };
 }
 
+/** What the headers specify for all calls. */
+interface Defaults {
+  readonly timeoutMs: number;
+  readonly strict: boolean;
+  readonly resend: string | null;
+}
+
 class Batch {
   /** The phases of the call that has ended last. The headers of the response have waited for no other. */
   lastEnded: PhaseTimer | undefined;
   readonly #server: ServerContext;
   readonly #request: Request;
   readonly #data: BatchData;
-  readonly #defaults: { readonly timeoutMs: number; readonly strict: boolean };
+  readonly #defaults: Defaults;
   /** It authorizes and admits each call separately. */
   readonly #session: Session;
   readonly #kv: Kv;
@@ -91,7 +99,7 @@ class Batch {
     server: ServerContext,
     request: Request,
     format: Format,
-    defaults: { readonly timeoutMs: number; readonly strict: boolean },
+    defaults: Defaults,
     following: Promise<unknown> | undefined,
   ) {
     const session = sessionOf(request)!;
@@ -172,6 +180,7 @@ class Batch {
       ? timeoutMs
       : leftMs(this.#request, timeoutMs, spentMs);
     if (this.#defaults.strict) options.strict ??= true;
+    if (this.#defaults.resend !== null) withResends(options, Resends.given(this.#defaults.resend));
     if (owner === "kv") return callOn(this.#kv, operation, args);
     if (owner === "log") return callOn(service.log(log), operation, args);
     if (owner === "consumer") {
