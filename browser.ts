@@ -1,6 +1,6 @@
 /**
  * The Carillon client for web pages. It has the interface of `@carillon/carillon/client`, but downloads the code of
- * `admin`, `place`, `locate`, `lock`, `consume` and `work` on first use.
+ * `admin`, `place`, `locate`, `revert`, `lock`, `consume` and `work` on first use.
  *
  * @module
  */
@@ -21,5 +21,9 @@ export function open(
   options: ClientOptions = {},
 ): Promise<Jobs & CarillonWithAdmin & Extensions & Purging> {
   checkConnectOptions(options);
-  return new Promise((resolve) => resolve(checked(connectWith(lazyParts, urls, options))));
+  return new Promise((resolve) =>
+    resolve(checked(connectWith(lazyParts, urls, options), async (credential) =>
+      // The call that has created the credential has loaded this part.
+      (await import("./edge/client/management.ts")).grantWarnings(credential)))
+  );
 }

@@ -20,6 +20,7 @@ import type { CarillonWithAdmin } from "./edge/admin/api.ts";
 import { type ClientOptions, connect } from "./edge/client.ts";
 import { checkConnectOptions } from "./edge/client/option_warnings.ts";
 import { checked } from "./edge/library/warnings.ts";
+import { grantWarnings } from "./edge/security/credentials/grant_warnings.ts";
 import type { Extensions, Jobs, Purging } from "./services/api.ts";
 
 export type {
@@ -232,5 +233,5 @@ export function open(
   options: ClientOptions = {},
 ): Promise<Jobs & CarillonWithAdmin & Extensions & Purging> {
   checkConnectOptions(options);
-  return new Promise((resolve) => resolve(checked(connect(urls, options))));
+  return new Promise((resolve) => resolve(checked(connect(urls, options), grantWarnings)));
 }

@@ -10,6 +10,7 @@ import { newHttpClient, usesWrappedFetch } from "./requests/http_client.ts";
 import { type Outgoing, withHeaders } from "./requests/send.ts";
 import { detectingTlsPorts } from "./requests/tls_failure.ts";
 import type { Runtime } from "./runtime.ts";
+import { grantWarnings } from "./security/credentials/grant_warnings.ts";
 import { runtime } from "#runtime";
 
 export type { ConnectOptions } from "./client.ts";
@@ -38,7 +39,7 @@ export async function open(
   const [target = {}, options = {}] = given;
   if (typeof target === "string" || Array.isArray(target)) {
     checkConnectOptions(options);
-    return checked(await connectFromHere([target].flat(), options));
+    return checked(await connectFromHere([target].flat(), options), grantWarnings);
   }
   // Loaded lazily, so that client commands start faster.
   const [{ openNode }, { checkNodeOptions, checkedValues }, { openShared }] = await Promise.all([
@@ -56,7 +57,7 @@ function handleOf(
   close: () => Promise<void>,
 ): Jobs & LocalCarillon & Extensions & Purging {
   return {
-    ...checked(node),
+    ...checked(node, grantWarnings),
     get url() {
       return node.url;
     },

@@ -80,6 +80,7 @@ import {
   type Body,
   callOf,
   headersOf,
+  rangeQuery,
   type Recorded,
   send,
   stalenessText,
@@ -87,7 +88,6 @@ import {
   withQuery,
   writeOf,
 } from "./request.ts";
-import { rangeQuery, remoteRevert } from "./revert.ts";
 import type { FullAnswer, Transport } from "./transport.ts";
 import { remoteWatch } from "./watch.ts";
 
@@ -254,7 +254,12 @@ class RemoteKv implements PurgingKv {
   }
 
   revert(...args: Parameters<Kv["revert"]>): ReturnType<Kv["revert"]> {
-    return remoteRevert(this.#transport, ...args);
+    const transport = this.#transport;
+    return this.#parts.management.use(
+      transport,
+      args[2] || {},
+      (part) => part.remoteRevert(transport, ...args),
+    );
   }
 
   async purge(...[range, options = {}]: Parameters<PurgingKv["purge"]>): Promise<Purged> {

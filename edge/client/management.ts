@@ -1,4 +1,4 @@
-/** The calls whose arguments have schemas, which makes them the largest part of the client. */
+/** The calls of operators. Most of their arguments have schemas, which makes them the largest part of the client. */
 import type { Extensions } from "../../services/api.ts";
 import type { Admin } from "../admin/api.ts";
 import { validated } from "../library/validated_admin.ts";
@@ -8,6 +8,9 @@ import { remoteErasing } from "./erasure.ts";
 import { remoteInventory } from "./inventory.ts";
 import { remotePlacement } from "./placement.ts";
 import type { Transport } from "./transport.ts";
+
+export { grantWarnings } from "../security/credentials/grant_warnings.ts";
+export { remoteRevert } from "./revert.ts";
 
 /** `admin` has another `usage`. */
 export type Management = Admin & Omit<Extensions, "usage"> & { readonly prefixUsage: Extensions["usage"] };

@@ -9,7 +9,7 @@ import { parseIdempotencyKey } from "../../services/call/idempotency.ts";
 import { resendsOf, withResends } from "../../services/call/resends.ts";
 import { checkTtl } from "../../services/kv/ttl.ts";
 import { defaultServiceLimits } from "../../services/limits.ts";
-import { parseBound } from "../../services/machines/keys.ts";
+import { type KeyRange, parseBound } from "../../services/machines/keys.ts";
 import { binaryBytes } from "../../services/memory/bytes.ts";
 import { toBase64Url } from "../../services/memory/text.ts";
 import type { Operation } from "../../services/operations/operation.ts";
@@ -138,6 +138,16 @@ const inHeaders: Readonly<Record<string, Place>> = {
 export function withQuery(path: string, values: object, names: object = values): string {
   const query = placed(inQuery, values, names);
   return query.length === 0 ? path : `${path}${path.includes("?") ? "&" : "?"}${new URLSearchParams(query)}`;
+}
+
+/** The parameters that name a key, a range or everything. */
+export function rangeQuery({ from, to }: KeyRange): Record<string, Uint8Array | boolean> {
+  // The end of one key's range may be longer than a key can be.
+  return to === `${from}\0` && from !== "" ? { key: binaryBytes(from) } : {
+    ...from !== "" && { start: binaryBytes(from) },
+    ...to !== null && { end: binaryBytes(to) },
+    everything: from === "" && to === null,
+  };
 }
 
 export function headersOf(values: object, names: object = values): Record<string, string> {

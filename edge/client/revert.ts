@@ -4,13 +4,11 @@ import { carrying, Effects } from "../../services/call/effects.ts";
 import { momentText } from "../../services/call/moment.ts";
 import { RatePacer } from "../../services/call/rate_pacer.ts";
 import { defaultServiceLimits } from "../../services/limits.ts";
-import type { KeyRange } from "../../services/machines/keys.ts";
-import { binaryBytes } from "../../services/memory/bytes.ts";
 import { inSteps, parseReverted } from "../../services/revert/steps.ts";
 import { type Document, documentsOf, keyIn, maybeNumber, numberOf, textOf } from "./items.ts";
 import { laneOf } from "./lanes.ts";
 import { explainMissingRoute } from "./missing_route.ts";
-import { callOf, withQuery } from "./request.ts";
+import { callOf, rangeQuery, withQuery } from "./request.ts";
 import type { Transport } from "./transport.ts";
 
 export async function remoteRevert(
@@ -35,16 +33,6 @@ export async function remoteRevert(
         throw explainMissingRoute(error, "revert these keys", "bad-request");
       });
   });
-}
-
-/** The parameters that name a key, a range or everything. */
-export function rangeQuery({ from, to }: KeyRange): Record<string, Uint8Array | boolean> {
-  // The end of one key's range may be longer than a key can be.
-  return to === `${from}\0` && from !== "" ? { key: binaryBytes(from) } : {
-    ...from !== "" && { start: binaryBytes(from) },
-    ...to !== null && { end: binaryBytes(to) },
-    everything: from === "" && to === null,
-  };
 }
 
 function revertedOf(result: Document): Reverted {

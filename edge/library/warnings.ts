@@ -24,7 +24,7 @@ import {
 import { call, type Known, type Names } from "../../services/operations/options.ts";
 import { type StepSignature, stepSignatures as steps } from "../../services/operations/steps.ts";
 import type { Admin, CarillonWithAdmin } from "../admin/api.ts";
-import { grantWarnings } from "../security/credentials/grant_warnings.ts";
+import type { grantWarnings } from "../security/credentials/grant_warnings.ts";
 import { asksForDryRun, checkOptions, refuseIgnored, warnOfMonths, warnOnce } from "../util/warnings.ts";
 import { copyOfOperand, copyOfOptions } from "./copies.ts";
 import { transactRefusesKey } from "./transact.ts";
@@ -40,8 +40,13 @@ const status: Signature = { label: "status", method: "status", parameters: [], o
 const transact: Signature = { label: "transact", method: "transact", parameters: ["other"], options: call };
 const commit: Signature = { ...carillonOperations.commit, label: "txn.commit", parameters: [] };
 
+type Credential = Parameters<typeof grantWarnings>[0];
+type WarningsOf = (credential: Credential) => readonly string[] | Promise<readonly string[]>;
+
+/** `warningsOf`: `grantWarnings`, which a page downloads only with `admin`. */
 export function checked(
   carillon: CarillonWithAdmin & api.Extensions,
+  warningsOf: WarningsOf = () => [],
 ): api.Jobs & CarillonWithAdmin & api.Extensions & api.Purging {
   const checker = new Checker(carillon, null);
   return {
@@ -60,7 +65,7 @@ export function checked(
     locate: (...args) => carillon.locate(...args),
     erasure: (...args) => carillon.erasure(...args),
     erase: (...args) => carillon.erase(...args),
-    admin: checkedAdmin(carillon.admin),
+    admin: checkedAdmin(carillon.admin, warningsOf),
     fetch: carillon.fetch,
     close: () => carillon.close(),
     [Symbol.asyncDispose]: () => carillon[Symbol.asyncDispose](),
@@ -68,9 +73,9 @@ export function checked(
 }
 
 /** Warns after the call, which has validated the grants. */
-function checkedAdmin(admin: Admin): Admin {
-  const warn = <T extends Parameters<typeof grantWarnings>[0]>(credential: T): T => {
-    grantWarnings(credential).forEach(warnOnce);
+function checkedAdmin(admin: Admin, warningsOf: WarningsOf): Admin {
+  const warn = async <T extends Credential>(credential: T): Promise<T> => {
+    (await warningsOf(credential)).forEach(warnOnce);
     return credential;
   };
   return {
