@@ -6,6 +6,7 @@ import { asCarillonError } from "./formats/problems.ts";
 import { hostOf, isAddress, nameOf } from "./protocols/http/guard.ts";
 import { mountable } from "./protocols/http/mountable.ts";
 import { problemReply } from "./protocols/http/reply.ts";
+import { withUrl } from "./requests/whole_body.ts";
 import { answerWith } from "./runtime/fetch_adapter.ts";
 import { afterHost, malformed, smugglesPath, withSentPath } from "./runtime/sent_path.ts";
 import { checkOptions, warnOnce } from "./util/warnings.ts";
@@ -162,7 +163,7 @@ function withoutPrefix(request: Request, prefix: string): Request {
     );
   }
   const inner = rest.startsWith("/") ? rest : `/${rest}`;
-  return withSentPath(new Request(url.slice(0, from) + inner, request), inner);
+  return withSentPath(withUrl(request, url.slice(0, from) + inner), inner);
 }
 
 /** "/carillon" for "carillon/" and the like; "" for "/". */

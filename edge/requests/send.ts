@@ -1,6 +1,6 @@
 /** One HTTP request and its response, sent with the platform's `fetch` or, on Node, with undici. */
 import type { ClientRequest, ClientResponse } from "../runtime.ts";
-import { sentOnce } from "./send_once.ts";
+import { lengthHeader, sentOnce } from "./send_once.ts";
 import { inBrowser, pastNextCache } from "./platform.ts";
 
 export type Outgoing = ClientRequest;
@@ -41,10 +41,11 @@ export function isLongLived(url: string, { headers }: Outgoing): boolean {
 
 /** `init`: further options for `fetch`, which may depend on the URL. */
 export function passByFetch(init: (url: string) => RequestInit = () => ({})): Pass {
-  return async (url, { method, headers, body, signal }) => {
+  return async (url, { method, headers: given, body, signal }) => {
     const bytes = typeof body === "string" ? utf8.encode(body) : body ?? null;
     const read = method === "GET" || method === "HEAD";
     const sent = read ? {} : inBrowser ? { body: bytes as Uint8Array<ArrayBuffer> } : sentOnce(bytes);
+    const headers = read || inBrowser ? given : { ...given, [lengthHeader]: String(bytes?.byteLength ?? 0) };
     // React does not memoize a request that has a signal.
     // `redirect: "error"` would replace the check below, but workerd rejects it.
     const response = await fetch(url, {

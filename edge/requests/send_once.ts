@@ -4,6 +4,9 @@
  * record, and a resent compare-and-set fails. A stream body cannot be resent, and a new connection is never stale.
  */
 
+/** States the length of a stream body, for which `fetch` sends no `Content-Length`. See whole_body.ts. */
+export const lengthHeader = "carillon-length";
+
 /** The options with which `fetch` sends a write with this body, besides method and headers. */
 export function sentOnce(body: Uint8Array | null): RequestInit {
   const empty = body === null || body.byteLength === 0;

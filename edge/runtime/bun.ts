@@ -39,4 +39,3 @@ export function trusting(ca: string): TrustingOptions {
 
 export { bodyOf } from "./bodies_bun.ts";
 export { clientAddress, connectionOf, wholeBodies } from "./serve_bun.ts";
-export { awaitReset } from "./late_resets.ts";

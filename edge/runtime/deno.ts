@@ -14,7 +14,6 @@ import { serveHttp } from "./serve_deno.ts";
 import { collectInV8 } from "./v8_gc.ts";
 
 export { clientAddress, connectionOf } from "./client_address.ts";
-export { awaitReset } from "./late_resets.ts";
 export { directly } from "./deno_direct.ts";
 
 export const runtime: Runtime = {

@@ -37,4 +37,3 @@ export const bodyOf = (bytes: Uint8Array<ArrayBuffer>): BodyInit => bytes;
 export const wholeBodies: WholeBodies | null = null;
 
 export { clientAddress, connectionOf } from "./client_address.ts";
-export { awaitReset } from "./late_resets.ts";

@@ -36,7 +36,7 @@ function listen({ host, port, tls }: Address, fetch: Fetch): Replaceable {
     open++;
     info.completed.then(left, left);
     attachConnection(request, info);
-    // Deno creates the signal on first use, and it misses an earlier reset. Nothing else shows that such a body is incomplete.
+    // Deno creates the signal on first use, and it misses an earlier reset. The body shows whether it is still arriving.
     if (request.method !== "GET" && !request.headers.has("content-length") && request.body) {
       void request.signal;
     }

@@ -1,11 +1,12 @@
 /** Reads request bodies up to a limit, and their content types. */
-import { awaitReset, connectionOf } from "#runtime";
+import { connectionOf } from "#runtime";
 import { CarillonError } from "../../../core/errors.ts";
 import { checkedType } from "../../formats/content_type.ts";
 import { mediaType } from "../../formats/media_type.ts";
 import { type JsonObject, objectOf } from "../../formats/json_object.ts";
 import { quote } from "../../formats/problems.ts";
 import { batchParsers, type NewRecord } from "../../formats/records.ts";
+import { brokenBody, checkWhole } from "../../requests/whole_body.ts";
 import { joined } from "../../util/text.ts";
 import type { HttpLimits } from "./limits.ts";
 import { admittedOf, sessionOf } from "./sessions.ts";
@@ -37,26 +38,27 @@ export async function readBody(request: Request, limit: number): Promise<Uint8Ar
       : new Uint8Array(await arriving(request, request.arrayBuffer()));
     // Node and Deno end the body of a reset HTTP/2 stream as if it were complete. A program's own `Request` may just have a stale length.
     if (bytes.byteLength < length && (connectionOf(request) !== null || request.signal.aborted)) {
-      throw broken(undefined);
+      throw brokenBody(undefined);
     }
+    checkWhole(request, bytes);
     if (bytes.byteLength > limit) throw tooLarge(String(bytes.byteLength), limit);
     return bytes;
   }
   if (request.body === null) return empty;
-  // On Deno only the signal shows a reset, and only if it was asked for earlier.
   const { signal } = request;
   const admitted = admittedOf(request);
   const bytes = await arriving(request, gather(request, limit, (bytes) => admitted?.hold(bytes)));
   // Bun before 1.5 mistakes trailer fields for a malformed next request, and responds with 400. The client takes that
   // for the response to its request, so the request must not be executed.
   const clock = sessionOf(request)?.clock;
-  if (clock !== undefined) await awaitReset(request, () => new Promise((resolve) => clock.soon(resolve)));
+  if (clock !== undefined) await new Promise<void>((resolve) => clock.soon(resolve));
   if (signal.aborted) {
     throw new CarillonError(
       "cancelled",
       "Cannot execute this request: its client has closed the connection",
     );
   }
+  checkWhole(request, bytes);
   return bytes;
 }
 
@@ -70,14 +72,8 @@ export function announcedBytes(request: Request, limit: number): number {
 
 /** Waits for the body, but for an admitted request only until it stalls or its deadline passes. */
 function arriving<T>(request: Request, read: Promise<T>): Promise<T> {
-  return admittedOf(request)?.body(read, broken) ?? read.catch((cause) => Promise.reject(broken(cause)));
-}
-
-function broken(cause: unknown): CarillonError {
-  if (cause instanceof CarillonError) return cause;
-  return new CarillonError("cancelled", "Cannot read the body: the connection broke before its end", {
-    cause,
-  });
+  return admittedOf(request)?.body(read, brokenBody) ??
+    read.catch((cause) => Promise.reject(brokenBody(cause)));
 }
 
 async function gather(
