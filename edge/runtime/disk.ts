@@ -7,6 +7,7 @@ import { type FileHandle, open as openNow, readdir, rename, rm, stat, statfs } f
 import { join, resolve } from "node:path";
 import { platform } from "node:process";
 import type { Disk, DiskFile, DiskSpace, Pace } from "../runtime.ts";
+import { blockBytesOf } from "./block_size.ts";
 import { errorFrom } from "../../core/reasons.ts";
 import { withReservedFiles } from "./files.ts";
 import { lockDirectory } from "./lock.ts";
@@ -56,6 +57,7 @@ export async function openDisk(directory: string, { flags }: { readonly flags: b
   const open = (file: string): Promise<DiskFile> => openFor(path(file), flags);
   let { fileMode } = ownerOnly;
   let volume: string | undefined;
+  let blockBytes: Promise<number | null> | undefined;
   return {
     root,
     list: () => withReservedFiles(() => readdir(root)),
@@ -70,14 +72,14 @@ export async function openDisk(directory: string, { flags }: { readonly flags: b
     size: async (file: string) => (await stat(path(file))).size,
     async space(): Promise<DiskSpace | null> {
       const found = await statfs(root).catch(() => null);
-      return found?.blocks
-        ? {
-          freeBytes: found.bavail * found.bsize,
-          totalBytes: found.blocks * found.bsize,
-          volume: volume ??= await volumeOf(root),
-          isVolatile: isVolatile(found.type),
-        }
-        : null;
+      if (!found?.blocks) return null;
+      const bytes = await (blockBytes ??= blockBytesOf(root, found));
+      return bytes === null ? null : {
+        freeBytes: found.bavail * bytes,
+        totalBytes: found.blocks * bytes,
+        volume: volume ??= await volumeOf(root),
+        isVolatile: isVolatile(found.type),
+      };
     },
     async preallocate(file: string, bytes: number, pace?: Pace): Promise<void> {
       const handle = await openHandle(path(file), "w", fileMode);
