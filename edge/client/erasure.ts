@@ -9,13 +9,16 @@ import type { Transport } from "./transport.ts";
 
 const pollMs = 15_000;
 const retryMs = 1_000;
+/** The longest `node-timeout` that a node accepts. */
+const nodeTimeoutMsMax = 60_000;
 
 export function remoteErasing(transport: Transport): Erasing {
   const { clock, platform } = transport;
   return {
     async erasure(id, options = {}) {
       checkErasure(id, options);
-      const { signal, timeoutMs } = options;
+      const { signal } = options;
+      const timeoutMs = options.timeoutMs && Math.min(options.timeoutMs, nodeTimeoutMsMax);
       const until = clock.mono() + (options.waitMs ?? 0);
       for (let hasResponse = false;;) {
         // The first request does not wait, so a wrong address fails immediately.

@@ -11,7 +11,7 @@ export interface Erasing {
 
 export interface ErasureOptions {
   readonly signal?: AbortSignal | undefined;
-  /** How long a node has to respond before it counts as unreachable. Default 3 000. */
+  /** How long a node has to respond before it counts as unreachable. Default 3 000. Over HTTP, more than 60 000 counts as that. */
   readonly timeoutMs?: number | undefined;
   /** Waits up to this long for the erasure to complete, and then returns its status either way. It may be `Infinity`. Default 0. */
   readonly waitMs?: number | undefined;
