@@ -27,6 +27,8 @@ export class Dispatched implements Dispatcher.DispatchHandler {
   readonly #unread: Uint8Array[] = [];
   /** Infinity if the reader wants the whole body. */
   #roomBytes = unreadBytesMax;
+  #raw: RawHeaders = [];
+  #receivedBytes = 0;
   #isComplete = false;
   #failure: { readonly error: Error } | null = null;
 
@@ -47,6 +49,7 @@ export class Dispatched implements Dispatcher.DispatchHandler {
   onHeaders(status: number, raw: RawHeaders, resume: () => void): boolean {
     if (status < 200) return true;
     this.#resume = resume;
+    this.#raw = raw;
     this.#resolve({
       status,
       header: (name) => headerIn(raw, name),
@@ -62,7 +65,10 @@ export class Dispatched implements Dispatcher.DispatchHandler {
   onData(chunk: Uint8Array): boolean {
     if (chunk.byteLength > 0) this.#unread.push(chunk);
     this.#wake?.();
-    return (this.#roomBytes -= chunk.byteLength) > 0;
+    this.#receivedBytes += chunk.byteLength;
+    if ((this.#roomBytes -= chunk.byteLength) > 0) return true;
+    // Paused on the last byte, undici would not complete the response, and would fail it when the server closes the connection.
+    return this.#receivedBytes === Number(headerIn(this.#raw, "content-length"));
   }
 
   onComplete(): void {

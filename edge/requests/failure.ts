@@ -147,8 +147,17 @@ export function reasonOf(error: unknown): string {
   const code = (reason as Error & { code?: unknown }).code;
   if (code === "NOT_SENT") return reason.message;
   if (neverSent(error)) return "no server is listening";
-  return typeof code === "string" && code !== "" ? code : reason.message.split("\n")[0]!;
+  const firstLine = reason.message.split("\n")[0]!;
+  if (typeof code !== "string" || code === "") return firstLine;
+  // The system's codes are widely known. Those of undici, its parser and node:http2 are not, and their messages are short.
+  return brokenConnections.get(code) ?? (/^(UND_ERR|HPE|ERR_HTTP2)_/.test(code) && firstLine || code);
 }
+
+const brokenConnections: ReadonlyMap<string, string> = new Map([
+  ["UND_ERR_SOCKET", "the connection was closed"],
+  ["EPIPE", "the connection was closed"],
+  ["ECONNRESET", "the connection was reset"],
+]);
 
 function adviceFor(outcome: Outcome): string {
   return outcome === "unknown" ? `; ${unknownAdvice}` : "";

@@ -2,7 +2,7 @@
 import { once } from "node:events";
 import { type AddressInfo, createServer, type Socket } from "node:net";
 import { open } from "../../edge/open.ts";
-import { neverSent } from "../../edge/requests/failure.ts";
+import { neverSent, reasonOf } from "../../edge/requests/failure.ts";
 import { newHttpClient } from "../../edge/requests/http_client.ts";
 import type { HttpClient, Outgoing } from "../../edge/requests/send.ts";
 import type { Runtime } from "../../edge/runtime.ts";
@@ -30,7 +30,9 @@ export function httpResponses(runtime: Runtime): void {
       socket.write(`${head(4)}12`);
       const answer = await asked;
       socket.end();
-      equal(neverSent(await rejects(answer.bytes())), false);
+      const error = await rejects(answer.bytes());
+      equal(neverSent(error), false);
+      ok(/^\w+ [a-z]+ /.test(reasonOf(error)), `the reason is in words: ${reasonOf(error)}`);
     }));
 
   test("http responses: a call ends with its signal, its timeout or its client", () =>
@@ -111,19 +113,23 @@ export function httpResponses(runtime: Runtime): void {
     withServer(async ({ send }, url, next) => {
       // Its last byte pauses the connection.
       const size = 64 << 10;
-      const readAfterClose = async (framing: string): Promise<number> => {
+      const readAfterClose = async (headers: string, body: string = "x".repeat(size)): Promise<number> => {
         const asked = send(`${url}/a`, get());
         const { socket } = await next();
-        socket.end(`HTTP/1.1 200 OK\r\nconnection: close\r\n${framing}\r\n${"x".repeat(size)}`);
+        socket.end(`HTTP/1.1 200 OK\r\n${headers}\r\n${body}`);
         const answer = await asked;
-        await until("the connection has closed", () => socket.destroyed);
+        await elapse(100, "the client sees that the server has closed the connection");
         let received = 0;
         for await (const { byteLength } of answer.chunks()) received += byteLength;
         return received;
       };
-      equal(await readAfterClose(`content-length: ${size}\r\n`), size);
-      equal(await readAfterClose(""), size);
-      equal(neverSent(await rejects(readAfterClose(`content-length: ${size + 1}\r\n`))), false);
+      const chunked = `${size.toString(16)}\r\n${"x".repeat(size)}\r\n0\r\n\r\n`;
+      equal(await readAfterClose("connection: close\r\n"), size);
+      for (const close of ["connection: close\r\n", ""]) {
+        equal(await readAfterClose(`${close}content-length: ${size}\r\n`), size);
+        equal(await readAfterClose(`${close}transfer-encoding: chunked\r\n`, chunked), size);
+        equal(neverSent(await rejects(readAfterClose(`${close}content-length: ${size + 1}\r\n`))), false);
+      }
     }));
 
   test("http responses: a reader that leaves closes the connection", () =>
