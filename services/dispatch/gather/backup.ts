@@ -6,6 +6,7 @@
  */
 import { CarillonError } from "../../../core/errors.ts";
 import { type GroupId, wallBeginsAtMs } from "../../../core/ids.ts";
+import { mark } from "../../../core/mark.ts";
 import { latest, type Position } from "../../../core/position.ts";
 import { groupById, type GroupSpec, groupsReaching, metaId, type Topology } from "../../../core/topology.ts";
 import type { Context } from "../../call/context.ts";
@@ -111,9 +112,18 @@ async function attempt(
   const views: SourceView[] = [];
   let invalidReason: string | null = null;
   await Promise.all(sources.map(async (source, index) => {
+    let standby = standbys.get(source.group)?.then((one) => one && viewAt(one, position));
     try {
-      const standby = standbys.get(source.group)?.then((one) => one && viewAt(one, position));
-      const item = await source.ask({ kind: "take", position, isPaged: true });
+      const item = await source.ask({ kind: "take", position, isPaged: true }).catch(
+        async (error: unknown) => {
+          // The replica may be the only one that is cut off. A standby without a view is not awaited, since it may be dead.
+          const ready = await Promise.race([standby, null]);
+          if (!ready) throw error;
+          MARK: mark?.("backup: the standby replaces a replica that has no view");
+          [source, standby] = [ready.source, undefined];
+          return ready;
+        },
+      );
       if (item.kind === "taken") {
         const view = new SourceView(source, item.summary, standby);
         if (item.summary.hasMore) await view.receiveRest();
@@ -123,8 +133,11 @@ async function attempt(
     } catch (error) {
       if (invalidReason !== null) return;
       const absence = absenceOf(context, source.group, error);
-      // Another replica can serve the next attempt.
-      if ((error as CarillonError).code !== "unreachable") absences.push(absence);
+      // Another replica can serve the next attempt, which asks all of them for a quorum. A given time will have passed by then.
+      const { code } = error as CarillonError;
+      const mayBeCutOff = code === "no-quorum" && standbys.has(source.group) && fixed === undefined &&
+        options.scheduled === undefined;
+      if (code !== "unreachable" && !mayBeCutOff) absences.push(absence);
       else invalidReason = `a replica of group ${source.group.name} failed during the backup`;
     }
     // The others need not wait for the position.
@@ -203,14 +216,11 @@ function needsStandby({ orderer: { topology, self }, peers }: Context, group: Gr
     !groupsNeeded(topology, group).every((id) => peers.serves(id));
 }
 
-interface Standby {
-  readonly source: Connection;
-  readonly summary: ViewSummary;
-}
+type Standby = Extract<SourceItem, { kind: "taken" }> & { readonly source: Connection };
 
 async function viewAt(source: Connection, position: Position): Promise<Standby | null> {
   const item = await source.ask({ kind: "take", position, isPaged: true }).catch(() => null);
-  return item?.kind === "taken" ? { source, summary: item.summary } : null;
+  return item?.kind === "taken" ? { ...item, source } : null;
 }
 
 /** Views at one position differ only if one lacks the group's logs, or commands that were undecided at the time. */
