@@ -6,6 +6,7 @@
 import type { Note } from "../../../core/message.ts";
 import type { Millis, NodeId } from "../../../core/ids.ts";
 import { comparePositions, formatPosition, type Position } from "../../../core/position.ts";
+import { majority } from "../../../core/quorum.ts";
 import { metaId, type Topology } from "../../../core/topology.ts";
 import type { NodeView } from "../../../core/view.ts";
 import type { Crc32 } from "../../../services/integrity/crc.ts";
@@ -53,8 +54,10 @@ const waitMsMax: Millis = 30_000;
 const attemptsMax = 6;
 /** Additional lead of each further attempt, with the `ts` merge. */
 const leadMicros = 200_000;
-/** Maximum time that a possibly diverged replica is withheld, unless the check confirms the divergence. */
-const suspectMs: Millis = 10_000;
+/** How often the check of a withheld replica is pursued. */
+const suspectPollMs: Millis = 250;
+/** In place of a basis: the sender's checks are disabled. */
+const disabledBasis = "off";
 const rememberedRounds = 64;
 
 export class Checker {
@@ -104,7 +107,10 @@ export class Checker {
     this.#schedule(this.#retryMs = soonMs);
   }
 
-  /** Withholds the replica and checks it now, because its state may depend on decisions that the cluster has lost. */
+  /**
+   * Withholds the replica until a check has ended, however long that takes, because its state may depend on decisions that
+   * the cluster has lost.
+   */
   suspect(): void {
     const { clock, everyMs } = this.#options;
     const { replica, members } = this.#checked;
@@ -112,7 +118,11 @@ export class Checker {
     const release = replica.withhold(
       `replica ${replica.name} is being compared with the others, because this node rolled back decisions of another group`,
     );
-    const cancel = clock.wakeAt(clock.now().mono + suspectMs, () => this.#endSuspicion?.());
+    let cancel = (): void => {};
+    const poll = (): void => {
+      cancel = clock.wakeAt(clock.now().mono + suspectPollMs, poll);
+      this.#pursue();
+    };
     this.#endSuspicion = () => {
       this.#endSuspicion = null;
       cancel();
@@ -120,8 +130,7 @@ export class Checker {
     };
     this.#abandonRounds();
     this.#confirmed = null;
-    this.#retryMs = soonMs / 4;
-    this.#begin();
+    poll();
   }
 
   onMessage(from: NodeId, message: CheckMessage): void {
@@ -139,7 +148,26 @@ export class Checker {
     }
     const isComparable = message.kind === "hash" && message.basis === this.#basis();
     round.hashes.set(from, isComparable ? message.hash : null);
+    if (message.kind === "hash" && (isComparable || !message.basis.startsWith(`${stateHashVersion} `))) {
+      round.settled.add(from);
+    }
     this.#judge(round, false);
+  }
+
+  /** Members change and fail during a round, and a node that has no replica does not respond. */
+  #pursue(): void {
+    const { self, node } = this.#options;
+    const { replica, members } = this.#checked;
+    if (members.length === 1) return this.#endSuspicion?.();
+    const round = this.#rounds.get(self);
+    if (round !== undefined) {
+      this.#send({ ...round.id, kind: "ask" });
+      return this.#judge(round, false);
+    }
+    const reachable = this.#peers().filter((peer) => node.isReachable(peer));
+    if (!this.#isAble() || reachable.length + 1 < majority(members.length)) return;
+    this.#attempt = 0;
+    this.#ask(replica.applied);
   }
 
   /** Staggers the nodes by their index, so that the first node's round makes those of the others unnecessary. */
@@ -204,7 +232,12 @@ export class Checker {
     if (before !== undefined) this.#drop(before);
     const isPast = comparePositions(replica.applied, id.position) > 0;
     if (isPast || !this.#isAble()) {
-      this.#send({ ...id, kind: "skip", applied: isPast && this.#isAble() ? replica.applied : null });
+      const applied = isPast && this.#isAble() ? replica.applied : null;
+      this.#send(
+        everyMs === 0
+          ? { ...id, kind: "hash", basis: disabledBasis, hash: {} }
+          : { ...id, kind: "skip", applied },
+      );
       if (before !== undefined || id.by === self) this.#retry();
       return;
     }
@@ -218,7 +251,10 @@ export class Checker {
       onHash: (hash) => {
         const basis = this.#basis();
         // A lagging replica may have reached the position through a recovery. Its lost peers must not outvote it.
-        if (basis !== joinedBasis) round.hashes.forEach((_, peer) => round.hashes.set(peer, null));
+        if (basis !== joinedBasis) {
+          round.hashes.forEach((_, peer) => round.hashes.set(peer, null));
+          round.settled.clear();
+        }
         this.#send({ ...id, kind: "hash", basis, hash });
         round.hashes.set(self, hash);
         this.#judge(round, false);
@@ -251,6 +287,9 @@ export class Checker {
     }
     const comparison = compareHashes(self, hashes, members.length);
     const isOutvoted = comparison.minority.includes(self);
+    // If all have responded and there is no majority, no later check can decide, and a difference is only reported.
+    const isSettled = members.every((member) => member === self || round.settled.has(member));
+    if (!isOutvoted && (comparison.majority !== null || isSettled)) this.#endSuspicion?.();
     if (!isOutvoted && !isLate && peers.some((peer) => !round.hashes.has(peer) && node.isReachable(peer))) {
       return;
     }
@@ -263,9 +302,9 @@ export class Checker {
     if (isOutvoted) {
       this.#abandonRounds();
       quarantine.enter(replica, { position: round.id.position, sources: comparison.majority });
+      this.#endSuspicion?.();
     }
     this.#confirmed = isOutvoted ? null : round.mark;
-    this.#endSuspicion?.();
     // This node may miss the round in which a repaired peer clears the difference.
     if (this.health.differs) return this.#retry();
     this.#retryMs = soonMs;

@@ -29,6 +29,8 @@ export class Round {
   readonly id: RoundId;
   /** By node, this one included. Null: the node has no hash that can be compared. */
   readonly hashes = new Map<NodeId, StateHash | null>();
+  /** The peers that another round would not help: they have sent a hash, or can compute none of this version. */
+  readonly settled = new Set<NodeId>();
   /** The state that was hashed; null until the replica has reached the position. */
   mark: Mark | null = null;
   readonly #options: RoundOptions;
