@@ -7,6 +7,7 @@ import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { logsOf } from "../../../edge/state_machine/records.ts";
 import { snapshotRecord } from "../../../edge/state_machine/snapshots.ts";
 import { beginSync, durably } from "../../../services/call/synced.ts";
+import { Dispatcher } from "../../../services/dispatch/dispatcher.ts";
 import { purgesMax } from "../../../services/machines/kv/erased.ts";
 import { stateMachine } from "../../../state-machine.ts";
 import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
@@ -304,9 +305,12 @@ slow.test("a restore's write is not acknowledged unsynced by an acceptor that ha
   await using cluster = await start();
   const { admin, kv } = cluster.node(other);
   const { awaitingSync } = Persistence.prototype;
+  let onVote = (): void => {};
   using _ = spyOn(Persistence.prototype, "awaitingSync").mockImplementation(
     function (this: Persistence, record) {
-      return "group" in record && record.group === target ? null : awaitingSync.call(this, record);
+      if (!("group" in record) || record.group !== target) return awaitingSync.call(this, record);
+      if (record.kind === "accept") onVote();
+      return null;
     },
   );
   await admin.beginRestore("monday", { groups: ["g2"] });
@@ -315,7 +319,10 @@ slow.test("a restore's write is not acknowledged unsynced by an acceptor that ha
     until("it is restored", () => forRestore.kv.put(key, "restored").catch(() => null));
   await restore("m1");
   await cluster.sleep(600);
-  stall(cluster, target);
+  onVote = () => {
+    onVote = () => {};
+    stall(cluster, target);
+  };
   await Promise.all([restore("m2"), losePower(cluster, target)]);
   await admin.finishRestore({ groups: ["g2"] });
   expect((await kv.scan({ prefix: "m" })).entries.map(({ key }) => key)).toEqual(["m1", "m2"]);
@@ -531,5 +538,25 @@ slow.test(
     await expect(append()).rejects.toThrow('"sum/results" ends at offset 0');
     await logs.results.append("");
     expect(await append()).toMatchObject({ ok: true });
+  }),
+);
+
+slow.test(
+  "a restore's write is repeated if its coordinator restarts before the sync",
+  reaching(["restore: the coordinator has changed before a call was synced"], async () => {
+    await using cluster = await start();
+    await cluster.node(other).admin.beginRestore("monday", { groups: ["g2"] });
+    const { invoke } = Dispatcher.prototype;
+    const losing = spyOn(Dispatcher.prototype, "invoke").mockImplementation(
+      function (this: Dispatcher, operation, args) {
+        losing.mockRestore();
+        return Promise.resolve(invoke.call(this, operation, args)).finally(async () => {
+          await losePower(cluster, target);
+          await cluster.sleep(2_000);
+        }) as never;
+      },
+    );
+    const outcome = await cluster.at(other).forRestore.kv.put("m", "restored").catch((error) => error);
+    expect(outcome).toMatchObject({ retryable: true, outcome: "unknown" });
   }),
 );
