@@ -1,5 +1,6 @@
 /** A group is recovered from a copy that lacks a transaction. The intact groups must agree on it, however slow they are. */
 import { expect } from "bun:test";
+import { CarillonError } from "../../../core/errors.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster } from "../../harness/cluster.ts";
@@ -148,4 +149,19 @@ slow.test("a recovery does not wait for a log replica whose spanning group is lo
   cluster.kill("u");
   await cluster.sleep(3_000);
   expect((await cluster.node("a").admin.forceRecovery(["u"])).groups).toContain("u");
+});
+
+slow.test("a node that refuses its report is passed over only while it may run an earlier release", async () => {
+  await using cluster = await start();
+  await lose(cluster);
+  const { peers, upgraded } = cluster.at("copy").context;
+  const call = peers.call.bind(peers);
+  peers.call = (operation, groups, args, calling) =>
+    operation.name === "recovery.settle" && calling.node === 1
+      ? Promise.reject(new CarillonError("joining", "Cannot run the operation", { retryable: true }))
+      : call(operation, groups, args, calling);
+  const force = () => cluster.node("copy").admin.forceRecovery(["u"]);
+  expect((await failure(force())).message).toContain("a has not reported its decisions");
+  upgraded.reached = (level) => level < 6;
+  expect((await force()).groups).toEqual(["u"]);
 });
