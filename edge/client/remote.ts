@@ -146,6 +146,7 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Extens
   readonly erasure: Extensions["erasure"];
   readonly erase: Extensions["erase"];
   readonly #transport: Transport;
+  readonly #parts: Parts;
   readonly #onClose: (() => Promise<void>) | undefined;
   #closing: Promise<void> | null = null;
 
@@ -189,6 +190,7 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Extens
     };
     super(calls, path.platform, "client");
     this.#transport = transport;
+    this.#parts = parts;
     const { place, locate, erasure, erase, prefixUsage, largest, queues, ...admin } = managementMethods(
       transport,
       parts,
@@ -239,7 +241,14 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Extens
   }
 
   /** Sends a request to a node, whatever host its URL names. */
-  readonly fetch = (request: Request): Promise<Response> => this.#transport.forward(request);
+  readonly fetch = (request: Request): Promise<Response> =>
+    "Deno" in globalThis
+      ? this.#parts.uploads.use(
+        this.#transport,
+        {},
+        ({ checkWhole }) => this.#transport.forward(request, checkWhole),
+      )
+      : this.#transport.forward(request);
 
   close(): Promise<void> {
     return this.#closing ??= this.#close();

@@ -316,7 +316,7 @@ export class Transport {
   }
 
   /** Forwards a caller's request. A read is repeated after a broken connection, a write only if it was not sent. */
-  async forward(request: Request): Promise<Response> {
+  async forward(request: Request, check?: (request: Request, body: Uint8Array) => void): Promise<Response> {
     if (this.closed) throw closed("none");
     const path = pathOf(request.url);
     if (isAmbiguous(path)) throw ambiguous(path);
@@ -330,6 +330,7 @@ export class Transport {
       await untilAborted(this.clock, request.signal, request.arrayBuffer()).catch((error) => {
         throw request.signal.aborted ? cancelled("none", error) : error;
       });
+    if (body) check?.(request, new Uint8Array(body));
     const outgoing = {
       method,
       headers: Object.fromEntries(forNode(request, token)),

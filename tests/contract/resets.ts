@@ -104,6 +104,11 @@ export function resets(runtime: Runtime): void {
     "its port": (_, url) => Promise.resolve({ port: Number(new URL(url).port), close() {} }),
     "a mounted handler": (node) => serve(node, "/carillon"),
     "a framework that copies requests": (node) => serve(node, "", true),
+    "a gateway": async (_, url) => {
+      const client = await open(url);
+      const entrance = await serve(client, "");
+      return { ...entrance, close: () => Promise.all([entrance.close(), client.close()]) };
+    },
   };
 
   for (const [name, enter] of Object.entries(entrances)) {
