@@ -29,6 +29,8 @@ export interface Budget {
   readonly valueBytes: number;
   /** For idempotency records. More of them reduce `keyBytes`. */
   readonly recordBytes: number;
+  /** The same below command level 5, where records are in memory whole. */
+  readonly wholeRecordBytes: number;
   /** For the commands that wait for other groups, and for the caches of counters. */
   readonly parkedBytes: number;
   readonly counterBytes: number;
@@ -75,13 +77,17 @@ export function budgetOf(
   const each = Math.max(groups, 1);
   // Two of the largest commands.
   const pendingBytes = share(32 * each, core.pendingBytes, 4);
+  // A restore builds the new index beside the old one.
+  const keyBytes = Math.floor(Math.max(bytes / 8, (bytes - workingBytes) / 2));
   return {
     bytes,
     source,
-    // A restore builds the new index beside the old one.
-    keyBytes: Math.floor(Math.max(bytes / 8, (bytes - workingBytes) / 2)),
+    keyBytes,
     valueBytes: Math.floor(bytes / 2),
     recordBytes: Math.floor(bytes / 8),
+    wholeRecordBytes: Math.floor(
+      Math.max(bytes / 8, Math.min(bytes / 2, bytes - workingBytes / 2) - keyBytes),
+    ),
     parkedBytes: Math.floor(bytes / 16),
     counterBytes: Math.floor(bytes / 32),
     historyBytes: Math.floor(bytes / 8),

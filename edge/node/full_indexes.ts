@@ -18,7 +18,7 @@ import { peerRoom, type Readers } from "../access/readers.ts";
 import { nameOf } from "../health/status.ts";
 import type { Clock } from "../runtime.ts";
 import { ParkedRoom } from "./parked_room.ts";
-import { assess, type StateLimits, withRecordsInMemory } from "./shortfalls.ts";
+import { assess, type StateLimits } from "./shortfalls.ts";
 
 /** Reports are repeated at this interval, and expire after the next. */
 const repeatMs: Millis = 250;
@@ -117,7 +117,7 @@ export class FullIndexes implements KeySpace {
   /** The limits at the cluster's command level. */
   get limits(): StateLimits {
     const { limits, commandLevel } = this.#options;
-    return commandLevel() < 5 ? withRecordsInMemory(limits) : limits;
+    return commandLevel() < 5 ? { ...limits, recordBytes: limits.wholeRecordBytes } : limits;
   }
 
   #poll(): void {

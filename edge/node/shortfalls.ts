@@ -4,7 +4,10 @@ import type { StateBytes } from "../../services/api/status.ts";
 import { largestKind, sharedBytes } from "../../services/call/key_space.ts";
 import type { Budget } from "./budget.ts";
 
-export type StateLimits = Pick<Budget, "keyBytes" | "parkedBytes" | "recordBytes" | "valueBytes">;
+export type StateLimits = Pick<
+  Budget,
+  "keyBytes" | "parkedBytes" | "recordBytes" | "wholeRecordBytes" | "valueBytes"
+>;
 
 /** This part of the share comes on top of it, so that existing logs and queues keep working on a full node. */
 const reserve = 1 / 8;
@@ -20,12 +23,6 @@ export interface Assessment {
 /** The idempotency records of many groups take from the share. They cannot be deleted, so they leave half of it. */
 export function shareOf({ idempotency }: StateBytes, { keyBytes, recordBytes }: StateLimits): number {
   return keyBytes - Math.min(Math.max(0, idempotency - recordBytes), Math.floor(keyBytes / 2));
-}
-
-/** Below command level 5, records are in memory whole. They then get what the share leaves of half the budget. */
-export function withRecordsInMemory(limits: StateLimits): StateLimits {
-  const { keyBytes, recordBytes, valueBytes } = limits;
-  return { ...limits, recordBytes: Math.max(recordBytes, valueBytes - keyBytes) };
 }
 
 /** `before`: the result of the last call. */

@@ -141,7 +141,7 @@ test("large reads are spread over ticks, in order", async () => {
   expect(ticks).toEqual([]);
 });
 
-const limits = { keyBytes: 100, parkedBytes: 10, recordBytes: 20, valueBytes: 400 };
+const limits = { keyBytes: 100, parkedBytes: 10, recordBytes: 20, wholeRecordBytes: 300, valueBytes: 400 };
 const empty: StateBytes = {
   keys: 0,
   deadlines: 0,
@@ -195,6 +195,13 @@ test.each<[Partial<StateBytes> & { idempotency: number }, string]>([
   indexes.close();
   expect(indexes.own.map(({ growth, kind }) => `${growth}: ${kind}`).join(", ")).toBe(refused);
   for (const notice of notices) expect(notice).toContain(". Give that node more memory (node.memoryMb), or ");
+});
+
+test("during a hold, idempotency records leave room for the runtime and the keys", () => {
+  const mebibytes = [128, 192, 256, 4_096].map((memoryMb) =>
+    budgetOf(memoryMb, 1, runtime.resources).wholeRecordBytes / mebibyte
+  );
+  expect(mebibytes).toEqual([16, 40, 96, 512]);
 });
 
 test.each([4, 5])(
