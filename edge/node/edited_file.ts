@@ -61,8 +61,8 @@ export interface EditedFileOptions extends Omit<Components, "access"> {
   readonly onRefused: (error: CarillonError) => void;
 }
 
-const retryMs: Millis = 100;
-const retryMsMax: Millis = 1_000;
+const retryMs: Millis = 20;
+const retryMsMax: Millis = 500;
 /** How often a node looks whether its peers have accepted an edit that it lacks. */
 const idleMs: Millis = 5_000;
 const timeoutMs: Millis = 2_000;

@@ -17,6 +17,7 @@ import { isDirectory, isForbidden, isThere } from "../../runtime/system.ts";
 import { loadAuthorities } from "../../security/tls/load.ts";
 import { isPemText } from "../../security/tls/pem.ts";
 import { authoritiesProblem, chainProblem, factsIn } from "../../security/tls/validity.ts";
+import { rangeText } from "../../cluster/changes/keys.ts";
 import { checkMembers } from "../../storage/journal/members.ts";
 import { type Call, exits } from "../command.ts";
 import { configOf, ownIn } from "./settings.ts";
@@ -159,8 +160,20 @@ async function memberWarnings(
     crc32: (bytes: Uint8Array, seed?: number) => runtime.crc32(bytes, seed),
     log: (sentence: string) => void warnings.push(sentence),
   };
-  await checkMembers(tools, withMeta(parsed), parsed.nodes.find(({ name }) => name === self)!.id);
-  return warnings;
+  const { edit } = await checkMembers(
+    tools,
+    withMeta(parsed),
+    parsed.nodes.find(({ name }) => name === self)!.id,
+  );
+  if (edit === null) return warnings;
+  const [first, ...others] = edit.meanwhile.edit!.ranges;
+  return [
+    ...warnings,
+    `this file changes the owner of ${rangeText(first!)}${
+      others.length > 0 ? " and others" : ""
+    }, and the node will refuse it if such keys exist: ` +
+    'move them with "carillon keys move" instead',
+  ];
 }
 
 /** The groups of the file, and those that follow from its regions. */

@@ -14,7 +14,7 @@ export interface Owner {
 /** The groups are in the file's order, and omit those that span others. */
 export interface Layout {
   readonly nodes: readonly NodeId[];
-  readonly groups: readonly (Owner & { readonly learners: readonly NodeId[] })[];
+  readonly groups: readonly (Owner & { readonly learners: readonly NodeId[]; readonly isSpanned?: true })[];
 }
 
 /** Keys that an edit takes from `source`. Without a `target`, it gives them to no group. */
@@ -24,10 +24,17 @@ export interface Reassigned extends KeyRange {
 }
 
 export function layoutOf({ nodes, groups }: Topology): Layout {
+  const spanned = new Set(groups.flatMap(({ spans }) => spans));
   return {
     nodes: nodes.map(({ id }) => id),
     groups: groups.filter(({ spans }) => spans.length === 0)
-      .map(({ id, name, keys, learners }) => ({ id, name, keys, learners })),
+      .map(({ id, name, keys, learners }) => ({
+        id,
+        name,
+        keys,
+        learners,
+        ...spanned.has(id) && { isSpanned: true as const },
+      })),
   };
 }
 

@@ -128,7 +128,9 @@ export async function checkMembers(
     ...layout && { layout },
     ...Object.keys(formerRoles).length > 0 && { formerRoles },
   });
-  let wanted = edit === null ? recordOf(file, layout) : recordOf(edit.meanwhile, found!.layout);
+  let wanted = edit === null
+    ? recordOf(file, layout)
+    : recordOf(edit.meanwhile, found!.layout && withOwners(layout, found!.layout));
   /** The record whose names are kept until a replacement is complete. */
   let named = found;
   const retained = (): Members => named === null ? wanted : withOldNames(wanted, named, self);
@@ -147,21 +149,24 @@ export async function checkMembers(
       log(`The disk is full: "${disk.root}/${membersFile}" will be written at the next start`);
     });
   const writers = new Set<NodeId>();
-  const used = new Set<GroupId>();
+  const [used, trimmed] = [new Set<GroupId>(), new Set<GroupId>()];
   return {
     file,
     edit,
     formerRoles,
     note: (record) => {
-      if (found === null) { for (const writer of writersOf(record)) writers.add(writer); }
-      else if ("group" in record && !used.has(record.group) && hasCommands(record)) used.add(record.group);
+      if (found === null) return writersOf(record).forEach((writer) => writers.add(writer));
+      if (record.kind === "base" && record.trimmed > 0) trimmed.add(record.group);
+      if ("group" in record && !used.has(record.group) && hasCommands(record)) used.add(record.group);
     },
     save: async (isTrimmed = () => false) => {
       checkWriters(writers, file, disk.root);
-      for (const group of found?.layout?.groups ?? []) {
-        if (used.has(group.id) && group.learners.includes(self)) {
-          refuse(lastCopy(group, file, isTrimmed(group.id)));
-        }
+      for (const group of before?.groups ?? []) {
+        if (!used.has(group.id) || !group.learners.includes(self)) continue;
+        const needsCheckpoint = trimmed.has(group.id) || isTrimmed(group.id);
+        refuse(
+          lastCopy(group, file, needsCheckpoint) ?? (needsCheckpoint ? respanned(group, layout, self) : null),
+        );
       }
       if (!same(retained(), found)) await tryToWrite();
     },
@@ -255,6 +260,28 @@ function lastCopy(
     file.nodes.find((node) => node.id === id)!.name
   );
   return `${has} none of its replicas, so no node could serve it; ${undo} move them: carillon groups set ${name} --learners ${wanted.join()}`;
+}
+
+/** The logs of a spanned group are in a replica of their own, so a node would discard its other checkpoints as foreign. */
+function respanned(
+  { id, name, isSpanned }: Layout["groups"][number],
+  layout: Layout,
+  self: NodeId,
+): string | null {
+  const now = layout.groups.find((group) => group.id === id)!;
+  if (now.isSpanned === isSpanned || !now.learners.includes(self)) return null;
+  return `its checkpoints of group "${name}" cannot be read once ${
+    isSpanned ? "no" : "another"
+  } group spans it, and the log before them is trimmed; ` +
+    "restore the previous file on every node, and start this one again. To change the spanning groups, restore a backup into a new cluster";
+}
+
+/** The groups of `before` with their keys, and with the replicas that they have now. */
+function withOwners(now: Layout, before: Layout): Layout {
+  const groups = before.groups.flatMap(({ id, keys }) =>
+    now.groups.filter((group) => group.id === id).map((group) => ({ ...group, keys }))
+  );
+  return { nodes: before.nodes, groups };
 }
 
 function hasCommands(record: JournalRecord): boolean {

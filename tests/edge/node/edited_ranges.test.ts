@@ -332,3 +332,19 @@ slow.test.each([["a proposer", {}], ["no member", { proposers: ["n1", "n2"] }]])
     expect(kindsWith(cluster, secret, "n3")).toEqual([]);
   },
 );
+
+slow.test("a spanning group is refused once it would cost a group its checkpoints and its log is trimmed", async () => {
+  await using site = await Site.start(1, splitAt("m"), { options: hurried() });
+  const { kv, components: { node } } = site.cluster.node("n1");
+  await kv.put("a", "1");
+  // An erasure trims the log, and replaces the journal.
+  const { erasure } = await kv.purge({ prefix: "b" });
+  await site.cluster.node("n1").erasure(erasure!, { waitMs: 60_000 });
+  expect(node.view().groups[0]!.trimmed).toBeGreaterThan(0);
+  const refusal = await site.edit({
+    groups: [...splitAt("m").groups!, { name: "all", spans: ["main", "second"] }],
+  });
+  expect(refusal?.message).toContain('its checkpoints of group "main" cannot be read');
+  expect(await site.edit(splitAt("m"))).toBeUndefined();
+  expect(await site.read("n1", "a")).toBe("1");
+});

@@ -250,6 +250,15 @@ test("config check reports the same conflict while the node runs, and changes no
         'its group 1 is "main", and this configuration calls it "other"; restore its name, or its position in the list',
       ),
     ]);
+    await Bun.write(
+      config,
+      '[nodes.a]\n[groups.main]\nkeys = { to = "m" }\n[groups.other]\nkeys = { from = "m" }\n',
+    );
+    const split = await runProgram(["config", "check", "--config", config, ...settings]);
+    expect([split.code, split.stderr]).toEqual([
+      0,
+      expect.stringContaining('changes the owner of all keys from "m"'),
+    ]);
     expect(await Bun.file(join(data, "members")).text()).toBe(record);
   } finally {
     await rm(root, { recursive: true });
