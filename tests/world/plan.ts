@@ -15,6 +15,7 @@ import { Prng } from "../sim/prng.ts";
 import { harmless } from "./datagrams.ts";
 import type { Loss } from "./disaster.ts";
 import type { DiskFaults } from "./disk.ts";
+import type { Edit } from "./editor.ts";
 import type { Fault } from "./fault.ts";
 import { choose, type Wishes } from "./features/all.ts";
 import { withQuota } from "./features/mixture.ts";
@@ -90,6 +91,7 @@ export interface Plan {
   readonly orders: readonly Order[];
   readonly membership?: Membership;
   readonly death?: Death;
+  readonly edit?: Edit;
   readonly sharding?: Sharding;
   /** The cluster is held at the previous command level, until an operator begins to finish the upgrade at this time. */
   readonly upgradedAt?: Millis;

@@ -33,6 +33,7 @@ import { ShardChanges } from "./check/shards.ts";
 import { Coverage } from "./coverage.ts";
 import { Disaster } from "./disaster.ts";
 import { SimDisk } from "./disk.ts";
+import { Editor } from "./editor.ts";
 import { Faults } from "./faults.ts";
 import { has } from "./features/feature.ts";
 import { Fronts } from "./fronts.ts";
@@ -84,6 +85,7 @@ export class World {
   readonly steps: ShardSteps;
   readonly upgrade: Upgrade;
   readonly founder: Founder = new Founder(this);
+  readonly editor: Editor;
   readonly faults: Faults;
   readonly losses: Losses;
   readonly acknowledged: Acknowledged;
@@ -145,6 +147,7 @@ export class World {
     );
     this.steps = new ShardSteps(this);
     this.upgrade = new Upgrade(this);
+    this.editor = new Editor(this);
     this.faults = new Faults(this, prng.split("faults"));
     this.losses = this.faults.dataLoss.losses;
     this.losses.beforeFirst = () => this.#checkBeforeLoss();
@@ -194,6 +197,7 @@ export class World {
     beginOrders(this);
     this.members.begin();
     this.upgrade.begin();
+    this.editor.begin();
     this.disaster?.begin();
     await this.#until(queue.now + this.plan.safetyMs);
     if (this.faults.awaitsStart) {
@@ -219,6 +223,14 @@ export class World {
             "the upgrade and the opt-in",
             () => this.upgrade.isOver && !this.members.owesOptIn,
           ),
+      );
+    }
+    if (!this.editor.isDone) {
+      await this.#until(queue.now + 2 * convergeMsMax, () => this.editor.isDone);
+      demand(
+        this.editor.isDone,
+        "liveness",
+        () => `the edit has not ended; the operator is at ${this.operator.stage}`,
       );
     }
     if (this.wipes !== null) {
@@ -422,7 +434,7 @@ export class World {
     const { plan } = this;
     const { id } = incarnation.machine;
     const runtime = simulatedRuntime(incarnation, this.network, plan, this.#buggify);
-    const file = this.wipes?.file ?? this.founder.fileOf(id);
+    const file = this.wipes?.file ?? this.founder.fileOf(id) ?? this.editor.fileOf(id);
     const invitation = file ? null : this.members.invitationOf(id) ?? null;
     const domains = plan.sharding?.domains[id];
     const local = await openNode(
@@ -542,7 +554,9 @@ export class World {
     const refused = error instanceof CarillonError &&
       (error.code === "corrupt" || error.message.includes("is damaged; replace this")) &&
       this.faults.dataLoss.refused(machine);
-    if (!refused && !explained(error) && !this.founder.corrects(machine.id, error)) {
+    const isCorrected = (): boolean =>
+      this.founder.corrects(machine.id, error) || this.editor.undoes(machine.id, error);
+    if (!refused && !explained(error) && !isCorrected()) {
       return this.loop.fail(error instanceof CarillonError ? new Violation("fatal", error.message) : error);
     }
     // In a separate event, because the process is still running code.

@@ -131,6 +131,8 @@ export class Causes {
     const { machines, plan, loop: { queue: { now } } } = this.#world;
     const walls: number[] = [];
     if (readsConfigs) this.#isChanging = false;
+    this.#isChanging ||= this.#world.editor.isEditing;
+    this.#note("a change", this.#world.editor.isEditing);
     for (const { id, incarnation, incarnations, disk, clock, paused } of machines.values()) {
       const isDown = this.#hasGrown(`starts ${id}`, incarnations) || !incarnation?.up || incarnation.leaving;
       this.#note("a restart", isDown, id);

@@ -4,6 +4,7 @@ import { excused, isExcuse } from "../../search/excusing.ts";
 import { changes } from "./changes.ts";
 import { confined } from "./confined.ts";
 import { deadNode } from "./dead_node.ts";
+import { editedFiles } from "./edited_files.ts";
 import { conditions, faults } from "./faults.ts";
 import type { Feature, Layout } from "./feature.ts";
 import { layouts } from "./layouts.ts";
@@ -36,7 +37,7 @@ const sections: readonly (readonly [readonly Feature[], factors: readonly number
   [shards, [1]],
   [recoveries, [1]],
   [[...conditions, ...faults, ...deadNode], [0, 0.5, 0.5, 1, 1, 1, 1, 1, 1, 2]],
-  [[confined, shuttles, placements], [1]],
+  [[confined, shuttles, placements, editedFiles], [1]],
 ];
 const favouredChance = 0.4;
 

@@ -1,0 +1,26 @@
+/** The operator edits the files instead of using commands: see editor.ts. */
+import { changes, losses } from "./changes.ts";
+import type { Feature } from "./feature.ts";
+import { recoveries } from "./recoveries.ts";
+import { shards } from "./shards.ts";
+
+export const editedFiles: Feature = {
+  name: "edited-files",
+  chance: 0.03,
+  traits: ["manual roles", "lasting nodes"],
+  excludes: {
+    "a stored configuration overrides the files": [...changes, ...shards, ...recoveries].map(({ name }) =>
+      name
+    )
+      .concat("shuttles", "placements"),
+    "the edit must find the key, and reach every node": [...losses, "dead-node", "permanent-fault"],
+    "it strikes all nodes": ["confined"],
+  },
+  apply({ topology: { nodes }, safetyMs }, prng) {
+    const hasty = prng.sample(
+      nodes.map(({ id }) => id),
+      prng.chance(0.7) ? 1 : prng.between(1, nodes.length),
+    );
+    return { edit: { at: prng.range(0, 0.5) * safetyMs, hasty, addsGroup: prng.chance(0.5) } };
+  },
+};
