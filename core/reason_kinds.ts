@@ -90,6 +90,7 @@ export type UnmetKind =
   | "erasure-overdue"
   | "edit-pending"
   | "keys-hidden"
+  | "unknown-peer"
   | "partition-stalled"
   | "partition-diverged"
   | "snapshots-failing"

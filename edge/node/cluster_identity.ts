@@ -24,6 +24,8 @@ import { begunAgain, notAsSet, withoutData } from "./founding.ts";
 import type { Host } from "./host.ts";
 
 const key = "cluster-id";
+/** What the survivor of a cluster that never had an id shows before it stops. */
+const noId = "f".repeat(32);
 const timeoutMs: Millis = 2_000;
 /** Before a node stops among those of another cluster, they get this long to notice it too. */
 const noticeMs: Millis = 1_500;
@@ -55,13 +57,15 @@ export class ClusterIdentity {
   #founded: Founded | null = null;
   #isLearning = false;
   #hasWarned = false;
+  /** It has no id, and has found that its peers have begun another cluster. It rolls nothing back, and is about to stop. */
+  #isStranger = false;
 
   constructor(options: ClusterIdentityOptions, journal: Journal, host: Host) {
     this.#options = options;
     this.#journal = journal;
     this.#host = host;
     this.gate = new ClusterGate({
-      own: () => this.id ?? options.clusterId ?? "",
+      own: () => this.#isStranger ? noId : this.id ?? options.clusterId ?? "",
       now: () => options.runtime.clock.now().mono,
       onClaim: () => this.#review(),
     });
@@ -133,6 +137,7 @@ export class ClusterIdentity {
   #mayRollBack(id: GroupId): boolean {
     const { durability, data } = this.#options;
     const group = this.#group(id);
+    if (this.#isStranger) return false;
     if (durability === "memory" || !group?.isDiverged) return true;
     const theirs = this.#idsOf(group.divergent);
     // A peer that restarts is no longer listed as divergent.
@@ -142,8 +147,18 @@ export class ClusterIdentity {
     const isForeign = theirs.length > 0
       ? this.#meta?.isDiverged
       : durability === "sync" && this.#meta?.isBegunAgain;
-    if (isForeign) this.#host.crash(begunAgain(data!));
+    if (isForeign && theirs.length > 0) void this.#stopAsStranger();
+    else if (isForeign) this.#host.crash(begunAgain(data!));
     return !isForeign && theirs.length === 0;
+  }
+
+  /** Without an id, this node would look like an empty one to its peers, and they would raise no alert. */
+  async #stopAsStranger(): Promise<void> {
+    const { runtime, data } = this.#options;
+    const { signal } = this.#closing;
+    this.#isStranger = true;
+    await sleep(runtime.clock.after, noticeMs, signal);
+    if (!signal.aborted) this.#host.crash(begunAgain(data!));
   }
 
   async #learn(kv: Kv): Promise<void> {
@@ -230,7 +245,7 @@ export class ClusterIdentity {
   /** If most acceptors of the configuration group run another cluster, this node's will not return without an operator. */
   #stopIfOutnumbered(foreigners: ReadonlyMap<NodeId, string>): void {
     const { gate } = this;
-    if (gate.own === "" || this.#options.durability === "memory") return;
+    if (gate.own === "" || this.#isStranger || this.#options.durability === "memory") return;
     const acceptors = this.#options.topology.meta?.acceptors ?? [];
     const others = acceptors.filter((node) => foreigners.has(node)).map((node) => gate.claims.get(node)!)
       .filter((claim) => claim.hasLog && gate.isLive(claim) && claim.lastAt >= claim.since + noticeMs);

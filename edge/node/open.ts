@@ -134,7 +134,12 @@ export async function openNode(
     onFatal,
   });
   try {
-    if (own !== null) own.onUnlisted = (claimed) => node.noteUnlisted(claimed);
+    if (own !== null) {
+      own.onUnlisted = (claimed) => {
+        node.noteUnlisted(claimed);
+        crashed.node?.components.agent.unmet.unknownPeers.note(claimed);
+      };
+    }
     more.onRecovered?.(node, topology);
     const local = new LocalNode(
       options,

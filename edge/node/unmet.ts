@@ -20,6 +20,7 @@ import { failureLog } from "../util/failure_log.ts";
 import { HiddenKeys } from "./hidden_keys.ts";
 import { PartitionWatch } from "./partitions.ts";
 import { QueueWatch } from "./queue_watch.ts";
+import { UnknownPeers } from "./unknown_peers.ts";
 
 export interface UnmetOptions {
   readonly context: Context;
@@ -52,6 +53,7 @@ export class Unmet {
   readonly #setDerived = this.#derived.reporter();
   readonly #setOwn = this.#reported.reporter();
   readonly moves: FailingMoves = new FailingMoves(this.#mono);
+  readonly unknownPeers: UnknownPeers;
   readonly #partitions: PartitionWatch;
   readonly #queues: QueueWatch;
   readonly #hidden: HiddenKeys;
@@ -66,6 +68,7 @@ export class Unmet {
     this.#partitions = new PartitionWatch({ ...options, onFailure: this.#onFailure });
     this.#queues = new QueueWatch(options.context);
     this.#hidden = new HiddenKeys(options.context);
+    this.unknownPeers = new UnknownPeers(options.context.orderer.topology, this.#mono);
     lists.set(options.context.replicas, this);
   }
 
@@ -141,6 +144,7 @@ export class Unmet {
       ...this.moves.goals(name),
       ...this.#partitions.goals(),
       ...this.#queues.pass(view),
+      ...this.unknownPeers.goals(name),
       ...this.#hidden.goals(document, view),
     ]);
     const areAllUp = silentIn(view).length === 0 && !("sick" in view);

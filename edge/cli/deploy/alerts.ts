@@ -174,6 +174,13 @@ export function alertsOf(job: string): readonly Alert[] {
       "A node does not serve the keys that its edited file gives to another group",
       "Run carillon doctor. Give all nodes the same file.",
     ),
+    warning(
+      "UnknownPeer",
+      unmet("unknown-peer", 60),
+      "1m",
+      "A node that the cluster does not list keeps dialling it, and may be the survivor of an earlier cluster",
+      "Delete nothing. Run carillon doctor, and check the volumes.",
+    ),
     critical(
       "KeysHidden",
       unmet("keys-hidden", 60),

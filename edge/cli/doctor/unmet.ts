@@ -17,6 +17,7 @@ const topics: Readonly<Record<string, string>> = {
   "move-failing": "keys",
   "edit-pending": "keys",
   "keys-hidden": "keys",
+  "unknown-peer": "cluster",
   "upgrade-held": "upgrade",
   "erasure-overdue": "erasure",
   "jobs-overdue": "queues",

@@ -157,8 +157,38 @@ slow.test("a node that has missed the id stays out of an empty cluster", async (
   await cluster.open(4);
   await cluster.sleep(3_000);
   expect(crashes).toEqual([expect.stringMatching(/^n4: .*have begun an empty cluster/)]);
+  const metrics = await Promise.all(
+    acceptors.map(async (node) => (await cluster.client(node)).admin.metrics()),
+  );
+  expect(metrics.join()).toContain("carillon_other_cluster_peers 1");
+  expect((await cluster.carillon(1, ["doctor"])).stdout).toContain(`n4 to ${"f".repeat(32)}`);
   await recoverFromSurvivor(cluster);
 });
+
+slow.test.each(["udp", "h2"] as const)(
+  "an empty cluster reports a survivor that its files do not list: %s",
+  async (driver) => {
+    await using site = await start(4, { links: { driver } });
+    const { cluster } = site;
+    const { topology } = cluster;
+    cluster.kill(4);
+    const groups = [{ name: "main", keys: [{}] }];
+    Object.assign(cluster, {
+      topology: withMeta(parseTopology({ nodes: topology.nodes.slice(0, 3), groups })),
+    });
+    await cluster.restart(acceptors, wipe);
+    await cluster.ready();
+    Object.assign(cluster, { topology });
+    await cluster.open(4);
+    await cluster.sleep(12_000);
+    expect(await (await cluster.client(1)).admin.metrics()).toContain(
+      'carillon_unmet_goals{kind="unknown-peer"} 1',
+    );
+    expect((await cluster.carillon(1, ["doctor"])).stdout).toContain(
+      "a node with id 4, which this cluster does not list",
+    );
+  },
+);
 
 slow.test("without any id, the first ballots keep a survivor out of an empty cluster", async () => {
   await using site = await start(4);

@@ -55,6 +55,7 @@ const stories: Readonly<Record<string, Story>> = {
   UpgradeHeld: unmet("upgrade-held", day),
   ErasureOverdue: unmet("erasure-overdue", 1_800),
   EditPending: unmet("edit-pending", 600),
+  UnknownPeer: unmet("unknown-peer", 60),
   KeysHidden: unmet("keys-hidden", 60),
   PartitionStalled: unmet("partition-stalled", 60),
   PartitionDiverged: unmet("partition-diverged", 0),
