@@ -5,13 +5,16 @@
  */
 import type { Entry } from "../entry.ts";
 import type { Repetition, SeenBatches } from "../snapshot_metadata.ts";
-import type { Instance, Origin } from "../ids.ts";
+import { type Instance, type Origin, originNode } from "../ids.ts";
 import { missed } from "../multi_group.ts";
 
-/**
- * Number of most recently seen proposer incarnations that are tracked. Older ones resend nothing.
- */
+/** Number of most recently seen proposer incarnations whose repeats have no effect. All releases must agree on it. */
 const originsMax = 1_024;
+/**
+ * Number of evicted incarnations that are kept for each node. Only the running one resends, but a batch that a predecessor
+ * left in flight may be decided after its own.
+ */
+const evictedPerNode = 4;
 /**
  * Number of batches tracked after a gap in the sequence. It is twice what a proposer can have in
  * flight, so an older gap will never be filled.
@@ -63,6 +66,11 @@ export class RepeatedBatches {
   /** By origin, most recently seen last. */
   #seen = new Map<Origin, Seen>();
   #newest: Origin = 0;
+  /**
+   * In the order of eviction. A node that was cut off may still resend, however many incarnations others have had. This keeps
+   * a coordinator from proposing such a batch. It never marks a decided one as repeated, since earlier releases would not.
+   */
+  #evicted = new Map<Origin, Seen>();
   /** Repeated batches by instance, ascending. They are rare, so all those after the trim point are kept. */
   #repeated = new Map<Instance, ReadonlySet<number>>();
 
@@ -74,12 +82,14 @@ export class RepeatedBatches {
       const seen = this.#touch(origin);
       if (seen.has(sequence)) (repeated ??= new Set()).add(index);
       else seen.add(sequence);
+      const evicted = this.#evicted.get(origin);
+      if (evicted?.has(sequence) === false) evicted.add(sequence);
     }
     if (repeated) this.#repeated.set(entry.instance, repeated);
   }
 
   has(origin: Origin, sequence: number): boolean {
-    return this.#seen.get(origin)?.has(sequence) ?? false;
+    return (this.#evicted.get(origin) ?? this.#seen.get(origin))?.has(sequence) ?? false;
   }
 
   /** Indices of the batches in this entry that have no effect; null if all have. */
@@ -126,15 +136,27 @@ export class RepeatedBatches {
         else fresh.set(origin, new Set([sequence]));
       });
     }
-    const found: SeenBatches[] = [];
-    for (const [origin, seen] of this.#seen) {
-      const { upTo, ahead } = fresh.has(origin) ? seen.without(fresh.get(origin)!) : seen;
-      if (upTo > 0 || ahead.size > 0) found.push({ origin, upTo, ahead: [...ahead].sort((a, b) => a - b) });
-    }
-    return found;
+    const rowsOf = (table: ReadonlyMap<Origin, Seen>): SeenBatches[] =>
+      Array.from(table, ([origin, seen]) => {
+        const { upTo, ahead } = fresh.has(origin) ? seen.without(fresh.get(origin)!) : seen;
+        return { origin, upTo, ahead: [...ahead].sort((a, b) => a - b) };
+      }).filter(({ upTo, ahead }) => upTo > 0 || ahead.length > 0);
+    const [rows, evicted] = [rowsOf(this.#seen), rowsOf(this.#evicted)];
+    if (evicted.length === 0) return rows;
+    const first = rows[0] ??= { origin: this.#newest, upTo: 0, ahead: [] };
+    // Of several rows with one origin, earlier releases use the last. So evicted incarnations precede the first row under its
+    // origin, with their own in front of `ahead`.
+    const hidden = evicted.map(({ origin, upTo, ahead }) => ({
+      origin: first.origin,
+      upTo,
+      ahead: [origin, ...ahead],
+    }));
+    return [...hidden, ...rows];
   }
 
   restore(seen: readonly SeenBatches[], repeated: readonly Repetition[]): void {
+    const hidden = seen.filter(({ origin }, index) => origin === seen[index + 1]?.origin);
+    this.#evicted = new Map(hidden.map(({ upTo, ahead }) => [ahead[0]!, new Seen(upTo, ahead.slice(1))]));
     this.#seen = new Map(seen.map(({ origin, upTo, ahead }) => [origin, new Seen(upTo, ahead)]));
     this.#newest = seen.at(-1)?.origin ?? 0;
     this.#repeated = new Map(repeated.map(({ instance, batches }) => [instance, new Set(batches)]));
@@ -146,7 +168,16 @@ export class RepeatedBatches {
     this.#newest = origin;
     this.#seen.delete(origin);
     this.#seen.set(origin, seen ??= new Seen());
-    if (this.#seen.size > originsMax) this.#seen.delete(this.#seen.keys().next().value!);
+    if (this.#seen.size > originsMax) this.#evict(this.#seen.keys().next().value!);
     return seen;
+  }
+
+  #evict(origin: Origin): void {
+    const seen = this.#evicted.get(origin) ?? this.#seen.get(origin)!;
+    this.#seen.delete(origin);
+    this.#evicted.delete(origin);
+    this.#evicted.set(origin, seen);
+    const ofNode = [...this.#evicted.keys()].filter((other) => originNode(other) === originNode(origin));
+    if (ofNode.length > evictedPerNode) this.#evicted.delete(ofNode[0]!);
   }
 }
