@@ -3,7 +3,7 @@
  * predicts that position. If a boundary cuts the prefix, the command carries its group's bounds, and the machine refuses
  * a key outside them.
  */
-import type { GroupId, Micros } from "../../core/ids.ts";
+import type { GroupId } from "../../core/ids.ts";
 import { formatPosition, latest, type Position, start } from "../../core/position.ts";
 import type { CallOptions, IdempotentOptions } from "../api.ts";
 import { executed } from "../call/blocked.ts";
@@ -12,6 +12,7 @@ import { parseScopedKey } from "../call/idempotency.ts";
 import type { Partitions } from "../call/partitions.ts";
 import { passed } from "../call/ready.ts";
 import type { AddAttempt } from "../call/anywhere.ts";
+import { idempotencyLimits } from "../machines/idempotency/table.ts";
 import { type KeyRange, within } from "../machines/keys.ts";
 import { rangeClaim } from "../machines/parking/claims.ts";
 import { addedRange } from "../machines/txn/ranges.ts";
@@ -28,9 +29,6 @@ export interface AddRoute {
   /** The keys that the group may generate. Absent if it owns all of them. */
   readonly bounds?: KeyRange;
 }
-
-/** For this long after the time has passed a boundary, a retry looks for its first attempt on the other side. */
-const lookBackMicros: Micros = 600_000_000;
 
 export const findingAttempt = (): string => "look for an earlier attempt to add this key";
 
@@ -49,7 +47,8 @@ export function routeAdd(
 }
 
 /**
- * The position of an attempt with the same idempotency key, in a group whose part of the prefix the time has just left.
+ * The position of an attempt with the same idempotency key, in a group whose part of the prefix the time has left since
+ * the oldest record that may still exist.
  * Returns null without a promise if there is no such group.
  */
 export function earlierAttempt(
@@ -63,7 +62,8 @@ export function earlierAttempt(
   const { group, bounds } = routeAdd(context, partitions, adding, now);
   if (bounds === undefined || !context.upgraded.reached(4)) return null;
   const keyAt = (position: Position): string => adding.key + formatPosition(position);
-  const from = keyAt({ ...start, major: Math.max(0, now.major - lookBackMicros) });
+  const { ageMax } = idempotencyLimits(context.orderer.topology.order, Infinity);
+  const from = keyAt({ ...start, major: Math.max(0, now.major - ageMax) });
   if (bounds.from <= from) return null;
   // A move after the boundary's time has brought the idempotency records of its source along.
   const arrivals = context.replicas.kvs.get(group)?.machine.history.arrivals.after(start, [bounds]) ?? [];
@@ -76,7 +76,9 @@ export function earlierAttempt(
   const attempts = parts.map(({ group, ...range }) =>
     context.anywhere.addAttempt({ group, range, key, upTo: now }, limits)
   );
-  return Promise.all(attempts).then((positions) => positions.find((one) => one !== null) ?? undefined);
+  return Promise.all(attempts).then((positions) =>
+    positions.find((one) => one !== null && keyAt(one) >= from) ?? undefined
+  );
 }
 
 /** Runs at a replica of the group. Once that has passed `upTo`, it refuses an attempt that is still on its way. */

@@ -101,6 +101,29 @@ slow.test("a retried add is found across a boundary after its group has received
   expect(await adders.alone(us, "early", { idempotencyKey: "early" })).toMatchObject({ key: early.key });
 });
 
+const lateRetries: Record<string, (cluster: Cluster, boundary: string) => Promise<void>> = {
+  "23 hours later": async (cluster, boundary) => {
+    for (const name of cluster.names) cluster.machine(name).clock.step(23 * 3_600_000);
+    while (await keyIn(cluster.node("us1"), "eu/o/", -22 * 3_600) < boundary) await cluster.sleep(2_000);
+  },
+};
+
+slow.test.each(Object.entries(lateRetries))(
+  "a retried add is found across a boundary %s",
+  async (_, meanwhile) => {
+    await using cluster = await startRegional({ regions: { eu: 1, us: 1, ap: 1 } });
+    const us = cluster.node("us1");
+    const boundary = await keyIn(us, "eu/o/", 8);
+    await move(cluster, "us", boundary, "eu/p");
+    const { key } = await adders.alone(us, "early", { idempotencyKey: "early" });
+    expect(key < boundary).toBe(true);
+    while (await keyIn(us, "eu/o/", 0) < boundary) await cluster.sleep(500);
+    await meanwhile(cluster, boundary);
+    await adders.alone(us, "early", { idempotencyKey: "early" });
+    expect(await state(us.kv, "eu/o/")).toEqual({ [key]: "early" });
+  },
+);
+
 slow.test("a group refuses a generated key that is outside its part of the prefix", async () => {
   const probe = await started();
   const boundary = await keyIn(probe.node("eu1"), "eu/o/", 6);
