@@ -93,4 +93,6 @@ export interface QueuePage {
   readonly cursor: string | null;
   /** The groups that did not respond, and whose queues are missing. */
   readonly unavailable: readonly string[];
+  /** Present if no quorum has confirmed the node's list of logs in time. The queues of recently created logs may then be missing. */
+  readonly unconfirmed?: true;
 }

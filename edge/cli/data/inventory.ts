@@ -77,6 +77,11 @@ export function listQueues(call: Call): Promise<number> {
       ["LOG", ...consumerHeadings, ...moreHeadings],
       (one) => [one.log, ...counts(one), ...more(one)],
     );
+    if (pages.some(({ unconfirmed }) => unconfirmed)) {
+      await output.note(
+        "warning: no quorum has confirmed this node's list of logs, so recently created ones may be missing; run: carillon doctor",
+      );
+    }
     return await finish(call, [...new Set(pages.flatMap(({ unavailable }) => unavailable))]);
   });
 }

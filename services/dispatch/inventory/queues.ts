@@ -14,7 +14,7 @@ import { relocated } from "../logs/relocation.ts";
 import { checkWanted, ignoreOutage, listedLogs, Survey } from "./survey.ts";
 
 const logsPerPage = 10 * logsPerStep;
-/** After this, the node's own copy of the catalog has to do. */
+/** After this, the node's own copy of the catalog has to do, and the page is `unconfirmed`. */
 const catalogMs = 1_000;
 
 const what = (): string => "list the queues";
@@ -27,8 +27,14 @@ export async function listQueues(
   const { prefix = "", limit = 1_000, cursor } = options;
   const survey = new Survey(context, what, options);
   const timeoutMs = Math.min(catalogMs, Math.ceil(survey.options.timeoutMs! / 2));
-  await readCatalog(context, { ...survey.options, timeoutMs }, what).catch(ignoreOutage);
+  const catalog = await readCatalog(context, { ...survey.options, timeoutMs }, what).catch(ignoreOutage);
   const consumers: ListedConsumer[] = [];
+  const page = (cursor: string | null): QueuePage => ({
+    consumers,
+    cursor,
+    unavailable: survey.unavailable,
+    ...catalog === undefined && { unconfirmed: true },
+  });
   let searched = 0;
   for await (const listed of stepwise(context, listedLogs(context, prefix, cursor))) {
     checkWanted(context, options, what);
@@ -36,12 +42,10 @@ export async function listQueues(
     const found = groupedBy(await consumersOfAll(context, survey, logs, limit), ({ log }) => log);
     for (const name of logs.map(({ name }) => plainName(name))) {
       for (const consumer of found.get(name) ?? []) consumers.push(consumer);
-      if (consumers.length >= limit || ++searched === logsPerPage) {
-        return { consumers, cursor: name, unavailable: survey.unavailable };
-      }
+      if (consumers.length >= limit || ++searched === logsPerPage) return page(name);
     }
   }
-  return { consumers, cursor: null, unavailable: survey.unavailable };
+  return page(null);
 }
 
 async function consumersOfAll(

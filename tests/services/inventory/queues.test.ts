@@ -62,6 +62,21 @@ slow.test("queues are listed in pages, under the caller's rights, and without a 
   });
 });
 
+slow.test("a list of queues says so if its node may not know of the newest logs", async () => {
+  const nodes = [{ name: "n1" }, { name: "n2" }, { name: "n3" }];
+  await using cluster = await Cluster.start(withMeta(parseTopology({ nodes })));
+  await cluster.settled();
+  const client = await cluster.client(3);
+  expect(await client.queues()).toEqual({ consumers: [], cursor: null, unavailable: [] });
+  cluster.partition([3]);
+  await cluster.node(1).log("jobs").create({ consumers: ["x"] });
+  expect(await client.queues()).toEqual({ consumers: [], cursor: null, unavailable: [], unconfirmed: true });
+  expect(await cluster.carillon(3, ["queue", "ls"])).toMatchObject({
+    code: 0,
+    stderr: expect.stringContaining("no quorum has confirmed this node's list of logs"),
+  });
+});
+
 slow.test("overdue jobs and dead letters reach doctor and the metrics, until they are dealt with", async () => {
   await using cluster = await Cluster.start(one, { options: () => ({ token: "root" }) });
   await cluster.settled();

@@ -231,6 +231,11 @@ export const dataSchemas = {
     consumers: { type: "array", items: object({ ...consumer, group: text() }) },
     cursor: orNull(text("Null on the last page.")),
     unavailable,
+    "unconfirmed?": {
+      ...boolean,
+      description:
+        "No quorum has confirmed the node's list of logs, so recently created ones may be missing.",
+    },
   }),
   MeasuredPrefix: object({
     prefix: text(),
