@@ -4,8 +4,10 @@
  */
 import { comparePositions, type Position } from "../../core/position.ts";
 
-/** At most this many gaps are remembered, the newest. */
+/** Beyond this many gaps, two older ones are joined. The commands between them then count as unknown, which is safe. */
 const gapsMax = 1_024;
+/** The newest gaps are never joined, since readers are likely to resume between them. */
+const exactGaps = 512;
 
 export interface Gap {
   /** The last command before the change. */
@@ -29,11 +31,11 @@ export class Gaps {
 
   /** Nothing was ordered between `before` and `after`. Gaps are added in ascending order. */
   add(before: Position, after: Position): void {
-    if (this.#gaps.length === gapsMax) this.#gaps.shift();
+    if (this.#gaps.length >= gapsMax) this.#joinNearest();
     this.#gaps.push({ before, after });
   }
 
-  /** Whether gaps around this position may have been evicted. */
+  /** Whether gaps around this position may have been evicted, as releases up to 0.4.0 did with the oldest. */
   hasForgotten(position: Position): boolean {
     return this.#gaps.length >= gapsMax && comparePositions(position, this.#gaps[0]!.before) <= 0;
   }
@@ -46,5 +48,16 @@ export class Gaps {
       if (comparePositions(position, before) > 0) return true;
     }
     return false;
+  }
+
+  /** Gives up the shortest term of a coordinator, so a crash loop does not displace the long ones. */
+  #joinNearest(): void {
+    const gaps = this.#gaps;
+    const termAfter = (index: number): number => gaps[index + 1]!.before.major - gaps[index]!.after.major;
+    let shortest = 0;
+    for (let index = 1; index + 1 < gaps.length - exactGaps; index++) {
+      if (termAfter(index) < termAfter(shortest)) shortest = index;
+    }
+    gaps.splice(shortest, 2, { before: gaps[shortest]!.before, after: gaps[shortest + 1]!.after });
   }
 }

@@ -69,11 +69,35 @@ slow.test.each([["async", "compacted"], ["sync", "emits"]] as const)(
     await using cluster = await start(durability);
     const { lost } = await diverge(cluster, () => {});
     const { position: later } = await cluster.node("n3").txn().put("k", "later").commit();
-    // These stand for as many elections.
+    // A release up to 0.4.0 has evicted the older ones.
     const { gaps, applied } = cluster.at("n3").context.replicas.messages(1).replica;
-    for (let count = 0; count < 1_024; count++) gaps.add(applied, applied);
+    gaps.replace(Array(1_024).fill({ before: applied, after: applied }));
     const { position: recent } = await cluster.node("n3").txn().put("k", "recent").commit();
     expect(await firstOf(streams.watch!, cluster, durability === "async" ? lost : later)).toBe(expected);
     expect(await firstOf(streams.watch!, cluster, recent)).toBe("emits");
   },
 );
+
+slow.test("a lost position is refused after thousands of elections, and one of a long term is not", async () => {
+  await using cluster = await start("sync");
+  const node = cluster.node("n3");
+  const log = node.log("l");
+  await log.create();
+  const { kept, lost } = await diverge(cluster, () => {});
+  const { position: later } = await node.txn().put("k", "later").commit();
+  // These stand for a crash loop.
+  const { gaps, applied } = cluster.at("n3").context.replicas.messages(1).replica;
+  for (let count = 0; count < 3_000; count++) gaps.add(applied, applied);
+  await node.kv.put("k", "recent");
+  expect(gaps.all).toHaveLength(1_024);
+  const outcomes = (after: string): Promise<string[]> => {
+    const options = { consistency: "session", after } as const;
+    const reads = [node.kv.get("k", options), log.read(options)];
+    return Promise.all([
+      ...reads.map((read) => read.then(() => "emits", ({ code }) => code)),
+      firstOf(streams.watch!, cluster, after),
+    ]);
+  };
+  expect(await Promise.all([lost, kept, later].map(outcomes)))
+    .toEqual(["compacted", "emits", "emits"].map((outcome) => Array(3).fill(outcome)));
+});
