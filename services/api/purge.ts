@@ -8,8 +8,8 @@ export interface PurgingKv extends Kv {
   /**
    * Erases the deleted and replaced values of a key or a range, and the deleted and trimmed records of the logs with such
    * names, which cannot be undone. Current values stay. When it resolves, reads, watches and reverts that would need an erased
-   * value throw `compacted`. The values leave the files of all nodes within 30 minutes, but **remain in backups**. It needs the
-   * right `purge`, and is safe to repeat.
+   * value throw `compacted`, except at nodes in `unconfirmed`. The values leave the files of all nodes within 30 minutes, but
+   * **remain in backups**. It needs the right `purge`, and is safe to repeat.
    */
   purge(range: DeletedRange | { readonly key: Key }, options?: PurgeOptions): Promise<Purged>;
 }
@@ -29,6 +29,8 @@ export interface Purged {
   readonly position: Version;
   /** The groups that have or had some of the keys or logs. */
   readonly groups: readonly string[];
+  /** The nodes that have not confirmed the purge in time, if there are any. They may serve old values until they catch up. */
+  readonly unconfirmed?: readonly string[];
   /** Present if the prefix ends inside a name, unless the call has `insist`. */
   readonly warnings?: readonly Reason[];
   /** The id for `carillon.erasure`. Absent from a node before 0.4.0. */

@@ -52,6 +52,13 @@ async function report({ call, carillon, output }: Connected, result: Purged): Pr
       ? `purged the old values up to ${result.position} in ${result.groups.join(", ")}`
       : result.position,
   );
+  if (result.unconfirmed !== undefined) {
+    await output.note(
+      `warning: these nodes have not confirmed the purge, and may serve the old values until they catch up: ${
+        result.unconfirmed.join(", ")
+      }`,
+    );
+  }
   await output.note(
     "The nodes erase the old values from their files within 30 minutes. Backups still have them",
   );

@@ -1,6 +1,6 @@
 /** `kv.purge`: one command in each group that has or had keys or logs of the range (docs/design/store.md#erasure). */
 import { CarillonError } from "../../../core/errors.ts";
-import type { GroupId } from "../../../core/ids.ts";
+import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import { comparePositions, formatPosition, latest, type Position, start } from "../../../core/position.ts";
 import { extended } from "../../../core/reasons.ts";
@@ -30,7 +30,7 @@ import { cleanAfter } from "../../machines/kv/purge.ts";
 import { mayHaveHad } from "../../machines/log/named_in.ts";
 import { rangeClaim } from "../../machines/parking/claims.ts";
 
-/** A replica that takes longer is cut off or far behind, and must not keep the purge from succeeding. */
+/** A replica that takes longer is cut off or far behind, and must not keep the purge from succeeding. The result names it. */
 const replicasWaitMs = 2_000;
 
 const what = (): string => "purge these keys";
@@ -53,6 +53,7 @@ export async function purge(
   const owners = new Set(partitionsOf(topology).covering(keys.from, keys.to).map(({ group }) => group));
   // Only a group itself knows whether it once had the keys.
   const groups = topology.groups.filter(({ spans }) => spans.length === 0);
+  const silent = new Set<NodeId>();
   const results = await Promise.allSettled(groups.map(async ({ id: group, learners }) => {
     const asked = { group, keys, isOwner: owners.has(group), strict: options?.strict === true };
     const calling = { what, options, effect: "repeatable", avoidsLag: true } as const;
@@ -60,13 +61,13 @@ export async function purge(
     if (position === null) return null;
     // A read at a position asks no quorum, so a replica serves the old values until it has applied the purge itself.
     const timeoutMs = Math.min(replicasWaitMs, Math.ceil((options?.timeoutMs ?? Infinity) / 2));
-    await Promise.allSettled(
+    await Promise.all(
       learners.map((node) =>
         context.peers.call(appliedCall, [group], { group, keys, position }, {
           what,
           node,
           options: { timeoutMs },
-        })
+        }).catch(() => silent.add(node))
       ),
     );
     return position;
@@ -75,9 +76,11 @@ export async function purge(
   const purged = groups.filter((_, at) => positions[at] !== null).map(({ name }) => name);
   const failure = results.find((result) => result.status === "rejected");
   if (failure === undefined) {
+    const unconfirmed = topology.nodes.filter(({ id }) => silent.has(id)).map(({ name }) => name);
     return {
       position: formatPosition(positions.reduce<Position>((a, b) => latest(a, b ?? start), start)),
       groups: purged,
+      ...unconfirmed.length > 0 && { unconfirmed },
       ...prefixWarnings(prefix),
       erasure: formatErasureId({
         kind: "purge",

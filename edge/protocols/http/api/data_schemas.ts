@@ -149,6 +149,12 @@ export const dataSchemas = {
       items: text(),
       description: "The groups that have or had some of the keys or logs.",
     },
+    "unconfirmed?": {
+      type: "array",
+      items: text(),
+      description:
+        "The nodes that have not confirmed the purge, and may serve old values until they catch up.",
+    },
     "erasure?": text("The id for `GET /v1/erasure`."),
     "warnings?": {
       type: "array",
