@@ -207,6 +207,7 @@ const queues = byOp(queue, {
   opSchedule: (reader) => ({ kind: "schedule", logs: [logName(reader)] }),
   opUnschedule: (reader) => ({ kind: "unschedule", logs: [logName(reader)] }),
   opSlot: (reader) => ({ kind: "slot", logs: [logName(reader)] }),
+  opSlotWithRuns: (reader) => ({ kind: "slot", logs: [logName(reader)] }),
   opTakeBy: (reader) => ({ kind: "take", ...consumerOf(reader) }),
   opPostpone: (reader) => ({ kind: "delay", logs: [logName(reader)] }),
   opDelay: (reader) => ({ kind: "delay", logs: [logName(reader)] }),

@@ -141,7 +141,7 @@ function ofQueue(context: Context, group: GroupId, reader: Reader): Growths {
   if (op === queue.opSeekV3) return ["entries"];
   if (op === queue.opAppendDelayed || op === queue.opDelay) return ofNewEntry;
   if (op === queue.opSchedule) return ofNewEntry;
-  if (op === queue.opSlot) return ofAppend;
+  if (op === queue.opSlot || op === queue.opSlotWithRuns) return ofAppend;
   if (op === queue.opReplay) {
     reader.skip(reader.u8());
     return readReplayHead(reader).count > 0 ? ofNewEntry : [];

@@ -12,6 +12,7 @@ import { checkTimed, unixMs } from "../call/time.ts";
 import { orderFor, withoutConsistency } from "../log/find.ts";
 import { queueService } from "../machines/command.ts";
 import { type Due, encodeRestoreRows } from "../machines/queue/command.ts";
+import { withoutRuns } from "../machines/queue/schedules.ts";
 import { type Consumer, delayedMax } from "../machines/queue/consumer.ts";
 import { rowsPerStep } from "../machines/queue/jobs.ts";
 import { isRecord } from "../machines/queue/kept.ts";
@@ -100,7 +101,7 @@ export async function* jobPagesOf(
 ): AsyncGenerator<JobPage, void> {
   const pageOf = (rows: readonly WholeRow[]): JobPage => ({
     ...rows[0]!.consumer !== "" && { consumer: rows[0]!.consumer },
-    bytes: encodeRows(converted(rows, anyLog, (due) => unixMs(due, times))),
+    bytes: encodeRows(converted(rows.map(withoutRuns), anyLog, (due) => unixMs(due, times))),
   });
   const isWanted = (table: Table): boolean =>
     isPaged(table) && (table.kind === "waiting" || !isListed(queue, table));

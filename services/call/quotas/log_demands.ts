@@ -81,6 +81,7 @@ export function ofQueue(context: Context, group: GroupId, reader: Reader): reado
       return [{ group, name, bytes, keyMemory: rowBytes + name.length + 2 * key.length + ruleBytes }];
     }
     case queue.opSlot:
+    case queue.opSlotWithRuns:
       return ofAppend(context, group, name, 1, reader.left);
     case queue.opCreateConsumer:
     case queue.opSeekV2:

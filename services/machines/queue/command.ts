@@ -74,6 +74,7 @@ export const opReplay = 24;
 export const opSchedule = 28;
 export const opUnschedule = 29;
 export const opSlot = 30;
+export const opSlotWithRuns = 31;
 
 /** A new job is due after `micros`, but not before the timestamp `due`. */
 export interface Timing {

@@ -5,6 +5,7 @@
  *   schedule:   28 · log · name · rule · first slot, the same as a timestamp, the proposer's time, 7 bytes each · body
  *   unschedule: 29 · log · name
  *   slot:       30 · log · name · the expected progress · the new progress · body
+ *   slot:       31 · as 30, with the new runs before the body: count u8 · each: first and last slot, 7 bytes each. Level 6
  *   progress:   the fields of `Progress` in their order, 7 bytes each
  */
 import type { Micros } from "../../../core/ids.ts";
@@ -13,7 +14,7 @@ import { type Content, readType, typeBytes, writeType } from "../../memory/conte
 import { Hash } from "../../memory/hash.ts";
 import { consumerName } from "../log/command.ts";
 import { badRequest } from "../machine.ts";
-import { beginForLog, opSchedule, opSlot, opUnschedule } from "./command.ts";
+import { beginForLog, opSchedule, opSlot, opSlotWithRuns, opUnschedule } from "./command.ts";
 import type { QueueResult, Target } from "./result.ts";
 import type { QueueRows } from "./rows.ts";
 import { type QueueRow, tableOf, type WholeRow } from "./tables.ts";
@@ -22,7 +23,7 @@ export const schedulesMax = 1_000;
 /** Every slot rewrites the value. */
 export const scheduledBytesMax = 64 << 10;
 
-/** The numbers of a row. Times are Unix milliseconds, and 0 means none. */
+/** The first numbers of a row. Times are Unix milliseconds, and 0 means none. */
 export interface Progress {
   /** The next slot. Invariant: nextMs > passedMs. */
   readonly nextMs: number;
@@ -37,6 +38,23 @@ export interface Progress {
 }
 
 const progressFields = 5;
+
+/** The slots from the first to the last have made jobs, or may have. A row has its runs after the progress, in ascending order. */
+export type Run = readonly [firstMs: number, lastMs: number];
+
+/** As many as fit in a row. */
+export const runsMax = 5;
+
+export function runsOf({ numbers }: Pick<QueueRow, "numbers">): Run[] {
+  const runs: Run[] = [];
+  for (let at = progressFields; at + 1 < numbers.length; at += 2) runs.push([numbers[at]!, numbers[at + 1]!]);
+  return runs;
+}
+
+/** For a backup, since earlier releases would not restore a schedule that has runs. */
+export function withoutRuns(row: WholeRow): WholeRow {
+  return row.kind === "schedules" ? { ...row, numbers: row.numbers.slice(0, progressFields) } : row;
+}
 
 export function progressOf({ numbers }: Pick<QueueRow, "numbers">): Progress {
   const [nextMs = 0, passedMs = 0, lastMs = 0, earlyMs = 0, hash = 0] = numbers;
@@ -79,9 +97,13 @@ export function encodeSlot(
   from: Progress,
   to: Progress,
   body: Uint8Array,
+  runs?: readonly Run[],
 ): Uint8Array {
-  const writer = begin(opSlot, log, name, 2 * 7 * progressFields + body.byteLength);
+  const bytes = 2 * 7 * progressFields + (runs ? 1 + 2 * 7 * runs.length : 0) + body.byteLength;
+  const writer = begin(runs ? opSlotWithRuns : opSlot, log, name, bytes);
   for (const number of [from, to].flatMap(numbersOf)) writer.u53(number);
+  if (runs) writer.u8(runs.length);
+  for (const number of runs?.flat() ?? []) writer.u53(number);
   return writer.bytes(body).out;
 }
 
@@ -99,7 +121,7 @@ export function schedule({ state: { rows }, log, position }: Target, reader: Rea
     if (next <= position.major || nextMs <= progress.passedMs) return { kind: "late" };
     progress = { ...progress, nextMs, passedMs: Math.max(progress.passedMs, nowMs) };
   }
-  rows.set(table, name, numbersOf(progress), rule, body);
+  rows.set(table, name, [...numbersOf(progress), ...row ? runsOf(row).flat() : []], rule, body);
   return { kind: "scheduled", numbers: numbersOf(progress) };
 }
 
@@ -110,21 +132,26 @@ export function unschedule({ state: { rows }, log }: Target, reader: Reader): Qu
 }
 
 /** Any number of nodes may propose a slot, and only the first command finds the progress that it expects. */
-export function appendSlot({ state: { rows }, logs, log, position }: Target, reader: Reader): QueueResult {
-  const read = (): number[] => Array.from({ length: progressFields }, () => reader.u53());
-  const [name, expected, numbers, body] = [
+export function appendSlot(
+  { state: { rows }, logs, log, position }: Target,
+  reader: Reader,
+  hasRuns: boolean,
+): QueueResult {
+  const read = (length: number): number[] => Array.from({ length }, () => reader.u53());
+  const [name, expected, numbers, runs, body] = [
     reader.binary(reader.u8()),
-    read(),
-    read(),
+    read(progressFields),
+    read(progressFields),
+    hasRuns ? read(2 * reader.u8()) : null,
     reader.slice(reader.left),
   ];
   const content = contentOf(body);
-  if (!reader.ok || content === null) return badRequest;
+  if (!reader.ok || content === null || runs !== null && runs.length > 2 * runsMax) return badRequest;
   const table = tableOf(log, "schedules");
   const row = rows.get(table, name);
   if (row === undefined) return { kind: "late" };
   if (expected.some((number, at) => number !== row.numbers[at])) return { kind: "late" };
-  rows.set(table, name, numbers, row.text, body);
+  rows.set(table, name, [...numbers, ...runs ?? runsOf(row).flat()], row.text, body);
   const { lastMs } = progressOf({ numbers });
   if (lastMs !== progressOf(row).lastMs) logs.appendAt(position, log, [content], lastMs);
   return { kind: "applied" };

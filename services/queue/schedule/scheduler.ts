@@ -11,7 +11,8 @@ import { queueService } from "../../machines/command.ts";
 import { plainName } from "../../machines/log/command.ts";
 import type { QueueMachine } from "../../machines/queue/machine.ts";
 import type { StoredRow } from "../../machines/queue/rows.ts";
-import { encodeSlot, type Progress, progressOf } from "../../machines/queue/schedules.ts";
+import { encodeSlot, type Progress, progressOf, type Run, runsOf } from "../../machines/queue/schedules.ts";
+import { hasRun, withSlot } from "./runs.ts";
 import { scheduleTimeMs, type Slots, slotsOf } from "./slots.ts";
 
 /** The interval while a slot is overdue, and otherwise at most, since the time may be adjusted. */
@@ -167,11 +168,14 @@ export class Scheduler {
     nowMs: number,
   ): Promise<void> {
     const [body, slots] = await Promise.all([machine.rows.body(row), slotsOf(row.text)]);
-    const progress = progressOf(row);
+    const [from, runs] = [progressOf(row), runsOf(row)];
+    const to = advanced(from, runs, slots, nowMs);
+    const isRecorded = to.lastMs !== from.lastMs && this.#context.upgraded.reached(6);
+    const newRuns = isRecorded ? withSlot(runs, to.lastMs, slots) : undefined;
     await order(this.#context, {
       service: queueService,
       group,
-      bytes: encodeSlot(log, row.key, progress, advanced(progress, slots, nowMs), body),
+      bytes: encodeSlot(log, row.key, from, to, body, newRuns),
       what: () => `append the job of schedule "${row.key}" to log "${plainName(log)}"`,
       options: undefined,
     });
@@ -179,10 +183,11 @@ export class Scheduler {
 }
 
 /** Of several slots that are due, only the latest makes a job. */
-function advanced(from: Progress, slots: Slots, nowMs: number): Progress {
+function advanced(from: Progress, runs: readonly Run[], slots: Slots, nowMs: number): Progress {
   // A rule may have no slot within the horizon of its search. `nextMs` is then only the time to search again.
   const to = { ...from, nextMs: slots.after(nowMs) ?? nowMs + yearMs, passedMs: nowMs };
   if (from.nextMs > nowMs) return { ...to, earlyMs: from.lastMs };
   const slotMs = slots.upTo(nowMs) ?? 0;
-  return slotMs > from.passedMs && slotMs !== from.earlyMs ? { ...to, lastMs: slotMs } : to;
+  const isNew = slotMs > from.passedMs && slotMs !== from.earlyMs && !hasRun(runs, slotMs);
+  return isNew ? { ...to, lastMs: slotMs } : to;
 }

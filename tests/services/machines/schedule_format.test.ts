@@ -32,3 +32,27 @@ test("schedules have the bytes of level 5", async () => {
   const written = { commands: commands.map(hex), rows: hex(encodeRows(rows)) };
   expect(written).toEqual(await Bun.file(new URL("../../data/schedules_5.json", import.meta.url)).json());
 });
+
+test("a slot with runs has the bytes of level 6, and a backup omits them", async () => {
+  const body = schedules.encodeScheduled({ type: "x/y", bytes: Uint8Array.of(7) });
+  const from = { nextMs: 20, passedMs: 10, lastMs: 0, earlyMs: 0, hash: schedules.hashOf("10", body) };
+  const to = { ...from, nextMs: 30, passedMs: 21, lastMs: 20 };
+  const slot = schedules.encodeSlot("l", "s", from, to, body, [[20, 20], [50, 60]]);
+  expect(levelOf(queueService, slot)).toBe(6);
+  const queues = new QueueMachine(new LogMachine(1));
+  const commands = [
+    schedules.encodeSchedule("l", "s", { rule: "10", body, nextMs: 20, next: 99, nowMs: 10 }),
+    slot,
+    // One without runs keeps them.
+    schedules.encodeSlot("l", "s", to, { ...to, nextMs: 40 }, body),
+  ];
+  for (const [at, bytes] of commands.entries()) {
+    queues.apply({ major: at + 1, group: 1, minor: 0 }, new Reader().reset(bytes, headerBytes));
+  }
+  const rows = (await Array.fromAsync(queues.rows.pages("l", queues.rows.source))).flat();
+  expect(schedules.runsOf(rows[0]!)).toEqual([[20, 20], [50, 60]]);
+  expect(schedules.withoutRuns(rows[0]!).numbers).toEqual([40, 21, 20, 0, from.hash]);
+  const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex");
+  const written = { slot: hex(slot), rows: hex(encodeRows(rows)) };
+  expect(written).toEqual(await Bun.file(new URL("../../data/schedules_6.json", import.meta.url)).json());
+});

@@ -6,7 +6,13 @@ import { withMeta } from "../../../edge/cluster/document/document.ts";
 import type { JobLog, Log } from "../../../services/api.ts";
 import { order } from "../../../services/call/order.ts";
 import { queueService } from "../../../services/machines/command.ts";
-import { encodeSchedule, encodeSlot, progressOf } from "../../../services/machines/queue/schedules.ts";
+import {
+  encodeSchedule,
+  encodeSlot,
+  progressOf,
+  type Run,
+} from "../../../services/machines/queue/schedules.ts";
+import { hasRun, withSlot } from "../../../services/queue/schedule/runs.ts";
 import { slotsOf } from "../../../services/queue/schedule/slots.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
@@ -147,6 +153,42 @@ test("a schedule resumes after the clock was a year ahead", async () => {
   const slots = await slotsIn(logAt(cluster));
   expect([Math.max(...slots) > Date.now() + dayMs, new Set(slots).size]).toEqual([true, slots.length]);
   expect(Math.abs(Date.now() - slots.at(-1)!)).toBeLessThan(2_000);
+});
+
+slow.test("slots that ran early do not run again on their real date", async () => {
+  await using cluster = await start();
+  await logAt(cluster).schedule("s", second, "job");
+  const step = async (byMs: number, thenMs: number): Promise<void> => {
+    await cluster.restart([1], () => cluster.machine(1).clock.step(byMs));
+    await cluster.ready();
+    await cluster.sleep(thenMs);
+  };
+  await cluster.sleep(2_000);
+  await step(2 * dayMs, 8_000);
+  const early = (await slotsIn(logAt(cluster))).filter((slotMs) => slotMs > Date.now() + dayMs);
+  expect(early.length).toBeGreaterThan(3);
+  // A new value keeps what has run.
+  await logAt(cluster).schedule("s", second, "job 2");
+  await step(-2 * dayMs, 4_000);
+  await step(early[0]! - 4_000 - Date.now(), 20_000);
+  const slots = await slotsIn(logAt(cluster));
+  expect(slots).toEqual([...new Set(slots)]);
+  expect(slots).toEqual(expect.arrayContaining([early[0]! - 1_000, early.at(-1)! + 3_000]));
+});
+
+test("a schedule forgets no slot that has run, and keeps those that a leap has skipped", async () => {
+  const slots = await slotsOf("1000");
+  const paused = (fromMs: number): number[] => Array.from({ length: 20 }, (_, at) => fromMs + at * 60_000);
+  // Days of downtime, a leap ahead, and the return to just before the early slots.
+  const days = [0, 9, 18, 27, 36, 45].map((day) => day * dayMs);
+  const all = [...days, ...paused(47 * dayMs), ...paused(47 * dayMs - 19 * 60_000 - 2_000)];
+  let runs: Run[] = [];
+  for (const slotMs of all) {
+    expect(hasRun(runs, slotMs)).toBe(false);
+    runs = withSlot(runs, slotMs, slots);
+  }
+  expect([runs.length, all.every((slotMs) => hasRun(runs, slotMs))]).toEqual([5, true]);
+  expect([46 * dayMs, 47 * dayMs - 1_000].map((slotMs) => hasRun(runs, slotMs))).toEqual([false, false]);
 });
 
 test("a log takes 1 000 schedules, all of which run, and which end with it", async () => {
