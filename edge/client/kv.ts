@@ -274,6 +274,7 @@ class RemoteKv implements PurgingKv {
       result: (result) => ({
         position: textOf(result, "position"),
         groups: result["groups"] as string[],
+        ...Array.isArray(result["unconfirmed"]) && { unconfirmed: result["unconfirmed"] },
         ...Array.isArray(result["warnings"]) && { warnings: result["warnings"] },
         ..."erasure" in result && { erasure: textOf(result, "erasure") },
       }),
