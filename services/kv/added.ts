@@ -87,11 +87,11 @@ export async function addAttemptIn(
   { group, range, key, upTo }: AddAttempt,
   options: CallOptions,
 ): Promise<Position | null> {
-  const { replica } = context.replicas.kv(group);
+  const { replica, machine } = context.replicas.kv(group);
   await passed(context, replica, upTo, options, findingAttempt);
   await executed(context, replica, rangeClaim(range), upTo, options, findingAttempt);
   // A later position would evict records, which only commands may do.
-  return replica.idempotency.ofHome.find(key, start)?.position ?? null;
+  return replica.idempotency.ofHome.find(key, start)?.position ?? machine.adopted.positionOf(key) ?? null;
 }
 
 /** Timestamps may be ahead of the clock, and the merge `rr` has none. */

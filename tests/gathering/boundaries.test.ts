@@ -106,6 +106,7 @@ const lateRetries: Record<string, (cluster: Cluster, boundary: string) => Promis
     for (const name of cluster.names) cluster.machine(name).clock.step(23 * 3_600_000);
     while (await keyIn(cluster.node("us1"), "eu/o/", -22 * 3_600) < boundary) await cluster.sleep(2_000);
   },
+  "after its key has moved to a third group": (cluster, boundary) => move(cluster, "ap", "eu/o/", boundary),
 };
 
 slow.test.each(Object.entries(lateRetries))(

@@ -25,6 +25,7 @@ import { type DataFilter, encodeScope, isWithin, namesOf } from "./scope.ts";
 import { type CapturedKeys, type Known, RecordStore } from "./store.ts";
 import { storeItems, StoreLoader } from "./store_snapshot.ts";
 import { ageMicrosMax } from "./table.ts";
+import { plainKey } from "./tenant.ts";
 
 /** From command level 5, this byte precedes the records of a `remember` command. No record begins with it. */
 export const storedMark = 0;
@@ -107,6 +108,13 @@ export class AdoptedRecords implements State {
 
   get gaps(): readonly Gap[] {
     return this.#gaps;
+  }
+
+  /** The position of some request with this idempotency key. It evicts nothing, so a read may call it. */
+  positionOf(key: string): Position | undefined {
+    const [id] = this.#store.index.find(key);
+    if (id !== undefined) return this.#store.known(id).position;
+    for (const record of this.older) if (plainKey(record.key) === plainKey(key)) return record.position;
   }
 
   has(record: KeyedRecord): boolean {
