@@ -18,6 +18,8 @@ import { fewClaims } from "./growth.ts";
 import { refuseGrowth } from "./new_keys.ts";
 import { inTurn } from "./parked_turn.ts";
 import { sendWithinQuotas } from "./quotas/admit.ts";
+import { resendsOf } from "./resends.ts";
+import { resentSince } from "./resent_since.ts";
 import { checkStrict, passedByAll } from "./strict.ts";
 import { changedNothing } from "./writes.ts";
 
@@ -122,6 +124,8 @@ async function sendOnce<T>(context: Context, command: Command, parts: number): P
   context.running.add(name);
   try {
     for (let waitMs = keyInUseMs;; waitMs = Math.min(2 * waitMs, keyInUseMsMax)) {
+      const token = resendsOf(options)?.token;
+      const since = token === undefined ? undefined : await resentSince(context, command, key, token);
       const freed = keyFreed(context, command, key);
       if (freed !== null) await freed;
       refuseBlocked(context, command.groups ?? [group], service, bytes, what);
@@ -129,10 +133,11 @@ async function sendOnce<T>(context: Context, command: Command, parts: number): P
         return await send(context, {
           ...command,
           service: service + keyedBit,
-          bytes: withKey(bytes, service, key, identity),
-          partOf: partOf && ((group) => withKey(partOf(group), service, key, identity)),
+          bytes: withKey(bytes, service, key, identity, since),
+          partOf: partOf && ((group) => withKey(partOf(group), service, key, identity, since)),
         }, parts);
       } catch (error) {
+        if (resendsOf(options)?.resolves(error)) continue;
         if (!(error instanceof KeyInUse)) throw error;
       }
       // This node cannot see when other groups release the key. The attempt that has just failed holds it in some.

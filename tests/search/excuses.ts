@@ -286,10 +286,6 @@ export const excuses = {
     page: "design/services.md",
     sentence: "all messages up to that checkpoint count as evicted.",
   },
-  "evicted-idempotency-keys": {
-    covers: "A client does not retry once its idempotency key may have been evicted.",
-    finding: "transact-applies-twice",
-  },
   "erasure-without-majority": {
     covers: "Disks are not searched for erased values while most replicas of a group stay broken.",
     page: "design/store.md",
@@ -425,10 +421,11 @@ export const excuses = {
     page: "reference/guarantees.md",
     sentence: "Durations [tolerate wrong clocks](../operating/clocks.md) in one node or region.",
   },
-  "uncounted-idempotency-keys": {
+  "unmarked-retries": {
     covers:
-      "Workloads that use idempotency keys without counting them do not run with a small limit of those.",
-    finding: "transact-applies-twice",
+      "Held upgrades, and workloads that repeat a call without marking it as a resend, do not run with few idempotency keys.",
+    page: "reference/http.md",
+    sentence: "Without this header, or until an upgrade to 0.5.0 is finished, such a retry is applied again.",
   },
 } as const satisfies Record<string, Excuse>;
 

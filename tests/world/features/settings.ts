@@ -240,11 +240,9 @@ export const settings: readonly Feature[] = [
     name: "few-idempotency-keys",
     chance: 0.3,
     excludes: {
-      "uncounted-idempotency-keys": [
+      "unmarked-retries": [
+        "upgrade",
         "bank",
-        "deno-kv",
-        "eager-reads",
-        "relaxed-reads",
         "catalog",
         "independence",
       ],

@@ -6,6 +6,7 @@ import type { TxnResult } from "../../../services/api.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Client } from "../client.ts";
 import type { Kit, Users } from "./kit.ts";
+import { Once } from "./once.ts";
 
 const triesMax = 6;
 
@@ -56,18 +57,20 @@ export class Counts implements Users {
     keys: readonly string[],
     idempotencyKey: string,
   ): Promise<TxnResult | "none" | "unknown"> {
-    using key = await this.#kit.keys.use(client);
+    const once = new Once(client);
     let mayHaveHappened = false;
     for (let tries = 1;; tries++) {
-      const reply = await client.ask((api) => {
-        const txn = api.txn();
-        for (const each of keys) txn.sum(each);
-        return txn.commit({ idempotencyKey, timeoutMs: client.timeoutMs });
-      });
+      const reply = await client.ask((api) =>
+        once.send({ idempotencyKey, timeoutMs: client.timeoutMs }, (options) => {
+          const txn = api.txn();
+          for (const each of keys) txn.sum(each);
+          return txn.commit(options);
+        })
+      );
       if (reply.ok) return reply.value;
       if (reply.outcome === "unknown" || reply.code === "in-progress") mayHaveHappened = true;
       if (!mayHaveHappened) return "none";
-      if (tries === triesMax || client.closing || !this.#kit.keys.mayRepeat(key)) return "unknown";
+      if (tries === triesMax || client.closing) return "unknown";
       // Long enough for the keys to move.
       await client.pause(100);
     }

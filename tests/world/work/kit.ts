@@ -8,7 +8,6 @@ import type { Versions } from "../check/versions.ts";
 import type { Client, Source } from "../client.ts";
 import type { Api } from "../fronts.ts";
 import type { World } from "../world.ts";
-import type { Keys } from "./keys.ts";
 import type { Incarnation } from "../machine.ts";
 
 /** Clients of one kind, and the checks of their responses. */
@@ -32,7 +31,6 @@ export interface Users {
 export interface Kit {
   readonly world: World;
   readonly prng: Prng;
-  readonly keys: Keys;
   readonly versions: Versions;
   /** Mean pause between two calls of one client. */
   readonly thinkMs: Millis;

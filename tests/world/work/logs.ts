@@ -10,6 +10,7 @@ import { demandAcyclic, type Transaction } from "../check/cycles.ts";
 import type { Expected } from "../check/errors.ts";
 import type { Client } from "../client.ts";
 import { follow, type Kit, newValue, type Users } from "./kit.ts";
+import { Once, sendWith } from "./once.ts";
 
 const triesMax = 4;
 
@@ -231,13 +232,13 @@ export class Logs implements Users {
 
   async #append(client: Client, logs: readonly string[], expecting: boolean): Promise<void> {
     const { prng } = client;
-    const { world, keys } = this.#kit;
+    const { world } = this.#kit;
     const groups = this.#names.filter(({ name }) => logs.includes(name)).map(({ group }) => group);
     const values = Array.from(
       { length: prng.pick([1, 1, 1, 2, 4]) },
       () => newValue(world, { logs, groups }),
     );
-    using key = prng.chance(0.4) || client.pinned ? await keys.use(client) : null;
+    const key = prng.chance(0.4) || client.pinned ? new Once(client) : null;
     const options = {
       timeoutMs: client.timeoutMs,
       ...(key !== null ? { idempotencyKey: `a${values[0]!.slice(0, 11)}` } : {}),
@@ -252,11 +253,16 @@ export class Logs implements Users {
       const reply = await client.ask(async (api): Promise<readonly number[] | null> => {
         const firsts: number[] = [];
         if (logs.length === 1) {
-          const result = await api.log(logs[0]!).appendAll(values, options);
+          const result = await sendWith(
+            key,
+            options,
+            (options) => api.log(logs[0]!).appendAll(values, options),
+          );
           if (!result.ok) return null;
           firsts.push(result.first);
         } else {
-          for (const { first } of await api.append(logs, values, options)) firsts.push(first);
+          const appended = await sendWith(key, options, (options) => api.append(logs, values, options));
+          for (const { first } of appended) firsts.push(first);
         }
         for (const id of carriers) {
           for (const value of values) world.acknowledged.acknowledge(value, id, client);
@@ -270,9 +276,8 @@ export class Logs implements Users {
         return;
       }
       if (reply.outcome === "unknown" || reply.code === "in-progress") unknown = true;
-      const mayRepeat = key !== null && unknown && tries < triesMax && !client.closing &&
-        keys.mayRepeat(key);
-      if (client.pinned || mayRepeat) {
+      const mayRepeat = key !== null && unknown && tries < triesMax && !client.closing;
+      if ((client.pinned || mayRepeat) && reply.code !== "compacted") {
         await client.pause(20);
         continue;
       }

@@ -13,6 +13,7 @@ import { demand } from "../../sim/oracle/violation.ts";
 import type { Client } from "../client.ts";
 import type { Incarnation } from "../machine.ts";
 import { follow, type Kit, newValue, type Users } from "./kit.ts";
+import { Once, sendWith } from "./once.ts";
 
 /** Delay before a listener subscribes again. */
 const againMs = 50;
@@ -127,7 +128,7 @@ export class Messages implements Users {
    * `answers`: sends with an idempotency key until this many responses have arrived. Null sends once, without a key.
    */
   async #send(client: Client, groups: readonly string[], answers: number | null = null): Promise<boolean> {
-    const { world, keys } = this.#kit;
+    const { world } = this.#kit;
     const value = newValue(world, { groups });
     const mark = value.slice(0, 11);
     const ids = groups.map((name): GroupId =>
@@ -140,11 +141,10 @@ export class Messages implements Users {
     this.#sent.set(mark, sent);
     this.#hasSentEarly ||= world.retention.messagesSince === null;
     const options = { timeoutMs: client.timeoutMs, ...(answers === null ? {} : { idempotencyKey: mark }) };
-    using key = answers === null ? null : await keys.use(client);
+    const once = answers === null ? null : new Once(client);
     let [told, unknown, last, isRepeated] = [0, false, "", false];
     for (let tries = 0; told < (answers ?? 1) && tries < (answers === null ? 1 : triesMax); tries++) {
       if (tries > 0) await client.pause(20);
-      if (key !== null && !keys.mayRepeat(key)) break;
       isRepeated = tries > 0;
       const reply = await client.ask(async (api) => {
         // An attempt may get the position of another. At a paused node, even the first may begin after a repetition.
@@ -152,7 +152,11 @@ export class Messages implements Users {
         const earlier = places.map((place) =>
           !isRepeated && this.#chains ? this.#latest.get(place) ?? "" : ""
         );
-        const { position } = await api.multicast(groups, value, options);
+        const { position } = await sendWith(
+          once,
+          options,
+          (options) => api.multicast(groups, value, options),
+        );
         places.forEach((place, index) => {
           demand(
             position > earlier[index]!,

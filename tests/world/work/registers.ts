@@ -10,6 +10,7 @@ import type { Versions } from "../check/versions.ts";
 import { excused } from "../../search/excusing.ts";
 import type { Client, Reply } from "../client.ts";
 import { groupOfKey, type Kit, newValue, type Users } from "./kit.ts";
+import { Once, sendWith } from "./once.ts";
 
 /** With more operations or clients on one key, the search takes too long. */
 const operationsMax = 700;
@@ -201,8 +202,8 @@ export class Registers implements Users {
     value: string,
     call: (kv: Kv, options: IdempotentOptions) => Promise<WriteResult>,
   ): Promise<Reply<WriteResult> | null> {
-    const { world, keys } = this.#kit;
-    using once = client.prng.chance(0.4) ? await keys.use(client) : null;
+    const { world } = this.#kit;
+    const once = client.prng.chance(0.4) ? new Once(client) : null;
     const isStrict = client.prng.chance(0.2);
     const options = {
       timeoutMs: client.timeoutMs,
@@ -213,7 +214,7 @@ export class Registers implements Users {
     let unknown = false;
     for (let tries = 1;; tries++) {
       const reply = await client.ask(async ({ kv }) => {
-        const result = await call(kv, options);
+        const result = await sendWith(once, options, (options) => call(kv, options));
         if (result.ok) world.acknowledged.acknowledge(value, groupOfKey(world, key), client);
         return result;
       });
@@ -246,7 +247,7 @@ export class Registers implements Users {
         return { ...reply, calledAt };
       }
       if (reply.outcome === "unknown" || reply.code === "in-progress") unknown = true;
-      if (once !== null && tries < triesMax && unknown && !client.closing && keys.mayRepeat(once)) {
+      if (once !== null && tries < triesMax && unknown && !client.closing) {
         await client.pause(20);
         continue;
       }

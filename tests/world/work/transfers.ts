@@ -100,8 +100,7 @@ export class Transfers implements Users {
     if (!before.ok || !before.value.ok) return;
     const { results } = before.value;
     const element = this.#kit.world.acknowledged.newMark();
-    using key = client.prng.chance(0.4) ? await this.#kit.keys.use(client) : null;
-    const once = key === null ? options : { ...options, idempotencyKey: `t${element}` };
+    const once = client.prng.chance(0.4) ? { ...options, idempotencyKey: `t${element}` } : options;
     const reply = await client.ask((api) => {
       const txn = api.txn();
       keys.forEach((key, index) => {

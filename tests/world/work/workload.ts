@@ -23,7 +23,6 @@ import { FullRestore } from "./full_restore.ts";
 import { History } from "./history.ts";
 import { LogDeletions } from "./log_deletions.ts";
 import { Jobs } from "./jobs.ts";
-import { Keys } from "./keys.ts";
 import type { Kit, Users } from "./kit.ts";
 import { Lists } from "./lists.ts";
 import { Logs } from "./logs.ts";
@@ -97,7 +96,6 @@ const thinkMsMax: Millis = 1_500;
 export class Workload implements Kit {
   readonly world: World;
   readonly prng: Prng;
-  readonly keys: Keys;
   readonly versions: Versions;
   readonly thinkMs: Millis;
   finished = false;
@@ -107,11 +105,10 @@ export class Workload implements Kit {
   readonly #waitsFor = new Set<string>();
 
   constructor(world: World, prng: Prng) {
-    const { work, bursts, safetyMs, serviceLimits } = world.plan;
+    const { work, bursts, safetyMs } = world.plan;
     this.world = world;
     this.prng = prng;
     this.versions = new Versions(world);
-    this.keys = new Keys(world, serviceLimits.idempotencyKeys);
     const busyMs = bursts.reduce((sum, { from, until }) => sum + Math.min(until, safetyMs) - from, 0);
     const clients = Object.values(work.clients).reduce((sum, count) => sum + count, 0);
     this.thinkMs = Math.min(Math.ceil(busyMs * clients / work.turns), thinkMsMax);

@@ -40,6 +40,6 @@ export function failuresOf(
   if (hasBody || scope !== "log") failures.push("too-large");
   // The body may arrive too slowly.
   if (hasBody) failures.push([408, "timeout"]);
-  if (isKeyed) failures.push("in-progress", "key-reused");
+  if (isKeyed) failures.push("in-progress", "key-reused", "compacted");
   return failures;
 }

@@ -195,6 +195,22 @@ test("writes that are repeated", async () => {
   }
 });
 
+test("resends whose first attempts may have been forgotten", async () => {
+  await using cluster = await startNodes({ nodes: [{ name: "n1" }] }, undefined, {
+    serviceLimits: { idempotencyKeys: 2 },
+  });
+  const node = cluster.nodes[0]!;
+  await node.services.log("audit").create();
+  for (const idempotencyKey of "abc") {
+    await node.services.kv.put("other", "", { idempotencyKey });
+    // The catalog of logs has a table of its own.
+    await node.services.log("absent").delete({ idempotencyKey: `log ${idempotencyKey}` });
+  }
+  for (const what of writes.filter(({ operation }) => answersOf(operation).includes("410 compacted"))) {
+    await ask(node, what, { headers: { "idempotency-key": what.operation.id, "carillon-resend": "0" } });
+  }
+});
+
 test("positions that are not reached, are gone, or are none", async () => {
   await using before = await start();
   const gone = before.node.services.position();
