@@ -30,81 +30,6 @@ const seeds: readonly Finding[] = [{
     },
   },
 }, {
-  name: "check-awaits-former-replica",
-  summary:
-    "After an `async` loss, a node that has rolled back withholds its other replicas until a state check ends. With an old configuration, it asks a node that has dropped its replica. That one never responds, and the round is not judged again when the members change. The replica is withheld for the full 10 s, and then served before the check has ended. The rest of the run passes.",
-  harm: "transient",
-  evidence: {
-    kind: "seed",
-    message:
-      /joining for the call.*disturbed: nothing.*is being compared with the others, because this node rolled back/,
-    counted: ["features: async", "features: write-loss", "features: replicas"],
-    oracle: "errors",
-    seen: {
-      commit: "173e1be0",
-      target: { simulator: "world" },
-      seed: 653223208,
-      message:
-        "nothing explains joining for the call of last visitor of n1 at n1 from 11595 to 11596 ms (disturbed: nothing): Cannot serve this here: replica g2 is being compared with the others, because this node rolled back decisions of another group. Use another node",
-      plan: [
-        "features: groups,registers,pipelines,watches,transfers,counts,tokens,crowd,large-values,async,small-files,scrubs,few-idempotency-keys,key-moves,cancels,group-removal,replicas,bootstrap,stream-resets,at-mark,slow-path,lost-replies,lagging-node,write-loss",
-        "525.0 slow-disk target=2 byMs=2100 lastsMs=1575",
-        "525.0 slow-disk target=3 byMs=2100 lastsMs=1575",
-        "525.0 slow-disk target=4 byMs=2100 lastsMs=1575",
-        '525.0 order {"kind":"move-keys","from":"a-once-","to":"a-once.","group":"spare"}',
-        "2275.8 outage target=1 downMs=5 lastsMs=1834.1",
-        "fails: nothing explains joining for the call of last visitor of n1 at n1 from 8532 to 8533 ms (disturbed: nothing): Cannot serve this here: replica g2 is being compared with the others, because this node rolled back decisions of another group. Use another node",
-      ],
-    },
-  },
-}, {
-  name: "backup-trusts-isolated-replica",
-  summary:
-    "A backup reads a group from another node, which is then cut off while it waits for the backup's position. That node reports that the group has no quorum, and its reply arrives when the cut ends. The backup fails with this retryable error, and does not try another replica, although the group had a quorum throughout.",
-  harm: "transient",
-  evidence: {
-    kind: "seed",
-    // All disturbances are links of one node, which is not the caller's.
-    message:
-      /no-quorum for the call of saver \d+ at (n\d+) .*\(disturbed:(?=[^)]*\b(?!\1\b)(n\d+)\b[^)]*\b\2\b)(?: \2-n\d+| n\d+-\2)+\): Cannot make a (?:whole )?backup: group "[^"]+" has no quorum/,
-    counted: ["features: backups", "faults: cut"],
-    oracle: "errors",
-    seen: {
-      commit: "6cd6c882",
-      target: { simulator: "world" },
-      seed: 775307106,
-      message:
-        'nothing explains no-quorum for the call of saver 5 at n6 from 3837 to 6565 ms (disturbed: n1-n3 n2-n3 n3-n4 n3-n5 n3-n6): Cannot make a backup: group "g1" has no quorum',
-      plan: [
-        "features: deployed-hosts,registers,pipelines,logs,routed,watches,backups,queues,remote,fail-over,tokens,default-timers,small-files,short-history,few-idempotency-keys,key-moves,log-moves,shards,repairs,at-step",
-        '0.0 at-step step="placement drop" skips=0 afterMs=315.35 victim="replica" until={"step":"repair copy","skips":0,"afterMs":0}: cut shape="isolated" target=marked lastsMs=7000 breaks=false',
-        'fails: nothing explains no-quorum for the call of saver 5 at n6 from 3822 to 6552 ms (disturbed: n1-n3 n2-n3 n3-n4 n3-n5 n3-n6): Cannot make a backup: group "g1" has no quorum',
-      ],
-    },
-  },
-}, {
-  name: "retry-trusts-lagging-log-replica",
-  summary:
-    "A transaction that appends to two logs is retried with its idempotency key, at a node whose replica has yet to learn that one log had moved before the first attempt. The former group has no record of the key. `checked` in relocation.ts asks only the local replica, so the second attempt goes there too. The call fails with `key-reused` and the outcome `unknown`, although both groups have their results. Nothing is applied twice. The plan is not shrunk, but tests/world/lagging_retry.long.test.ts has a scenario.",
-  harm: "transient",
-  evidence: {
-    kind: "seed",
-    message:
-      /Cannot commit a transaction: its idempotency key has been used before, and not all groups remember the outcome/,
-    counted: ["features: bank", "orders: move-logs", "marks: txn: a retry trusts a lagging replica of a log"],
-    oracle: "bank",
-    seen: {
-      commit: "bfc1cea9",
-      target: { simulator: "world" },
-      seed: 345779481,
-      message:
-        'customer 2: Cannot finish the call to "a/bank", "z/bank": Cannot commit a transaction: its idempotency key has been used before, and not all groups remember the outcome; the write may have been applied, wholly or in part, or may still be, so repeat it only if it is idempotent. The command may be applied',
-      plan: [
-        "features: sparse,registers,pipelines,logs,write-once,watches,transfers,bank,counts,sequences,backups,log-deletions,etcd,tenants,tokens,frequent-checkpoints,short-logs,short-history,leases,key-moves,log-moves,cancels,group-removal,far-skew,drift,at-mark,crash,cut,cut-tail,silences,confined,shuttles",
-      ],
-    },
-  },
-}, {
   name: "hold-ignores-hosts",
   summary:
     "While an upgrade from 0.2.0 is held, the configuration cannot store hosts, and automatic changes do not wait for them. One can then give a host so many votes that its failure stops the group. tests/edge/cluster/member_health.test.ts shows the missing wait.",
@@ -133,34 +58,6 @@ const seeds: readonly Finding[] = [{
 
 /** Calls, storage, recoveries and changes of the cluster. */
 const cluster: readonly Finding[] = [{
-  name: "transact-applies-twice",
-  summary:
-    "The response to a commit is lost, and the group gets 100 000 other writes with idempotency keys before the client resends it. `transact` then applies its writes twice, and reports success. An evicted record counts as a first attempt. A leap of the clocks ages the records too.",
-  harm: "wrong data",
-  evidence: { kind: "test", file: "tests/library/transact_eviction.test.ts" },
-}, {
-  name: "deno-stores-reset-upload",
-  summary:
-    "A busy node on Deno can store part of a cancelled HTTP/2 upload that has no length. The wait for the reset counts turns of the event loop. Reproduced in 2 of 15 uploads, beside 600 cancelled watches.",
-  harm: "wrong data",
-  evidence: { kind: "code", file: "edge/runtime/late_resets.ts", quote: "const turnsMin = 64;" },
-}, {
-  name: "file-edit-hides-keys",
-  summary:
-    "If an edit of the configuration file assigns existing keys to another group, they read as absent. A create-if-absent succeeds, and `recover --repair` keeps the newer value.",
-  harm: "lost data",
-  evidence: { kind: "test", file: "tests/edge/node/edited_ranges.test.ts" },
-}, {
-  name: "erasure-forgets-dropped-member",
-  summary:
-    "An erasure reports `complete` while a member that an edit of the file has dropped still has the values. Only runtime changes record former roles. Reproduced.",
-  harm: "wrong answer",
-  evidence: {
-    kind: "code",
-    file: "edge/cluster/document/former_roles.ts",
-    quote: "export function mayStore(",
-  },
-}, {
   name: "former-replica-stores-new-values",
   summary:
     "A node that has lost its replica of a group still stores new writes for about two seconds after the change has ended. `rollout restore --region` can thus write restored values to the journals of the region that stood in. Those nodes erase them after they have left the group. The replica lingers for calls in flight, and nothing reports that as pending. The life test can fail on it.",
@@ -173,28 +70,6 @@ const cluster: readonly Finding[] = [{
   harm: "wrong data",
   evidence: { kind: "test", file: "tests/edge/cluster/stray_values.long.test.ts" },
 }, {
-  name: "recovery-splits-transaction",
-  summary:
-    "One group of an acknowledged transaction is recovered from a lagging copy, while the disk of another stalls. Two intact groups then disagree about the transaction, and the check finds nothing. A group that has decided, but not logged that, still votes yes, and a vote counts as current after a second.",
-  harm: "wrong data",
-  evidence: { kind: "test", file: "tests/edge/cluster/open_findings.long.test.ts" },
-}, {
-  name: "recovery-returns-deleted-keys",
-  summary:
-    "If the survivor of a recovery has missed the commit of a move, or runs an earlier release, moved keys that are deleted during the recovery return. The hand-over is not repeated then. The test imitates the missed commit.",
-  harm: "wrong data",
-  evidence: { kind: "test", file: "tests/edge/cluster/open_findings.long.test.ts" },
-}, {
-  name: "recovery-hides-skipped-hand-over",
-  summary:
-    "`recover` neither reports a hand-over of logs that it has skipped, nor checks that a logged one took effect. Found by reading.",
-  harm: "usability",
-  evidence: {
-    kind: "code",
-    file: "edge/cluster/recovery/hand_overs.ts",
-    quote: "if (error instanceof CarillonError) return [];",
-  },
-}, {
   name: "old-mover-trusts-repeated-hand-over",
   summary:
     "If a node of 0.3.0 drives a move whose source is recovered, a watch of the moved keys can miss entries. That node takes the repeated hand-over for the original. Found by reading.",
@@ -205,73 +80,11 @@ const cluster: readonly Finding[] = [{
     quote: "It names no source, so watches cannot follow it",
   },
 }, {
-  name: "erasure-trusts-later-purges",
-  summary:
-    "With `async`, a purge that a power failure has undone can be reported as `complete` after 256 later purges. Found by reading.",
-  harm: "wrong answer",
-  evidence: {
-    kind: "code",
-    file: "edge/storage/checkpoints/erasure_report.ts",
-    quote: "purges.length === purgesMax",
-  },
-}, {
-  name: "contested-recovery-repeats-erase",
-  summary:
-    "A contested recovery of the configuration group can repeat a finished `erase`, which deletes what the prefix has got since. Found by reading.",
-  harm: "lost data",
-  evidence: {
-    kind: "code",
-    file: "edge/cluster/erase/runner.ts",
-    quote: "stored.job.forcedEpoch < await this.forcedEpoch(",
-  },
-}, {
-  name: "async-snapshot-trims-unsynced",
-  summary:
-    "With `async`, a state machine trims its logs before its snapshot is synced. A power failure can then lose old commands. Found by reading.",
-  harm: "lost data",
-  evidence: {
-    kind: "code",
-    file: "edge/state_machine/snapshotter.ts",
-    quote: "snapshots.trim(manifest.first",
-  },
-}, {
-  name: "async-restore-misses-sync",
-  summary:
-    "With `async`, an acceptor that has missed the closing of a group acknowledges restored data without a sync. After a power failure, the restore can succeed without that data. Found by reading.",
-  harm: "lost data",
-  evidence: { kind: "code", file: "core/persistence.ts", quote: "const isRestoring =" },
-}, {
-  name: "async-barrier-skips-sync",
-  summary:
-    "With `async`, a change of the cluster skips the sync of an empty group that is electing a coordinator. A power failure can then undo commands that the change relies on. Found by reading.",
-  harm: "lost data",
-  evidence: {
-    kind: "code",
-    file: "services/call/barrier.ts",
-    quote: "return !isEmpty || orderer.coordinatorOf(group) !== 0;",
-  },
-}, {
   name: "async-dead-letter-repeats",
   summary:
     "With `async` or spanned groups, a job whose dead-letter log is in another group can have both its effect and a dead letter.",
   harm: "wrong data",
   evidence: { kind: "code", file: "services/queue/settle.ts", quote: "const isAtomic = canTransact &&" },
-}, {
-  name: "async-voters-without-replica",
-  summary:
-    "With `async`, a group whose quorum has no replica can stop serving after a power failure. Probably all checkpoints have entries that the quorum has lost.",
-  harm: "lasting",
-  evidence: { kind: "test", file: "tests/edge/cluster/open_findings.long.test.ts" },
-}, {
-  name: "stream-precedes-history-check",
-  summary:
-    "After `async` has lost writes, a stream that resumes from a lost position at a lagging replica can emit events before it gets `compacted`. If it reconnects meanwhile, it is not told of the loss. Found by reading.",
-  harm: "wrong answer",
-  evidence: {
-    kind: "code",
-    file: "services/call/history_check.ts",
-    quote: "cancel = replica.confirm(replica.groups, () => check(replica));",
-  },
 }, {
   name: "watch-reports-stale-renewal",
   summary:
@@ -299,47 +112,11 @@ const cluster: readonly Finding[] = [{
     quote: "const namesJob = knowsJobs && job !== undefined;",
   },
 }, {
-  name: "stalled-watchers-kill-node",
-  summary:
-    "Watchers that stop reading can take a node beyond its memory limit. With 300 of them, 25 to 40 puts of 900 kB get a node of 256 MiB killed. Each stream may hold one item beyond the limit. Reproduced.",
-  harm: "lasting",
-  evidence: { kind: "code", file: "edge/protocols/http/streams/readers.ts", quote: "room(bytes: number)" },
-}, {
   name: "range-deletion-spreads-outage",
   summary:
     "A range deletion in the first second of another region's outage can queue behind an undecided transaction. Its whole range is then blocked until the outage ends. `refuseBlocked` refuses it only later.",
   harm: "lasting",
   evidence: { kind: "test", file: "tests/edge/cluster/open_findings.long.test.ts" },
-}, {
-  name: "wide-transactions-starve",
-  summary:
-    "A node with a third of a core, and 64 callers that retried multi-group transactions of many keys, committed none for minutes. Seen once, and not traced: the place is where they are admitted. Its link kept changing drivers.",
-  harm: "lasting",
-  evidence: { kind: "code", file: "services/call/order.ts", quote: "context.keySpace.reserveParked(" },
-}, {
-  name: "hold-refuses-transact",
-  summary:
-    "During a held upgrade, `transact` gets `too-large` once idempotency records take an eighth of the memory budget, however much is free. The error first advises finishing the upgrade, which cannot be undone.",
-  harm: "broken program",
-  evidence: { kind: "test", file: "tests/upgrade/sustained_programs.long.test.ts" },
-}, {
-  name: "embedded-burst-overloaded",
-  summary:
-    "An embedded burst of multi-group transactions of many keys gets `overloaded`, where 0.3.0 committed all.",
-  harm: "broken program",
-  evidence: { kind: "test", file: "tests/upgrade/sustained_programs.long.test.ts" },
-}, {
-  name: "free-space-uses-bsize",
-  summary:
-    "On Docker Desktop's bind mounts, a node reports 256 times its free space, so its guards against a full disk act too late. Blocks are counted in `frsize`, not `bsize`. Found by reading.",
-  harm: "wrong answer",
-  evidence: { kind: "code", file: "edge/runtime/disk.ts", quote: "found.bavail * found.bsize" },
-}, {
-  name: "second-cluster-raises-no-alert",
-  summary:
-    "If empty nodes have begun a new cluster, it can fail to raise an alert when a survivor of the old one appears. Not traced: `OtherCluster` is meant for this.",
-  harm: "usability",
-  evidence: { kind: "code", file: "edge/network/link/cluster_gate.ts", quote: "export class ClusterGate" },
 }, {
   name: "change-ignores-unknown-hosts",
   summary:
@@ -435,16 +212,6 @@ const cluster: readonly Finding[] = [{
   harm: "transient",
   evidence: { kind: "code", file: "core/ceiling.ts", quote: "A crash advances the clock to its ceiling" },
 }, {
-  name: "resumed-region-sets-clocks-ahead",
-  summary:
-    "About 200 ms after a frozen region resumes, its hybrid clocks can leap 1 s ahead, and those of the other regions follow. Keys there then expire 760 ms late. Reproduced in half of the runs of this test, depending on the wall clock at its start. The source of the leap is not traced.",
-  harm: "transient",
-  evidence: {
-    kind: "code",
-    file: "tests/chaos/outage_times.release.test.ts",
-    quote: "const isOpenFinding =",
-  },
-}, {
   name: "stalling-node-excuses-dead-peer",
   summary:
     "A node that stalls repeatedly keeps excusing a dead peer, so calls time out instead of failing fast. Found by reading.",
@@ -472,27 +239,6 @@ const cluster: readonly Finding[] = [{
     "The source clears a moved log in one step, which blocks the event loop for a time that grows with the log.",
   harm: "transient",
   evidence: { kind: "code", file: "services/machines/log/moves.ts", quote: "this.#leave(batch, 1);" },
-}, {
-  name: "slow-read-fails-on-node",
-  summary:
-    "On Node, a complete response of 64 KiB or more can fail if it is read slowly and the server closes the connection. The client should not pause on the last byte. Reproduced.",
-  harm: "transient",
-  evidence: {
-    kind: "code",
-    file: "edge/requests/dispatched.ts",
-    quote: "Returns false to pause the connection",
-  },
-}, {
-  name: "socket-error-shows-code",
-  summary: "On Node, the error for a closed connection shows `UND_ERR_SOCKET` instead of words.",
-  harm: "usability",
-  evidence: { kind: "code", file: "edge/requests/failure.ts", quote: "const code = (reason as Error" },
-}, {
-  name: "erasure-refuses-long-timeout",
-  summary:
-    "The client's `erasure(id, { timeoutMs: 120_000 })` is refused for a `node-timeout` that the caller never named.",
-  harm: "usability",
-  evidence: { kind: "code", file: "edge/client/erasure.ts", quote: '"node-timeout"' },
 }, {
   name: "recover-misleads",
   summary:
@@ -615,16 +361,44 @@ const cluster: readonly Finding[] = [{
     "After a restart, a node keeps the journal records of a group that it has left in memory and on disk. It cannot tell them from those of a group that it has yet to learn of. It trims the log when it leaves, so whether more than a few remain is unconfirmed.",
   harm: "usability",
   evidence: { kind: "code", file: "core/hosting.ts", quote: "else this.orphans.add(record);" },
+}, {
+  name: "unmarked-tail-passes-as-torn",
+  summary:
+    "If a node crashes within a second of its last batch, and that batch is then damaged, it counts as a torn tail. The node votes again without those votes, so an acknowledged write is lost if its other copy is unreachable. Found by reading.",
+  harm: "lost data",
+  evidence: {
+    kind: "code",
+    file: "edge/storage/journal/pipeline.ts",
+    quote: "const markAfterMs: Millis = 1_000;",
+  },
+}, {
+  name: "late-voters-leave-log-behind",
+  summary:
+    "A log that is created during the move of its prefix stays in the former group, if its creator crashes and the catalog's voters restart or apply the creation over 15 s late. Found by reading.",
+  harm: "wrong data",
+  evidence: { kind: "code", file: "edge/node/new_logs.ts", quote: "const freshMicros" },
+}, {
+  name: "far-position-is-dropped",
+  summary:
+    "A region that restarts while it is cut off can have timestamps over 10 s behind. It takes a session's token for that of another cluster, and orders the write before those that the session has seen. A client that reaches only such nodes drops its position likewise. Reproduced with a session, after a downtime of 80 s.",
+  harm: "wrong answer",
+  evidence: { kind: "code", file: "services/call/client_order.ts", quote: "> foreignAheadMs * 1_000" },
+}, {
+  name: "leap-delivers-job-early",
+  summary:
+    "After all clocks leap ahead, a delayed or leased job is delivered early if the coordinator fails, or takes over 2 s to order the extension. Found by reading.",
+  harm: "wrong answer",
+  evidence: { kind: "code", file: "services/queue/postponement.ts", quote: "const holdMs" },
+}, {
+  name: "stalled-clients-delay-large-items",
+  summary:
+    "Clients that stall at different large items are disconnected in rounds of 2 s, and other streams' items of over 64 KiB wait meanwhile. With 256 MiB a round has about 20 items of 1 MB, so 300 such clients cost about half a minute. Computed.",
+  harm: "transient",
+  evidence: { kind: "code", file: "edge/access/readers.ts", quote: "const readingMs = 2_000;" },
 }];
 
 /** Queues, workers and schedules. */
 const jobs: readonly Finding[] = [{
-  name: "take-reads-other-history",
-  summary:
-    "A take that reads from disk while its replica rolls back can hand out a job that the other history has finished.",
-  harm: "wrong answer",
-  evidence: { kind: "test", file: "tests/services/queue/take_rollback.test.ts" },
-}, {
   name: "forget-reruns-finished-jobs",
   summary:
     "After `queue forget`, a worker that still runs creates the consumer again. Finished jobs then have a second effect, even with `tx.done`. Reproduced.",
@@ -692,15 +466,6 @@ const jobs: readonly Finding[] = [{
     kind: "code",
     file: "docs/building/queues.md",
     quote: "A running job is not affected, and is retried if it fails",
-  },
-}, {
-  name: "set-back-repeats-slot",
-  summary: "After all clocks are set back by over a day, a slot of a schedule that ran early can run again.",
-  harm: "wrong data",
-  evidence: {
-    kind: "code",
-    file: "services/queue/schedule/scheduler.ts",
-    quote: "If the clocks were set back by more than this",
   },
 }, {
   name: "new-retention-stops-start",
