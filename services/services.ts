@@ -42,6 +42,7 @@ import { commands, deliveries } from "./dispatch/gather/ordered.ts";
 import { LagPoll } from "./call/lag_poll.ts";
 import { Outages } from "./call/outages.ts";
 import { blockedAt, refusalOfPart } from "./call/blocked.ts";
+import { withdrawalsOf } from "./call/withdrawals.ts";
 import { PeerCodec } from "./call/peers/codec.ts";
 import { AtomicCommit } from "./commit/commit.ts";
 import { partitionsOf } from "./call/partitions.ts";
@@ -299,6 +300,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
   upgraded.onLevel((level) => level >= 4 && replicas.storeMessages());
   upgraded.onLevel((level) => level >= 5 && replicas.storeSpans());
   upgraded.onLevel((level) => level >= 5 && replicas.storeMetadata());
+  replicas.withdrawals = withdrawalsOf(context);
   const restoreGate = new RestoreGate();
   restoreGate.adopt(orderer.topology, replicas.all);
   const applications = { ...context, restoreGate, obeysQuotas: true };

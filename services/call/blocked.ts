@@ -138,7 +138,7 @@ function congestedError(what: string): CarillonError {
 
 export function blockedError(
   { topology, timekeeping }: Context["orderer"],
-  { blockedBy, position }: Parked,
+  { blockedBy, position }: Pick<Parked, "blockedBy" | "position">,
   what: string,
 ): CarillonError {
   const groups = blockedBy!.map((group) => groupName(topology, group));

@@ -4,6 +4,7 @@ import type { GroupId } from "../../core/ids.ts";
 import { comparePositions, type Position } from "../../core/position.ts";
 import { type CommandId, nameOf, type Parked, type Reads } from "../machines/parking/parked.ts";
 import type { MultiGroupId, Parking } from "../machines/parking/parking.ts";
+import { mayBeWithdrawn } from "../machines/parking/withdrawal.ts";
 import { readsFit } from "./tally.ts";
 
 /**
@@ -105,6 +106,8 @@ function predecessorsOf({ waitsFor }: Parked): readonly Parked[] | null {
   const visited = new Set(waitsFor);
   for (const earlier of visited) {
     if (earlier.isSpeculated || isReady(earlier) && !earlier.isVoid) continue;
+    // A withdrawal would make it ready without those before it.
+    if (mayBeWithdrawn(earlier)) { for (const before of earlier.waitsFor) visited.add(before); }
     // A command of this group alone, or a void one, needs no other log. But those before it may.
     if (earlier.participants.length > 1 && earlier.outcome === null && !earlier.isVoid) found.push(earlier);
     else for (const before of earlier.waitsFor) visited.add(before);

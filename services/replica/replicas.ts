@@ -28,6 +28,7 @@ import { MulticastMachine } from "../machines/multicast/machine.ts";
 import { QueueMachine, type QueueStats } from "../machines/queue/machine.ts";
 import { keyClaim, rangeClaim } from "../machines/parking/claims.ts";
 import type { ParkingEvents } from "../machines/parking/parking.ts";
+import { noWithdrawals, type Withdrawals } from "../machines/parking/withdrawal.ts";
 import { logService, queueService, retentionService } from "../machines/command.ts";
 import type { Machine } from "../machines/machine.ts";
 import type { Orderer } from "./orderer.ts";
@@ -102,6 +103,7 @@ export class Replicas {
   onNew: (replica: Replica) => void = () => {};
   /** Receives the parking events of all replicas. */
   parkingEvents: ParkingEvents = { onCommitVote: () => {}, changed: () => {}, onConflict: () => {} };
+  withdrawals: Withdrawals = noWithdrawals;
   /** Called when a replica is no longer served, with the error that calls get. */
   onWithheld: (error: CarillonError) => void = () => {};
   /** Decides multi-group transactions that have no participants. */
@@ -478,6 +480,10 @@ export class Replicas {
       onCommitVote: (command, vote) => this.parkingEvents.onCommitVote(command, vote),
       changed: (command) => this.parkingEvents.changed(command),
       onConflict: (command) => this.parkingEvents.onConflict(command),
+    };
+    replica.parking.withdrawals = {
+      request: (...args) => this.withdrawals.request(...args),
+      errorOf: (...args) => this.withdrawals.errorOf(...args),
     };
     replica.onWithheld = (reason) => this.onWithheld(withheldError(reason));
     this.all.push(replica);

@@ -1,10 +1,11 @@
 /**
  * The command that writes decisions into a group's log, after the header that every command has:
  *
- *   decisions u16 · each: id · 0 abort, 1 commit, 2 void u8
+ *   decisions u16 · each: id · 0 abort, 1 commit, 2 void, 3 withdrawn u8 · (withdrawn: groups u16 · each u16)
  *   progress u16 · each: group u16 · service u8 · up to 10 bytes · open u32 · each: position 10 bytes
  *   id: position 10 bytes · origin 7 bytes
  */
+import type { GroupId } from "../../../core/ids.ts";
 import type { Position } from "../../../core/position.ts";
 import { positionBytes, type Reader, Writer } from "../../memory/bytes.ts";
 import { headerBytes } from "../command.ts";
@@ -15,6 +16,8 @@ export interface Decision extends CommandId {
   readonly commits: boolean;
   /** It aborts because some group has not voted, so the votes of the others are no result. */
   readonly isVoid?: boolean;
+  /** Present for a withdrawal (command level 6): the groups that the earlier commands wait for. */
+  readonly blockedBy?: readonly GroupId[];
 }
 
 export interface Resolve {
@@ -26,12 +29,15 @@ export const idBytes: number = positionBytes + 7;
 
 /** Room for the header is left in front. */
 export function encodeResolve({ decisions, progress }: Resolve): Uint8Array {
-  const size = progress.reduce((sum, one) => sum + progressBytes(one), 4 + decisions.length * (idBytes + 1));
+  let size = progress.reduce((sum, one) => sum + progressBytes(one), 4 + decisions.length * (idBytes + 1));
+  for (const { blockedBy } of decisions) if (blockedBy !== undefined) size += 2 + 2 * blockedBy.length;
   const writer = new Writer(headerBytes + size);
   writer.at = headerBytes;
   writer.u16(decisions.length);
   for (const decision of decisions) {
-    writeId(writer, decision).u8(decision.commits ? 1 : decision.isVoid ? 2 : 0);
+    const { commits, isVoid, blockedBy } = decision;
+    writeId(writer, decision).u8(blockedBy !== undefined ? 3 : commits ? 1 : isVoid ? 2 : 0);
+    if (blockedBy !== undefined) writeGroups(writer, blockedBy);
   }
   writer.u16(progress.length);
   for (const one of progress) writeProgress(writer, one);
@@ -43,6 +49,7 @@ export function readResolve(reader: Reader): Resolve | null {
   const decisions = readList(reader, reader.u16(), () => {
     const { position, origin } = readId(reader);
     const code = reader.u8();
+    if (code === 3) return { position, origin, commits: false, blockedBy: readGroups(reader) };
     return { position, origin, commits: code === 1, isVoid: code === 2 };
   });
   const progress = readList(reader, reader.u16(), () => readProgress(reader));
@@ -55,6 +62,16 @@ export function writeId(writer: Writer, { position, origin }: CommandId): Writer
 
 export function readId(reader: Reader): CommandId {
   return { position: reader.position(), origin: reader.u53() };
+}
+
+export function writeGroups(writer: Writer, groups: readonly GroupId[]): Writer {
+  writer.u16(groups.length);
+  for (const group of groups) writer.u16(group);
+  return writer;
+}
+
+export function readGroups(reader: Reader): GroupId[] {
+  return readList(reader, reader.u16(), () => reader.u16());
 }
 
 export function progressBytes({ open }: Progress): number {

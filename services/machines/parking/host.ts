@@ -3,7 +3,19 @@ import type { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, Origin } from "../../../core/ids.ts";
 import type { IdempotencyTables } from "../idempotency/tables.ts";
 import type { Machine, Reply } from "../machine.ts";
-import type { Taken } from "./parked.ts";
+import type { CommandId, GroupVote, Parked, Taken } from "./parked.ts";
+
+/** Notifications for other parts of the node. */
+export interface ParkingEvents {
+  /** This group has voted on a command that is this node's own, or delegated. */
+  onCommitVote(command: MultiGroupId & Pick<Parked, "request" | "isDelegated">, vote: GroupVote): void;
+  /** The vote, decision or state of a command with participants has changed. */
+  changed(command: Parked): void;
+  /** A command has been parked behind earlier ones. */
+  onConflict(command: Parked): void;
+}
+
+export type MultiGroupId = CommandId & Pick<Parked, "name" | "service" | "participants">;
 
 /** Replicas reject commands by these limits, so they must be the same at every node. */
 export interface ParkingLimits {

@@ -132,6 +132,22 @@ export function isReadLock({ service, participants, claims }: Parked): boolean {
   return service === kvService && participants.length > 0 && !claims.some(({ writes }) => writes);
 }
 
+/** A waiter that is told `blocked` stays until it removes itself. Waiters serve requests, whose errors must not stop the node. */
+export function wake(
+  { waiters }: Parked,
+  why: "left" | "blocked" | "replaced",
+  host: { report(error: unknown): void },
+): void {
+  if (waiters.size === 0) return;
+  for (const waiter of [...waiters]) {
+    try {
+      if (waiters.has(waiter)) waiter(why);
+    } catch (error) {
+      host.report(error);
+    }
+  }
+}
+
 /** How much a transaction reads in one group, and its overall limit. */
 export interface Reads {
   readonly bytes: number;

@@ -24,12 +24,11 @@ import { type Claim, ClaimTable } from "./claims.ts";
 import { readResolve } from "./command.ts";
 import { Commits } from "./commits.ts";
 import { KeyInUse, lostVote, tooMany } from "./errors.ts";
-import type { ParkingHost, ParkingLimits } from "./host.ts";
+import type { MultiGroupId, ParkingEvents, ParkingHost, ParkingLimits } from "./host.ts";
 import { LateWrites } from "./late_writes.ts";
 import { Speculation, willCommit } from "./speculation.ts";
 import {
   type CertainVote,
-  type CommandId,
   type CommitVote,
   type Draft,
   type GroupVote,
@@ -41,22 +40,12 @@ import {
   type PendingWrites,
   readParked,
   type Taken,
+  wake,
 } from "./parked.ts";
 import { parkingItems, parkingLoader } from "./snapshot.ts";
+import { bypass, mayBeWithdrawn, noWithdrawals, type Withdrawals } from "./withdrawal.ts";
 
-export type { ParkingLimits };
-
-/** Notifications for other parts of the node. */
-export interface ParkingEvents {
-  /** This group has voted on a command that is this node's own, or delegated. */
-  onCommitVote(command: MultiGroupId & Pick<Parked, "request" | "isDelegated">, vote: GroupVote): void;
-  /** The vote, decision or state of a command with participants has changed. */
-  changed(command: Parked): void;
-  /** A command has been parked behind earlier ones. */
-  onConflict(command: Parked): void;
-}
-
-export type MultiGroupId = CommandId & Pick<Parked, "name" | "service" | "participants">;
+export type { MultiGroupId, ParkingEvents, ParkingLimits };
 
 /** A reader asks about its lock within a round trip, and takes another if it has been forgotten. */
 const readLocksKept = 4_096;
@@ -65,6 +54,7 @@ const resolved = { kind: "resolved" } as const;
 
 export class Parking implements Machine {
   events: ParkingEvents = { onCommitVote: () => {}, changed: () => {}, onConflict: () => {} };
+  withdrawals: Withdrawals = noWithdrawals;
   commits: Commits = new Commits();
   lateWrites: LateWrites = new LateWrites(start);
   readonly certainVotes: CertainVotes = new CertainVotes({
@@ -236,6 +226,10 @@ export class Parking implements Machine {
     let isMispredicted = false;
     for (const decision of resolve.decisions) {
       const parked = this.#parked.get(nameOf(decision));
+      if (decision.blockedBy !== undefined) {
+        if (parked !== undefined && mayBeWithdrawn(parked)) this.#withdraw(parked, decision.blockedBy);
+        continue;
+      }
       if (parked === undefined || parked.participants.length === 0 || parked.outcome !== null) continue;
       // A contradiction is possible only after a group has lost part of its log.
       isMispredicted ||= parked.decision === !decision.commits && !isReadLock(parked);
@@ -294,7 +288,7 @@ export class Parking implements Machine {
       earlier.holdsBack.add(parked);
       // A read lock leaves without waiting for them, and must not spread their refusals over its range.
       if (isReadLock(parked)) continue;
-      parked.blockedBy ??= earlier.blockedBy;
+      if (parked.blockedBy === null) this.block(parked, earlier.blockedBy);
       parked.isCongested ||= earlier.isCongested;
     }
     assert(!this.#parked.has(parked.name), "Cannot park a command twice");
@@ -381,6 +375,7 @@ export class Parking implements Machine {
     const { service, position, bytes, bodyAt, isShared, keyed, participants } = parked;
     // It may still turn out to be a duplicate.
     if (isShared && keyed !== null) return null;
+    if (draft !== null && mayBeWithdrawn(parked)) return null;
     const reader = this.#reader.reset(bytes, bodyAt);
     const vote = this.#host.machines[service]!.commitVote?.(position, reader, draft, loadsValues, parked) ??
       null;
@@ -427,12 +422,25 @@ export class Parking implements Machine {
     }
   }
 
+  #moveToHead(parked: Parked): void {
+    this.#count(parked, -1);
+    for (const earlier of parked.waitsFor) earlier.holdsBack.delete(parked);
+    parked.waitsFor.clear();
+    this.#count(parked, 1);
+  }
+
+  #withdraw(parked: Parked, blockedBy: readonly GroupId[]): void {
+    MARK: mark?.("commit: a wide command is withdrawn");
+    bypass(parked, this.all);
+    this.#moveToHead(parked);
+    const freed = this.#leave(parked, () => {});
+    this.#refuse(parked, this.withdrawals.errorOf(parked, blockedBy));
+    this.#release(freed);
+  }
+
   /** Moves a decided read lock to the head. Behind a blocked command, it would block its whole range. */
   #unlock(lock: Parked): void {
-    this.#count(lock, -1);
-    for (const earlier of lock.waitsFor) earlier.holdsBack.delete(lock);
-    lock.waitsFor.clear();
-    this.#count(lock, 1);
+    this.#moveToHead(lock);
     // Its reader may still wait for the vote.
     this.#speculation.advance([lock]);
     if (lock.outcome === "commit") this.#readLocks.add(lock.name);
@@ -501,7 +509,7 @@ export class Parking implements Machine {
     );
     kv?.released?.(parked.claims, false);
     if (parked.participants.length > 0) this.events.changed(parked);
-    this.#wake(parked, "left");
+    wake(parked, "left", this.#host);
     if (isMispredicted) this.#speculation.restart([...this.all]);
     else if (parked.holdsBack.size > 0) this.#speculation.advance(parked.holdsBack);
     return freed;
@@ -575,26 +583,15 @@ export class Parking implements Machine {
     if (before.length > 0) {
       this.#host.machines[kvService]?.released?.(before.flatMap(({ claims }) => claims), true);
     }
-    for (const parked of before) this.#wake(parked, "replaced");
+    for (const parked of before) wake(parked, "replaced", this.#host);
   }
 
   /** Marks the command as blocked by these groups, or as no longer blocked (null). */
   block(parked: Parked, groups: readonly GroupId[] | null): void {
+    if (groups && mayBeWithdrawn(parked) && this.withdrawals.request(this.#host.home, parked, groups)) return;
     const isNew = parked.blockedBy === null && groups !== null;
     MARK: mark?.("commit: blocked by an unreachable group", isNew);
     parked.blockedBy = groups;
-    if (isNew) this.#wake(parked, "blocked");
-  }
-
-  /** A waiter that is told `blocked` stays until it removes itself. Waiters serve requests, whose errors must not stop the node. */
-  #wake({ waiters }: Parked, why: "left" | "blocked" | "replaced"): void {
-    if (waiters.size === 0) return;
-    for (const waiter of [...waiters]) {
-      try {
-        if (waiters.has(waiter)) waiter(why);
-      } catch (error) {
-        this.#host.report(error);
-      }
-    }
+    if (isNew) wake(parked, "blocked", this.#host);
   }
 }

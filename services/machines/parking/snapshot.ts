@@ -13,7 +13,16 @@ import { Reader, readU32, type Writer } from "../../memory/bytes.ts";
 import { headerBytes } from "../command.ts";
 import { corrupt, type Loader } from "../restore.ts";
 import type { Items } from "../snapshot.ts";
-import { idBytes, progressBytes, readId, readList, readProgress, writeId, writeProgress } from "./command.ts";
+import {
+  idBytes,
+  progressBytes,
+  readGroups,
+  readId,
+  readProgress,
+  writeGroups,
+  writeId,
+  writeProgress,
+} from "./command.ts";
 import { Commits } from "./commits.ts";
 import { outcomes, type Taken } from "./parked.ts";
 
@@ -49,12 +58,6 @@ export function parkingItems(parked: Iterable<Taken>, commits: Commits): Items {
   };
 }
 
-function writeGroups(writer: Writer, groups: readonly GroupId[]): Writer {
-  writer.u16(groups.length);
-  for (const group of groups) writer.u16(group);
-  return writer;
-}
-
 /** `position` is that of the checkpoint. */
 export function parkingLoader(
   position: Position,
@@ -63,7 +66,7 @@ export function parkingLoader(
   const parked: Taken[] = [];
   const commits = new Commits();
   const reader = new Reader();
-  const groups = (): GroupId[] => readList(reader, reader.u16(), () => reader.u16());
+  const groups = (): GroupId[] => readGroups(reader);
   const takeParked = (): boolean => {
     const [id, mode, outcome, participants] = [
       readId(reader),

@@ -1,0 +1,141 @@
+/** A wide command that queues behind a transaction with a lost region is withdrawn, so that its other keys stay available. */
+import { expect, test } from "bun:test";
+import { parseTopology } from "../../../core/topology.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
+import { levelOf } from "../../../services/call/command_levels.ts";
+import { blockedMs } from "../../../services/commit/stalls.ts";
+import { voteStatusOf } from "../../../services/commit/votes.ts";
+import { parkingService } from "../../../services/machines/command.ts";
+import { encodeResolve } from "../../../services/machines/parking/command.ts";
+import type { Services } from "../../../services/services.ts";
+import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
+import { reaching } from "../../harness/marks.ts";
+import { startRegional } from "../../harness/regional_cluster.ts";
+import { slow } from "../../harness/slow.ts";
+
+const outcomeOf = (call: Promise<unknown>): Promise<string> =>
+  call.then(() => "done", ({ code, outcome }) => `${code} ${outcome}`);
+
+/** n1, n2 and n3 order the keys that begin with a, b and c. n2 has failed during a transaction on `a/held`. */
+async function withLostRegion(options: ClusterOptions = {}): Promise<{ cluster: Cluster; heal: () => void }> {
+  const names = ["n1", "n2", "n3"];
+  const groups = [{ to: "b" }, { from: "b", to: "c" }, { from: "c" }].map((range, index) => (
+    { name: "abc"[index]!, acceptors: [names[index]!], learners: names, keys: [range] }
+  ));
+  const topology = withMeta(parseTopology({ nodes: names.map((name) => ({ name })), groups }));
+  const cluster = await Cluster.start(topology, { delayMs: () => 20, ...options });
+  await cluster.sleep(4_000);
+  await cluster.at(1).txn().put("a/kept", "old").put("b", "").put("c/kept", "old").commit();
+  await cluster.sleep(500);
+  const heal = cluster.isolate([2]);
+  void outcomeOf(cluster.at(1).txn().put("a/held", "").put("b", "").commit());
+  await cluster.sleep(200);
+  return { cluster, heal };
+}
+
+const wide: Readonly<Record<string, (node: Services) => Promise<unknown>>> = {
+  "a range deletion": ({ kv }) => kv.deleteRange({ prefix: "a/" }),
+  "a transaction that deletes a range": ({ txn }) => txn().deleteRange({ prefix: "a/" }).commit(),
+  "a transaction that reads a range": ({ txn }) => txn().list("a/").put("a/kept", "new").commit(),
+  "a transaction of many keys": ({ txn }) =>
+    ["held", "kept", "other", "x", "y"].reduce((all, key) => all.put(`a/${key}`, "new"), txn()).commit(),
+  "a transaction that deletes ranges in two groups": ({ txn }) =>
+    txn().deleteRange({ prefix: "a/" }).deleteRange({ prefix: "c/" }).commit(),
+};
+
+for (const [name, send] of Object.entries(wide)) {
+  slow.test(
+    `${name} is withdrawn, and the calls behind it succeed`,
+    reaching(["commit: a wide command is withdrawn"], async () => {
+      const { cluster, heal } = await withLostRegion();
+      await using _ = cluster;
+      const { kv } = cluster.at(1);
+      const sent = outcomeOf(send(cluster.at(1)));
+      await cluster.sleep(200);
+      const behind = [kv.put("a/other", "put"), kv.get("a/kept"), kv.put("c/other", "put")].map(outcomeOf);
+      expect(await Promise.all([sent, ...behind])).toEqual(["no-quorum none", "done", "done", "done"]);
+      heal();
+      await cluster.sleep(5_000);
+      const values = await Promise.all(["a/kept", "a/other", "c/kept", "c/other"].map((key) => kv.get(key)));
+      expect(values.map((entry) => entry?.text())).toEqual(["old", "put", "old", "put"]);
+      expect(cluster.at(2).digest()).toEqual(cluster.at(1).digest());
+    }),
+  );
+}
+
+slow.test("a write behind a withdrawn command still follows the blocked one", async () => {
+  const { cluster, heal } = await withLostRegion();
+  await using _ = cluster;
+  const { txn, kv, context } = cluster.at(1);
+  const withdrawn = outcomeOf(txn().deleteRange({ prefix: "a/" }).put("a/held", "wide").commit());
+  const put = kv.put("a/held", "last", { timeoutMs: 20_000 });
+  expect(await withdrawn).toBe("no-quorum none");
+  const [blocked, last] = context.replicas.kv(1).replica.parking.all;
+  expect([...last?.waitsFor ?? []].map(({ name }) => name)).toEqual([blocked!.name]);
+  heal();
+  await put;
+  expect((await kv.get("a/held"))?.text()).toBe("last");
+});
+
+slow.test("a vote names the commands before one that may be withdrawn", async () => {
+  const { cluster } = await withLostRegion();
+  await using _ = cluster;
+  const { txn, context } = cluster.at(1);
+  void outcomeOf(txn().list("a/z").put("a/held", "").put("c/1", "").commit());
+  await cluster.sleep(200);
+  void outcomeOf(txn().put("a/held", "").put("c/2", "").commit());
+  await cluster.sleep(200);
+  const { parking, applied } = context.replicas.kv(1).replica;
+  const [blocked, ranged, last] = parking.all;
+  const { predecessors = [] } = voteStatusOf(parking, applied, last!, 3);
+  expect(predecessors.map(({ name }) => name)).toEqual([ranged!.name, blocked!.name]);
+});
+
+slow.test("no vote rests on the effect of a command that may be withdrawn", async () => {
+  const { cluster } = await withLostRegion();
+  await using _ = cluster;
+  const { context } = cluster.at(1);
+  void outcomeOf(wide["a transaction of many keys"]!(cluster.at(1)));
+  await cluster.sleep(200);
+  const { parking } = context.replicas.kv(1).replica;
+  const [blocked, many] = parking.all;
+  parking.decide(blocked!, false, true);
+  expect([blocked!.isSpeculated, many!.isSpeculated]).toEqual([true, false]);
+});
+
+test("a withdrawal is held back during an upgrade", () => {
+  const withdrawal = {
+    position: { major: 1, group: 1, minor: 0 },
+    origin: 1,
+    commits: false,
+    blockedBy: [2],
+  };
+  expect(levelOf(parkingService, encodeResolve({ decisions: [withdrawal], progress: [] }))).toBe(6);
+});
+
+slow.test("below command level 6, a wide command stays parked, and calls behind it fail fast", async () => {
+  const { cluster } = await withLostRegion();
+  await using _ = cluster;
+  const { kv, context } = cluster.at(1);
+  for (const id of [1, 3]) cluster.at(id).context.upgraded.reached = (level) => level < 6;
+  void outcomeOf(kv.deleteRange({ prefix: "a/" }));
+  await cluster.sleep(2 * blockedMs);
+  expect([...context.replicas.kv(1).replica.parking.all].length).toBe(2);
+  expect(await outcomeOf(kv.put("a/other", ""))).toBe("no-quorum none");
+});
+
+for (const afterMs of [0, 500, 1_200]) {
+  slow.test(`a range deletion ${afterMs} ms into an outage blocks no other key of a healthy region`, async () => {
+    await using cluster = await startRegional({ delayMs: () => 20 });
+    const { kv, txn } = cluster.at("eu1");
+    const write = () => txn().put("eu/cache/shared", "").put("us/k", "").commit();
+    await write();
+    await cluster.sleep(500);
+    cluster.kill("us1");
+    void outcomeOf(write());
+    await cluster.sleep(afterMs + 100);
+    expect(await outcomeOf(kv.deleteRange({ prefix: "eu/cache/" }))).toBe("no-quorum none");
+    expect(await outcomeOf(kv.put("eu/cache/other", ""))).toBe("done");
+    expect(await outcomeOf(kv.get("eu/cache/other"))).toBe("done");
+  });
+}
