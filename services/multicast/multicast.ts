@@ -14,9 +14,11 @@ import { parseGroups } from "../call/parse.ts";
 import { multicastService } from "../machines/command.ts";
 import { parseValue } from "../call/values.ts";
 import { encodeMessage } from "../machines/multicast/command.ts";
+import type { Reply } from "../machines/machine.ts";
 import type { MulticastResult } from "../machines/multicast/machine.ts";
 import { routeTo } from "../call/route.ts";
 import { untilBegun } from "../call/new_groups.ts";
+import { pastFences } from "./fence.ts";
 
 export async function multicast(
   context: Context,
@@ -46,8 +48,15 @@ export async function sendMessage(
   if (beginning !== null) await beginning;
   const route = routeTo(context, groups, options);
   const local = route.groups.length === 1 ? context.replicas.messages(route.group) : null;
-  const command = { ...route, service: multicastService, bytes: encodeMessage({ groups, ...content }), what };
-  const replies = await orderParts<MulticastResult>(context, command, route.groups);
+  const send = (): Promise<Map<GroupId, Reply<MulticastResult>>> => {
+    const bytes = encodeMessage({ groups, ...content });
+    return orderParts<MulticastResult>(
+      context,
+      { ...route, service: multicastService, bytes, what },
+      route.groups,
+    );
+  };
+  const replies = await (local === null ? pastFences(context, what, options, send) : send());
   // All groups return the same reply.
   const reply = replies.get(route.group)!;
   if (local !== null) {

@@ -5,6 +5,7 @@ import { majority } from "../../../core/quorum.ts";
 import { type GroupSpec, metaId } from "../../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../../core/view.ts";
 import { fenceGroup } from "../../../services/dispatch/logs/fence.ts";
+import { fenceMessages } from "../../../services/multicast/fence.ts";
 import type { Services } from "../../../services/services.ts";
 import { closeGroup, endRemoval, unacknowledgedBy } from "../changes/removal.ts";
 import type { ClusterDocument } from "../document/document.ts";
@@ -14,6 +15,8 @@ import { chosenAmong } from "./move_driver.ts";
 
 /** Below this command level the catalog has no fences, so every node must acknowledge. */
 const fenceLevel = 5;
+/** Below this one, only `mayOrderMessages` keeps absent nodes from sending messages to the group. */
+const messageFenceLevel = 6;
 /** How many polls a node that is up gets to acknowledge. Its disk may be full or stalled. */
 const patientPolls = 40;
 
@@ -72,6 +75,11 @@ export class GroupRemover {
       if (hasFences || await services.context.upgraded.isRecorded(fenceLevel)) {
         await fenceGroup(services.context, id, document);
       }
+      // An absent node may return, and win the elections of this group and another.
+      const mayGetMessages = absent.length > 0 && !group.isNew && document.order.merge === "ts";
+      if (mayGetMessages && services.commandLevel() >= messageFenceLevel) {
+        await fenceMessages(services.context, id, document);
+      }
       await this.#complete(document, group);
     }
   }
@@ -115,7 +123,7 @@ export class GroupRemover {
 }
 
 /**
- * Whether nodes that take the group for open could still acknowledge messages to it: as its quorum, or as its coordinator, which
+ * Whether nodes that take the group for open could acknowledge messages to it now: as its quorum, or as its coordinator, which
  * would otherwise miss the timestamps of multi-group commands.
  */
 function mayOrderMessages(

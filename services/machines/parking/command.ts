@@ -3,13 +3,14 @@
  *
  *   decisions u16 · each: id · 0 abort, 1 commit, 2 void, 3 withdrawn u8 · (withdrawn: groups u16 · each u16)
  *   progress u16 · each: group u16 · service u8 · up to 10 bytes · open u32 · each: position 10 bytes
+ *   fence, if any (command level 6): group u16 · rank u53 · is closed u8
  *   id: position 10 bytes · origin 7 bytes
  */
 import type { GroupId } from "../../../core/ids.ts";
 import type { Position } from "../../../core/position.ts";
 import { positionBytes, type Reader, Writer } from "../../memory/bytes.ts";
 import { headerBytes } from "../command.ts";
-import type { Progress } from "./commits.ts";
+import type { Fence, Progress } from "./commits.ts";
 import type { CommandId } from "./parked.ts";
 
 export interface Decision extends CommandId {
@@ -23,15 +24,17 @@ export interface Decision extends CommandId {
 export interface Resolve {
   readonly decisions: readonly Decision[];
   readonly progress: readonly Progress[];
+  readonly fence?: Fence;
 }
 
 export const idBytes: number = positionBytes + 7;
+export const fenceBytes = 10;
 
 /** Room for the header is left in front. */
-export function encodeResolve({ decisions, progress }: Resolve): Uint8Array {
+export function encodeResolve({ decisions, progress, fence }: Resolve): Uint8Array {
   let size = progress.reduce((sum, one) => sum + progressBytes(one), 4 + decisions.length * (idBytes + 1));
   for (const { blockedBy } of decisions) if (blockedBy !== undefined) size += 2 + 2 * blockedBy.length;
-  const writer = new Writer(headerBytes + size);
+  const writer = new Writer(headerBytes + size + (fence === undefined ? 0 : fenceBytes));
   writer.at = headerBytes;
   writer.u16(decisions.length);
   for (const decision of decisions) {
@@ -41,6 +44,7 @@ export function encodeResolve({ decisions, progress }: Resolve): Uint8Array {
   }
   writer.u16(progress.length);
   for (const one of progress) writeProgress(writer, one);
+  if (fence !== undefined) writeFence(writer, fence);
   return writer.out;
 }
 
@@ -53,7 +57,9 @@ export function readResolve(reader: Reader): Resolve | null {
     return { position, origin, commits: code === 1, isVoid: code === 2 };
   });
   const progress = readList(reader, reader.u16(), () => readProgress(reader));
-  return reader.done ? { decisions, progress } : null;
+  if (reader.done) return { decisions, progress };
+  const fence = readFence(reader);
+  return reader.done ? { decisions, progress, fence } : null;
 }
 
 export function writeId(writer: Writer, { position, origin }: CommandId): Writer {
@@ -72,6 +78,14 @@ export function writeGroups(writer: Writer, groups: readonly GroupId[]): Writer 
 
 export function readGroups(reader: Reader): GroupId[] {
   return readList(reader, reader.u16(), () => reader.u16());
+}
+
+export function writeFence(writer: Writer, { group, rank, isClosed }: Fence): void {
+  writer.u16(group).u53(rank).u8(isClosed ? 1 : 0);
+}
+
+export function readFence(reader: Reader): Fence {
+  return { group: reader.u16(), rank: reader.u53(), isClosed: reader.u8() === 1 };
 }
 
 export function progressBytes({ open }: Progress): number {

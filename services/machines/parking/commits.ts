@@ -6,7 +6,8 @@
  */
 import type { GroupId } from "../../../core/ids.ts";
 import { comparePositions, type Position } from "../../../core/position.ts";
-import { type CommandId, nameOf } from "./parked.ts";
+import { multicastService } from "../command.ts";
+import { type CommandId, nameOf, type Parked } from "./parked.ts";
 
 export interface Commit extends CommandId {
   readonly service: number;
@@ -24,16 +25,25 @@ export interface Progress {
   readonly open: readonly Position[];
 }
 
+/** While `group` is closed, this group refuses messages to both, because it could not query that group's vote. */
+export interface Fence {
+  readonly group: GroupId;
+  /** Of the configuration in which the group is closed, or open again: see log/fences.ts. */
+  readonly rank: number;
+  readonly isClosed: boolean;
+}
+
 export class Commits {
   readonly #commits = new Map<string, Commit>();
   readonly #progress = new Map<number, Progress>();
+  readonly #fences = new Map<GroupId, Fence>();
 
   get size(): number {
     return this.#commits.size;
   }
 
   get isEmpty(): boolean {
-    return this.#commits.size + this.#progress.size === 0;
+    return this.#commits.size + this.#progress.size + this.#fences.size === 0;
   }
 
   get all(): readonly Commit[] {
@@ -42,6 +52,21 @@ export class Commits {
 
   get progress(): readonly Progress[] {
     return [...this.#progress.values()];
+  }
+
+  get fences(): readonly Fence[] {
+    return [...this.#fences.values()];
+  }
+
+  /** That of the latest configuration applies. */
+  addFence(fence: Fence): void {
+    if (fence.rank > (this.#fences.get(fence.group)?.rank ?? -1)) this.#fences.set(fence.group, fence);
+  }
+
+  /** The fence that refuses this command, if any. */
+  fenceBefore({ service, participants }: Pick<Parked, "service" | "participants">): Fence | undefined {
+    if (this.#fences.size === 0 || service !== multicastService) return undefined;
+    return participants.map((group) => this.#fences.get(group)).find((fence) => fence?.isClosed);
   }
 
   get(name: string): Commit | undefined {

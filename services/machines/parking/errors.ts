@@ -1,7 +1,9 @@
 /** Why a replica refuses to park a command, or cannot apply one. */
 import { CarillonError } from "../../../core/errors.ts";
+import type { GroupId } from "../../../core/ids.ts";
 import { formatPosition, type Position } from "../../../core/position.ts";
 import { errorFrom } from "../../../core/reasons.ts";
+import type { Fence } from "./commits.ts";
 
 /** Fails an attempt whose idempotency key is held by a parked command. The caller retries after its release. */
 export class KeyInUse extends CarillonError {
@@ -16,6 +18,18 @@ export function tooMany(count: number): CarillonError {
     text: `${count} others are waiting for the votes of other groups`,
     remark: "; nothing was written",
   }, { retryable: true, retryAfterMs: 1_000 });
+}
+
+/** The sender explains it, or lifts the fence: see multicast/fence.ts. */
+export function fenced({ group, rank }: Fence, by: GroupId): CarillonError {
+  return errorFrom("joining", {
+    action: "multicast",
+    text: "a group is being removed",
+    remark: "; nothing was written",
+  }, {
+    retryable: true,
+    facts: { fenced: group, rank, by },
+  });
 }
 
 export function lostVote(position: Position): Error {

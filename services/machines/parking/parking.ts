@@ -23,7 +23,7 @@ import { CertainVotes } from "./certain_votes.ts";
 import { type Claim, ClaimTable } from "./claims.ts";
 import { readResolve } from "./command.ts";
 import { Commits } from "./commits.ts";
-import { KeyInUse, lostVote, tooMany } from "./errors.ts";
+import { fenced, KeyInUse, lostVote, tooMany } from "./errors.ts";
 import type { MultiGroupId, ParkingEvents, ParkingHost, ParkingLimits } from "./host.ts";
 import { LateWrites } from "./late_writes.ts";
 import { Speculation, willCommit } from "./speculation.ts";
@@ -191,6 +191,8 @@ export class Parking implements Machine {
     if (!isShared && (load.commands >= limits.parkedCommands || load.bytes >= limits.parkedBytes)) {
       return this.#refuse(parked, tooMany(load.commands));
     }
+    const fence = this.commits.fenceBefore(parked);
+    if (fence !== undefined) return this.#refuse(parked, fenced(fence, this.#host.home));
     MARK: mark?.("commit: a command is parked behind another", waitsFor.size > 0);
     parked.bytes = parked.bytes.slice();
     this.#add(parked, waitsFor);
@@ -242,6 +244,7 @@ export class Parking implements Machine {
     else this.#speculation.advance(decided);
     this.#release(decided);
     if (resolve.progress.length > 0) this.commits.advance(resolve.progress);
+    if (resolve.fence !== undefined) this.commits.addFence(resolve.fence);
     return resolved;
   }
 

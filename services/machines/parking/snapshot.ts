@@ -6,6 +6,7 @@
  *   commit:   2 · id · service u8 · other groups u16 · each u16
  *   progress: 3 · as in command.ts
  *   abort:    4 · as a commit
+ *   fence:    5 · as in command.ts
  */
 import type { GroupId } from "../../../core/ids.ts";
 import { comparePositions, type Position, start } from "../../../core/position.ts";
@@ -14,11 +15,14 @@ import { headerBytes } from "../command.ts";
 import { corrupt, type Loader } from "../restore.ts";
 import type { Items } from "../snapshot.ts";
 import {
+  fenceBytes,
   idBytes,
   progressBytes,
+  readFence,
   readGroups,
   readId,
   readProgress,
+  writeFence,
   writeGroups,
   writeId,
   writeProgress,
@@ -45,6 +49,9 @@ export function parkingItems(parked: Iterable<Taken>, commits: Commits): Items {
   }
   for (const progress of commits.progress) {
     items.push([1 + progressBytes(progress), (writer) => writeProgress(writer.u8(3), progress)]);
+  }
+  for (const fence of commits.fences) {
+    items.push([1 + fenceBytes, (writer) => writeFence(writer.u8(5), fence)]);
   }
   items.push([0, () => {}]);
   let at = 0;
@@ -95,6 +102,7 @@ export function parkingLoader(
       if (kind === 2 || kind === 4) {
         commits.add({ ...readId(reader), service: reader.u8(), others: groups(), isAbort: kind === 4 });
       } else if (kind === 3) commits.restoreProgress(readProgress(reader));
+      else if (kind === 5) commits.addFence(readFence(reader));
       else if (kind !== 1 || !takeParked()) reader.fail();
       if (!reader.done) throw corrupt("a parked command is invalid");
       return true;

@@ -1,12 +1,14 @@
 /** An empty group is removed without the nodes that are away, and these lose nothing in it when they return. */
 import { expect, test } from "bun:test";
-import { parseTopology } from "../../../core/topology.ts";
+import { groupById, parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { LostGroups } from "../../../services/commit/lost_groups.ts";
 import { fenceGroup } from "../../../services/dispatch/logs/fence.ts";
+import { fenceMessages } from "../../../services/multicast/fence.ts";
 import type { Orderer } from "../../../services/replica/orderer.ts";
 import type { Replica } from "../../../services/replica/replica.ts";
 import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
+import { failure } from "../../harness/failure.ts";
 import { heldAtLevel } from "../../harness/held.ts";
 import { reaching } from "../../harness/marks.ts";
 import { slow } from "../../harness/slow.ts";
@@ -53,6 +55,64 @@ slow.test("a group stays while the absent nodes alone could acknowledge messages
   heal();
   await removed(cluster, 15_000);
 });
+
+slow.test("a sender and coordinators that have missed the closing of a group acknowledge no message to it", async () => {
+  await using cluster = await start();
+  cluster.kill("n3");
+  await cluster.sleep(2_000);
+  // The removal stops before its last step.
+  const passed = Promise.withResolvers<void>();
+  for (const node of [1, 2]) {
+    const services = cluster.at(node);
+    const { barrier } = services;
+    services.barrier = () => barrier().then(() => new Promise(() => passed.resolve()));
+  }
+  await cluster.node("n1").admin.removeGroup("side");
+  await passed.promise;
+  for (const node of [1, 2]) {
+    Reflect.deleteProperty(groupById(cluster.at(node).context.orderer.topology, 2), "closed");
+  }
+  expect(await failure(cluster.node("n1").multicast(["main", "side"], "x"))).toMatchObject({
+    code: "joining",
+    outcome: "none",
+  });
+});
+
+slow.test("a fence refuses a message in all its groups, also after a restart", async () => {
+  await using cluster = await start();
+  const { context } = cluster.at(1);
+  // As if all nodes had yet to learn of this configuration.
+  await fenceMessages(context, 2, { ...context.orderer.topology, version: 1 });
+  await cluster.node("n1").components.checkpoints.makeAll();
+  await cluster.restart(["n1"]);
+  await cluster.ready();
+  const { digest } = cluster.at(1);
+  expect(digest()).toEqual(cluster.at(2).digest());
+  expect(await failure(cluster.node("n1").multicast(["main", "side"], "x"))).toMatchObject({
+    code: "joining",
+    outcome: "none",
+    message: 'Cannot multicast to main, side: group "side" is being removed; nothing was written',
+  });
+  await cluster.node("n1").multicast(["main"], "x");
+});
+
+slow.test(
+  "a sender lifts the fence of a group that is open again",
+  reaching(["group removal: the fence for messages is lifted"], async () => {
+    await using cluster = await start();
+    const { context } = cluster.at(1);
+    const topology = { ...context.orderer.topology };
+    await cluster.node("n1").admin.drainNode("n3");
+    await fenceMessages(context, 2, topology);
+    await cluster.node("n1").multicast(["main", "side"], "x", { idempotencyKey: "once" });
+    // A late copy of the fence has no effect.
+    await fenceMessages(context, 2, topology);
+    expect(context.replicas.messages(1).replica.parking.commits.fences).toMatchObject([{
+      group: 2,
+      isClosed: false,
+    }]);
+  }),
+);
 
 slow.test("a group is removed under unbroken load", async () => {
   await using cluster = await start({ delayMs: () => 20 });
