@@ -23,12 +23,15 @@ export function remotePlacement(transport: Transport): Placement {
   });
 }
 
-/** A long poll, which is repeated while there is time. A repetition names its job, since a new one could undo a later move. */
+/**
+ * A long poll, which is repeated while there is time. A repetition names its job, since a new one could undo a later move.
+ * The response with that job may be lost, so a dry run first learns the prefix's last job, and only one request can follow it.
+ */
 async function place(
   transport: Transport,
   prefix: string,
   region: string,
-  { signal, timeoutMs = changeTimeoutMs, dryRun = false, keepHistory, insist, job }: PlaceOptions,
+  { signal, timeoutMs = changeTimeoutMs, dryRun = false, keepHistory, insist, job, lastJob }: PlaceOptions,
 ): Promise<Placed> {
   const { clock } = transport;
   const until = clock.mono() + checkDuration(timeoutMs, "timeoutMs", { minMs: 1 });
@@ -41,30 +44,53 @@ async function place(
   const what = `place ${JSON.stringify(prefix)} in ${JSON.stringify(region)}`;
   const isResumed = job !== undefined;
   let pollMs = Math.min(pollMsMax, Math.max(pollMsMin, Math.ceil(timeoutMs / 4)));
+  const learnsLastJob = !dryRun && lastJob === undefined && !job;
+  let isLearning = learnsLastJob;
   let knowsJobs = true;
   /** From the first poll. A later one sees only what has yet to move. */
   let origin: object | undefined;
   for (;;) {
     const waitMs = Math.min(pollMs, Math.max(1, Math.ceil(until - clock.mono())));
     const namesJob = knowsJobs && job !== undefined;
+    const condition = isLearning
+      ? "&dry-run=1&last-job=0"
+      : lastJob === undefined
+      ? ""
+      : `&last-job=${lastJob}`;
     try {
       const document = documentIn(
         await transport.callNow({
           method: "PUT",
-          path: `${path}&wait=${waitMs}ms${namesJob ? `&job=${job}` : ""}`,
+          path: `${path}&wait=${waitMs}ms${namesJob ? `&job=${job}` : ""}${condition}`,
           waitMs,
           ...waitMs === pollMs && { timeoutMs: Math.ceil(pollMs / 2) },
           signal,
-          onlyReads: dryRun,
+          onlyReads: dryRun || isLearning,
         }),
       );
       textOf(document, "group");
       documentsOf(document, "from");
+      if (isLearning) {
+        isLearning = false;
+        if (typeof document["lastJob"] === "number") lastJob = document["lastJob"];
+        continue;
+      }
       return { ...document, ...origin } as unknown as Placed;
     } catch (thrown) {
       const error = explainMissingRoute(thrown, what, "joining");
       if (!(error instanceof CarillonError)) throw error;
       const { code, outcome, facts: { job: begun, from, endsHistory } } = error;
+      if (learnsLastJob && condition !== "" && code === "bad-request" && outcome === "none") {
+        // A node before 0.5.0 refuses the parameter.
+        [isLearning, lastJob] = [false, undefined];
+        continue;
+      }
+      if (learnsLastJob && typeof error.facts["lastJob"] === "number") {
+        if (job !== undefined) throw perhapsFollowed(what, error);
+        // No request of this call has started that job.
+        lastJob = error.facts["lastJob"];
+        if (clock.mono() < until) continue;
+      }
       if (namesJob && !isResumed && code === "bad-request" && outcome === "none") {
         // A node before 0.4.0 refuses the parameter.
         knowsJobs = false;
@@ -81,6 +107,15 @@ async function place(
       }
     }
   }
+}
+
+function perhapsFollowed(what: string, cause: CarillonError): CarillonError {
+  return new CarillonError(
+    "exists-differently",
+    `Cannot ${what}: a response was lost, and the prefix is not there now. It may have moved there, and another move may have ` +
+      "followed. Its keys and logs are intact; repeat the call to place it again",
+    { outcome: "unknown", cause },
+  );
 }
 
 /** The error of the last poll knows neither the caller's timeout nor the earlier polls. */

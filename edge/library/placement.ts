@@ -11,6 +11,7 @@ const placeOptions = optional(
     keepHistory: optional(flag),
     insist: optional(flag),
     job: optional(count),
+    lastJob: optional(count),
   }),
 );
 const locateOptions = optional(object({ ...AdminOptions.entries, local: optional(flag) }));

@@ -28,6 +28,11 @@ export interface PlaceOptions {
    * With 0, it waits for any unfinished move of the prefix to this region, and starts one only if there is none.
    */
   readonly job?: number | undefined;
+  /**
+   * With `dryRun`, any number asks for `Placed.lastJob`. Pass that to the real call, which then throws `exists-differently`
+   * instead of starting a move if the prefix may have been placed since. The client does this by itself.
+   */
+  readonly lastJob?: number | undefined;
 }
 
 export interface LocateOptions {
@@ -55,6 +60,8 @@ export interface Placed extends Home {
   readonly warnings?: readonly Reason[];
   /** The id for `carillon.erasure`. Absent after a dry run, and from a node before 0.4.0. */
   readonly erasure?: string;
+  /** Only after a dry run with the option `lastJob`. */
+  readonly lastJob?: number;
 }
 
 /** The result of `locate`. */

@@ -1,6 +1,7 @@
 /** `place` and `locate` on one node. `place` adds a job to the configuration, and waits until this node sees it end. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
+import { mark } from "../../../core/mark.ts";
 import { errorFrom, partsOf, reworded } from "../../../core/reasons.ts";
 import type { Topology } from "../../../core/topology.ts";
 import type { Located, LocateOptions, Placed, PlaceOptions, ReadOptions } from "../../../services/api.ts";
@@ -13,6 +14,7 @@ import type { LogSelection } from "../../../services/log/selection.ts";
 import { parseBound } from "../../../services/machines/keys.ts";
 import type { ConfigStore } from "../store/config_store.ts";
 import { type ClusterDocument, initialDocument } from "../document/document.ts";
+import { lastJobOf, withLastJob } from "../changes/last_placements.ts";
 import { jobFor } from "../changes/move_jobs.ts";
 import {
   checkNeighbours,
@@ -96,7 +98,8 @@ export class PrefixPlacer {
   }
 
   #place(prefix: string, region: string, options: PlaceOptions, audit: Audit): Promise<Placed> {
-    const { dryRun = false, keepHistory = false, timeoutMs = placeTimeoutMs, job: resumed } = options;
+    const { dryRun = false, keepHistory = false, timeoutMs = placeTimeoutMs, job: resumed, lastJob } =
+      options;
     const { configStore, lost } = this.#options;
     const what = `place ${quote(prefix)} in ${quote(region)}`;
     return this.#bounded(what, { ...options, timeoutMs }, async (call) => {
@@ -110,16 +113,22 @@ export class PrefixPlacer {
       let { request, placed } = planPlacement(seen, wish);
       const earlier = resumed === undefined ? undefined : earlierJob(seen, request, resumed);
       const onlyWaits = isKnown || earlier !== undefined;
+      const startsJob = (current: ClusterDocument, next: ClusterDocument): boolean => {
+        if (next.moveJobsStarted === current.moveJobsStarted) return false;
+        const found = lastJobOf(current, prefix);
+        if (lastJob !== undefined && !dryRun && found !== lastJob) throw placedSince(what, found);
+        return true;
+      };
       const start = (): Promise<ClusterDocument> =>
         configStore.change((current) => {
           ({ request, placed } = planPlacement(current, wish));
           const next = withPlacement(current, request);
           if (!options.insist) checkNeighbours(current, next, prefix);
-          return next;
+          return startsJob(current, next) ? withLastJob(next, prefix) : next;
         }, { actor: "place", dryRun, logHomes: homes, effects, signal });
       const isNeeded = !onlyWaits && withPlacement(seen, request) !== seen;
       const document = isNeeded ? await (dryRun ? start() : audit(start)) : seen;
-      if (dryRun) return placed;
+      if (dryRun) return lastJob === undefined ? placed : { ...placed, lastJob: lastJobOf(seen, prefix) };
       const job = (onlyWaits ? earlier : jobFor(document, request))?.id;
       if (job !== undefined) call.begun = { job, from: placed.from, endsHistory: placed.endsHistory };
       await this.#untilEnded(document.version, job, signal);
@@ -258,6 +267,15 @@ export class PrefixPlacer {
       run(call).then(resolve, (error) => reject(explained(error, what, call))).finally(cleanUp);
     });
   }
+}
+
+function placedSince(what: string, lastJob: number): CarillonError {
+  MARK: mark?.("place: the prefix may have been placed since the dry run");
+  return errorFrom("exists-differently", {
+    action: what,
+    text: "another request may have placed it since the dry run",
+    remark: "; this one has changed nothing, so repeat both to place it",
+  }, { facts: { lastJob } });
 }
 
 /** Errors of the configuration store would speak of another action. */

@@ -149,6 +149,8 @@ export interface ClusterDocument extends RegionalTopology {
   readonly checkedLosses?: Readonly<Record<GroupId, number>>;
   /** What `place` has been given; see regions/placed.ts. Earlier releases copy it unchanged. */
   readonly placedPrefixes?: readonly string[];
+  /** By slot; see changes/last_placements.ts. Earlier releases copy it unchanged. */
+  readonly lastPlacements?: Readonly<Record<number, number>>;
   /** By node, the groups that it has left; see former_roles.ts. Absent if that is unknown. Command level 5. */
   readonly formerRoles?: Readonly<Record<NodeId, readonly GroupId[]>>;
   /** The latest departures, oldest first. They distinguish a repeated `nodes replace` from a conflicting one. */

@@ -24,8 +24,15 @@ export interface Invitation {
  */
 export function formatInvitation(document: ClusterDocument, self: string, token: string, level = 0): string {
   // There may be hundreds of moves, and a command line has a limit.
-  const { regions: _, failedMoves: __, openMoves: _keys, logMoves: _logs, moveJobs: _jobs, ...rest } =
-    document;
+  const {
+    regions: _,
+    failedMoves: __,
+    openMoves: _keys,
+    logMoves: _logs,
+    moveJobs: _jobs,
+    lastPlacements: _placements,
+    ...rest
+  } = document;
   const { meta } = document;
   const nodes = document.nodes.filter(({ id, name }) => name === self || meta.acceptors.includes(id));
   const known = nodes.map(({ id }) => id);

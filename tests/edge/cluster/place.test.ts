@@ -1,5 +1,6 @@
 /** `place` and `locate` in a cluster of three regions, embedded and over HTTP. */
 import { expect, spyOn, test } from "bun:test";
+import { CarillonError } from "../../../core/errors.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
@@ -259,6 +260,7 @@ test("a call that names a job starts none, and does not wait for that of another
   cluster.partition([3]);
   const job = (await failure(client.place("other/", "sin", { timeoutMs: 3_000 }))).facts["job"] as number;
   expect(await failure(client.place("t/", "iad", { job }))).toMatchObject({ code: "exists-differently" });
+  expect(await client.locate("t/")).toMatchObject({ region: "fra", movingTo: null });
 });
 
 slow.test.each([false, true])("a client leaves a frozen node; dry run: %p", async (dryRun) => {
@@ -267,4 +269,58 @@ slow.test.each([false, true])("a client leaves a frozen node; dry run: %p", asyn
   await client.kv.put("t/name", "Ada");
   cluster.pause(3);
   expect(await cluster.time(() => client.place("t/", "iad", { dryRun }))).toBeLessThan(15_000);
+});
+
+/** A client whose first request that may start a move gets no result. `meanwhile` may pass that request on. */
+function losingResponse(
+  cluster: Cluster,
+  meanwhile: (send: () => Promise<unknown>) => Promise<unknown>,
+): ReturnType<Cluster["client"]> {
+  const placer = cluster.control(2).placer!;
+  const place = placer.place.bind(placer);
+  placer.place = async (prefix, region, options, audit) => {
+    if (options.dryRun) return await place(prefix, region, options, audit);
+    placer.place = place;
+    await meanwhile(() => place(prefix, region, { lastJob: options.lastJob }, audit));
+    throw new CarillonError("closed", "Cannot respond: the node is closed", { outcome: "unknown" });
+  };
+  return cluster.client(2);
+}
+
+slow.test(
+  "a request that is resent after its move has ended does not undo a later placement",
+  reaching(["place: the prefix may have been placed since the dry run"], async () => {
+    await using cluster = await start();
+    const client = await losingResponse(cluster, async (send) => {
+      await send();
+      await cluster.node(1).place("t/", "fra");
+    });
+    expect(await failure(client.place("t/", "sin"))).toMatchObject({
+      code: "exists-differently",
+      outcome: "unknown",
+    });
+    expect(await client.locate("t/")).toMatchObject({ region: "fra", movingTo: null });
+    expect((await client.place("t/", "sin")).region).toBe("sin");
+  }),
+);
+
+slow.test("a resent request succeeds, and a late copy of the first does not undo a later placement", async () => {
+  await using cluster = await start();
+  let sendLate = (): Promise<unknown> => Promise.resolve();
+  const client = await losingResponse(cluster, (send) => Promise.resolve(sendLate = send));
+  expect((await client.place("t/", "sin")).region).toBe("sin");
+  await client.place("t/", "fra");
+  expect(await failure(sendLate())).toMatchObject({ code: "exists-differently" });
+  expect(await client.locate("t/")).toMatchObject({ region: "fra", movingTo: null });
+});
+
+slow.test("a resent request succeeds if its move has ended, and concurrent ones all do", async () => {
+  await using cluster = await start();
+  const client = await losingResponse(cluster, (send) => send());
+  expect((await client.place("t/", "sin")).region).toBe("sin");
+  // Some of these prefixes share a slot, and so meet the job of another.
+  const placed = await Promise.all(
+    Array.from({ length: 24 }, (_, index) => client.place(`u/${index}/`, "iad")),
+  );
+  expect(new Set(placed.map(({ region }) => region))).toEqual(new Set(["iad"]));
 });

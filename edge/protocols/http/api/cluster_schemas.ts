@@ -111,6 +111,7 @@ export const clusterSchemas = {
     endsHistory: about(flag, "Keys leave a region, so reads and reverts cannot reach before the move."),
     warnings: maybe(list(reason), "Present if the prefix ends inside a name."),
     erasure: maybe(text, "The id for `GET /v1/erasure`. Absent after a dry run."),
+    lastJob: maybe(count, "Only after a dry run with `last-job`: the value for that parameter."),
   }),
   ErasureStatus: object({
     complete: about(flag, "No member of the cluster has the values in its data directory."),

@@ -89,6 +89,14 @@ export const placementRoutes: Routes = {
         0,
         0,
       ),
+      "last-job": parameter.filling(
+        "lastJob",
+        parameter.number(
+          "Starts no move if the prefix may have been placed since a dry run has returned this `lastJob`. A dry run takes any number.",
+          0,
+          0,
+        ),
+      ),
     },
     answers: { 200: { description: "Its home, and where it was.", body: { json: "Placed" } } },
     errors: [
