@@ -92,32 +92,6 @@ const cluster: readonly Finding[] = [{
   harm: "wrong answer",
   evidence: { kind: "code", file: "services/kv/renewed.ts", quote: "const step = this.#round?.next();" },
 }, {
-  name: "closing-group-acknowledges-multicast",
-  summary:
-    "A node that returns during the removal of a group, and wins two elections, can still acknowledge a multicast to that group. Found by reading.",
-  harm: "lost data",
-  evidence: {
-    kind: "code",
-    file: "edge/cluster/controllers/group_remover.ts",
-    quote: "function mayOrderMessages(",
-  },
-}, {
-  name: "retried-place-places-again",
-  summary:
-    "If the first response to `place` is lost, and the move ends before the retry, the prefix is placed again. That can undo a later placement. Found by reading.",
-  harm: "wrong data",
-  evidence: {
-    kind: "code",
-    file: "edge/client/placement.ts",
-    quote: "const namesJob = knowsJobs && job !== undefined;",
-  },
-}, {
-  name: "range-deletion-spreads-outage",
-  summary:
-    "A range deletion in the first second of another region's outage can queue behind an undecided transaction. Its whole range is then blocked until the outage ends. `refuseBlocked` refuses it only later.",
-  harm: "lasting",
-  evidence: { kind: "test", file: "tests/edge/cluster/open_findings.long.test.ts" },
-}, {
   name: "change-ignores-unknown-hosts",
   summary:
     "A drain or a change of policy before all nodes have announced their hosts can give one host a quorum. An unknown host counts as a separate one. Seen in seeds, which `ordered-placement` excuses.",
