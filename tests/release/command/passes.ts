@@ -7,6 +7,7 @@ import {
   readdirSync,
   readFileSync,
   rmSync,
+  statSync,
   writeFileSync,
 } from "node:fs";
 import { join } from "node:path";
@@ -51,19 +52,24 @@ export class Passes {
   /** The step's newest pass, with any inputs. */
   latest(step: string): Pass | null {
     const folder = join(this.#folder, step);
-    const passes = existsSync(folder)
-      ? readdirSync(folder).flatMap((hash) => this.get(step, hash) ?? [])
-      : [];
+    const passes = isFolder(folder) ? readdirSync(folder).flatMap((hash) => this.get(step, hash) ?? []) : [];
     return passes.sort((a, b) => b.at.localeCompare(a.at))[0] ?? null;
   }
 
   add(step: string, hash: string, seconds: number): void {
     const pass: Pass = { seconds, at: new Date().toISOString() };
-    mkdirSync(join(this.#folder, step), { recursive: true });
-    writeFileSync(join(this.#folder, step, hash), `${JSON.stringify(pass)}\n`);
+    const folder = join(this.#folder, step);
+    if (!isFolder(folder)) rmSync(folder, { force: true });
+    mkdirSync(folder, { recursive: true });
+    writeFileSync(join(folder, hash), `${JSON.stringify(pass)}\n`);
   }
 
   remove(step: string, hash: string): void {
-    rmSync(join(this.#folder, step, hash), { force: true });
+    const folder = join(this.#folder, step);
+    if (isFolder(folder)) rmSync(join(folder, hash), { force: true });
   }
+}
+
+function isFolder(path: string): boolean {
+  return existsSync(path) && statSync(path).isDirectory();
 }

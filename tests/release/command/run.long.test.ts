@@ -121,6 +121,15 @@ test("a damaged or forgotten record, or another runtime, makes a step stale", as
   expect(project.stale()).toEqual(all);
 });
 
+test("a file in place of a step's record is replaced by its next pass", async () => {
+  const project = new Project();
+  project.write(".checks/release/a");
+  project.open().forget(all);
+  expect(project.stale()).toEqual(all);
+  await project.run();
+  expect(project.stale()).toEqual([]);
+});
+
 test(
   "an edit during a step voids its pass even if it is undone, and the next step gets a new build",
   async () => {
