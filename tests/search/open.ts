@@ -12,13 +12,17 @@ Lists the known defects in tests/search/findings.ts, each with a command that sh
 These harms block a release: ${
   Object.entries(harms).flatMap(([harm, blocks]) => blocks ? [harm] : []).join(", ")
 }.
-Exit code: 1 while a finding blocks a release, 2 for a usage error, and otherwise 0.`;
+Exit code: 1 while a finding blocks a release, 2 for a usage error or an unknown harm, and otherwise 0.`;
 
 const commandLine = new CommandLine("list the findings", { values: [], flags: ["help"] });
 if (commandLine.words.length > 0) commandLine.complain(`it takes no arguments:\n${usage}`);
 if (commandLine.has("help")) {
   console.log(usage);
   exit(0);
+}
+// Bun does not check types, and a mistyped harm would be neither listed nor blocking.
+for (const { name, harm } of findings.filter(({ harm }) => !(harm in harms))) {
+  commandLine.complain(`${name} has the harm "${harm}". Use one of: ${Object.keys(harms).join(", ")}`);
 }
 // The worst come last, where a terminal or the end of a log shows them.
 for (const [harm, blocks] of Object.entries(harms).reverse()) {
