@@ -193,6 +193,7 @@ export class Checkpoints {
       data: this.#data,
       exchange: this.#exchange,
       quarantine: this.#quarantine,
+      onDiverged: (group) => this.#integrity.onDiverged(group),
       tracked: this.#tracked,
     });
     this.#fullDiskRecovery = new FullDiskRecovery({
@@ -206,10 +207,7 @@ export class Checkpoints {
     });
     node.listen({
       onMessage: (from, message) => this.#exchange.onMessage(from, message),
-      onBehind: (group, isInvalid) => {
-        this.#restorer.onBehind(group, isInvalid);
-        if (isInvalid) this.#integrity.onDiverged(group);
-      },
+      onBehind: (group, isInvalid) => this.#restorer.onBehind(group, isInvalid),
       onCheck: (from, bytes) => this.#integrity.onNote(from, bytes),
       onRemoved: () => this.#integrity.onRemoved(),
       isBacklogged: () => this.#data.unwrittenBytes > this.#limits.unwrittenBytes,

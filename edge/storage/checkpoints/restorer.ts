@@ -34,6 +34,8 @@ export interface RestorerOptions {
   readonly data: DataStore;
   readonly exchange: Exchange;
   readonly quarantine: Quarantine;
+  /** Called before decisions of the group are rolled back. */
+  readonly onDiverged: (group: GroupId) => void;
   readonly tracked: readonly TrackedReplica[];
   /** The node's current replicas. */
   readonly replicas: readonly Replica[];
@@ -124,6 +126,7 @@ export class Restorer {
   /** `isInvalid`: this node's checkpoints have diverged from what the quorum decided. */
   onBehind(group: GroupId, isInvalid: boolean): void {
     const affected = this.#options.tracked.filter(({ replica }) => replica.groups.includes(group));
+    if (isInvalid) this.#options.onDiverged(group);
     // Invalidate only once, because a peer's checkpoint may already be in transit and must not be deleted.
     if (isInvalid) { for (const tracked of affected) if (!tracked.isInvalid) this.#invalidate(tracked); }
     // The checkpoints are unknown before startup completes. The core repeats this event.
@@ -246,7 +249,7 @@ export class Restorer {
       return false;
     }
     // The divergence may have been found during the download, or only show in this checkpoint.
-    if (tracked.isInvalid || head.groups.some(this.#options.node.contradicts)) await this.#setAside(tracked);
+    if (tracked.isInvalid || this.#noteContradictions(head)) await this.#setAside(tracked);
     if (replacesOwn) {
       Object.assign(tracked, { head: null, before: null });
       for (const own of store.of(replica.name)) await store.forget(own);
@@ -346,7 +349,7 @@ export class Restorer {
         return false;
       }
       // The core runs while checkpoints are read at startup, and a journal may have lost what they cover.
-      if (own && !this.#started && tracked.members.length > 1 && read.head!.groups.some(node.contradicts)) {
+      if (own && !this.#started && tracked.members.length > 1 && this.#noteContradictions(read.head!)) {
         await this.#setAside(tracked);
         this.#options.log(
           `Checkpoint "${stored.file}" is deleted: it has writes that the journals have lost, and its group has continued without them`,
@@ -515,10 +518,20 @@ export class Restorer {
     return node.setAside ? store.withdraw(stored) : store.tryToForget(stored);
   }
 
+  /** Returns whether this node has decided other entries than the checkpoint was made from. */
+  #noteContradictions({ groups }: Head): boolean {
+    const { node, onDiverged } = this.#options;
+    const contradicted = groups.filter(node.contradicts);
+    for (const { group } of contradicted) onDiverged(group);
+    return contradicted.length > 0;
+  }
+
   /** Throws if the copy cannot be made, and the replica must then keep its files. */
   async #setAside(tracked: TrackedReplica): Promise<void> {
     const { replica, invalidations, isInvalid } = tracked;
-    const { store, node } = this.#options;
+    const { store, node, quarantine } = this.#options;
+    // After the rollback, only that file shows that the other replicas are suspected.
+    await quarantine.saved();
     if (!isInvalid || this.#setAsideAt.get(tracked) !== invalidations) await node.setAside?.(replica.groups);
     this.#setAsideAt.set(tracked, invalidations);
     for (const stored of store.withdrawnOf(replica.name)) await store.tryToForget(stored);

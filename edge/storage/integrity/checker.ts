@@ -78,7 +78,8 @@ export class Checker {
   #lastNumber = 0;
   #retryMs: Millis = soonMs;
   #cancelTimer: () => void = () => {};
-  #endSuspicion: (() => void) | null = null;
+  /** Set while the replica is withheld on suspicion. */
+  #release: (() => void) | null = null;
 
   constructor(checked: CheckedReplica, options: CheckerOptions) {
     this.#checked = checked;
@@ -88,7 +89,7 @@ export class Checker {
 
   close(): void {
     this.#cancelTimer();
-    this.#endSuspicion?.();
+    this.#release?.();
     for (const round of this.#rounds.values()) this.#drop(round);
   }
 
@@ -114,17 +115,19 @@ export class Checker {
   suspect(): void {
     const { clock, everyMs } = this.#options;
     const { replica, members } = this.#checked;
-    if (everyMs === 0 || members.length === 1 || this.#endSuspicion !== null) return;
+    if (everyMs === 0 || members.length === 1) return this.#endSuspicion();
+    if (this.#release !== null) return;
     const release = replica.withhold(
-      `replica ${replica.name} is being compared with the others, because this node rolled back decisions of another group`,
+      `replica ${replica.name} is being compared with the others, because this node rolled back decisions of another group. ` +
+        "That needs a majority of its replicas, so start or remove any that are down",
     );
     let cancel = (): void => {};
     const poll = (): void => {
       cancel = clock.wakeAt(clock.now().mono + suspectPollMs, poll);
       this.#pursue();
     };
-    this.#endSuspicion = () => {
-      this.#endSuspicion = null;
+    this.#release = () => {
+      this.#release = null;
       cancel();
       release();
     };
@@ -154,11 +157,16 @@ export class Checker {
     this.#judge(round, false);
   }
 
+  #endSuspicion(): void {
+    this.#options.quarantine.setSuspected(this.#checked.replica, false);
+    this.#release?.();
+  }
+
   /** Members change and fail during a round, and a node that has no replica does not respond. */
   #pursue(): void {
     const { self, node } = this.#options;
     const { replica, members } = this.#checked;
-    if (members.length === 1) return this.#endSuspicion?.();
+    if (members.length === 1) return this.#endSuspicion();
     const round = this.#rounds.get(self);
     if (round !== undefined) {
       this.#send({ ...round.id, kind: "ask" });
@@ -289,7 +297,7 @@ export class Checker {
     const isOutvoted = comparison.minority.includes(self);
     // If all have responded and there is no majority, no later check can decide, and a difference is only reported.
     const isSettled = members.every((member) => member === self || round.settled.has(member));
-    if (!isOutvoted && (comparison.majority !== null || isSettled)) this.#endSuspicion?.();
+    if (!isOutvoted && (comparison.majority !== null || isSettled)) this.#endSuspicion();
     if (!isOutvoted && !isLate && peers.some((peer) => !round.hashes.has(peer) && node.isReachable(peer))) {
       return;
     }
@@ -302,7 +310,7 @@ export class Checker {
     if (isOutvoted) {
       this.#abandonRounds();
       quarantine.enter(replica, { position: round.id.position, sources: comparison.majority });
-      this.#endSuspicion?.();
+      this.#endSuspicion();
     }
     this.#confirmed = isOutvoted ? null : round.mark;
     // This node may miss the round in which a repaired peer clears the difference.

@@ -33,12 +33,16 @@ export class Integrity {
     const { tracked: all, quarantine } = this.#options;
     if (!this.#isRunning) return;
     for (const tracked of all) {
-      if (!this.#checkers.has(tracked.replica)) this.#checkers.set(tracked.replica, this.#checkerOf(tracked));
+      if (this.#checkers.has(tracked.replica)) continue;
+      const checker = this.#checkerOf(tracked);
+      this.#checkers.set(tracked.replica, checker);
+      if (quarantine.isSuspected(tracked.replica)) checker.suspect();
     }
     for (const [replica, checker] of this.#checkers) {
       if (all.some((tracked) => tracked.replica === replica)) continue;
       checker.close();
       this.#checkers.delete(replica);
+      quarantine.setSuspected(replica, false);
       void quarantine.leave(replica, false);
     }
   }
@@ -46,7 +50,7 @@ export class Integrity {
   close(): Promise<void> {
     this.#isRunning = false;
     for (const checker of this.#checkers.values()) checker.close();
-    return this.#options.quarantine.close();
+    return this.#options.quarantine.saved();
   }
 
   health(): StateHealth[] {
@@ -66,9 +70,13 @@ export class Integrity {
    * them.
    */
   onDiverged(group: GroupId): void {
-    if (!this.#isRunning || group === metaId) return;
-    for (const [{ home, groups }, checker] of this.#checkers) {
-      if (home !== metaId && !groups.includes(group)) checker.suspect();
+    const { tracked, quarantine, everyMs } = this.#options;
+    if (group === metaId || everyMs === 0) return;
+    for (const { replica } of tracked) {
+      if (replica.home === metaId || replica.groups.includes(group)) continue;
+      // During the start there are no checkers yet.
+      quarantine.setSuspected(replica, true);
+      if (this.#isRunning) this.#checkers.get(replica)?.suspect();
     }
   }
 

@@ -1,6 +1,7 @@
 /**
  * The local replicas that have diverged from the majority. They serve no requests, apply no commands and offer no
- * checkpoints until the restorer has replaced their state. The file "diverged" preserves this across restarts.
+ * checkpoints until the restorer has replaced their state. The file "diverged" preserves this across restarts, and also
+ * lists the replicas that are suspected until their next check.
  */
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { formatPosition, parsePosition, type Position } from "../../../core/position.ts";
@@ -25,10 +26,13 @@ export interface QuarantineOptions {
   readonly log: (message: string) => void;
 }
 
-interface Saved {
+interface Named {
   readonly replica: string;
   /** Distinguishes a later group of the same name. Optional in format 1. */
   readonly home?: GroupId;
+}
+
+interface Saved extends Named {
   readonly position: string;
   readonly sources: readonly NodeId[];
 }
@@ -41,6 +45,9 @@ export class Quarantine {
   onRepaired: (replica: Replica) => void = () => {};
   readonly #options: QuarantineOptions;
   readonly #held = new Map<Replica, Divergence & { readonly release: () => void }>();
+  readonly #suspected = new Set<Replica>();
+  /** Until then, a write would replace what the file has. */
+  #isOpen = false;
   #saving: Promise<void> = Promise.resolve();
 
   constructor(options: QuarantineOptions) {
@@ -49,23 +56,45 @@ export class Quarantine {
 
   /** Call this before any checkpoint is opened. */
   async open(): Promise<void> {
-    const { disk, crc32, replicas, log } = this.#options;
-    if (disk === null || !(await disk.list()).includes(file)) return;
+    const { disk } = this.#options;
+    const exists = disk !== null && (await disk.list()).includes(file);
+    if (exists) await this.#load(disk);
+    this.#isOpen = true;
+    if (exists || this.#suspected.size > 0) await this.#save();
+  }
+
+  async #load(disk: Disk): Promise<void> {
+    const { crc32, replicas, log } = this.#options;
     const facts = readCheckedText(await disk.read(file, 0, await disk.size(file)), crc32);
-    const isReadable = facts?.["version"] === version;
-    if (!isReadable) {
-      log(`Cannot read the file "${file}"; the next state check will detect any divergence again`);
+    if (facts?.["version"] !== version) {
+      return log(`Cannot read the file "${file}"; the next state check will detect any divergence again`);
     }
-    for (const { replica: name, home, position, sources } of isReadable ? facts["replicas"] as Saved[] : []) {
-      const replica = replicas.find((one) => one.name === name && (home === undefined || one.home === home));
+    const matching = ({ replica: name, home }: Named): Replica[] =>
+      replicas.filter((one) => one.name === name && (home === undefined || one.home === home));
+    for (const { position, sources, ...named } of facts["replicas"] as Saved[]) {
+      const [replica] = matching(named);
       if (replica !== undefined) this.#hold(replica, { position: parsePosition(position)!, sources });
     }
-    await this.#save();
+    for (const replica of (facts["suspected"] as Named[] ?? []).flatMap(matching)) {
+      this.#suspected.add(replica);
+    }
   }
 
   /** Resolves when pending writes have finished. */
-  close(): Promise<void> {
+  saved(): Promise<void> {
     return this.#saving;
+  }
+
+  isSuspected(replica: Replica): boolean {
+    return this.#suspected.has(replica);
+  }
+
+  /** Only remembers it. The replica's checker withholds it. */
+  setSuspected(replica: Replica, isSuspected: boolean): void {
+    if (this.#suspected.has(replica) === isSuspected) return;
+    if (isSuspected) this.#suspected.add(replica);
+    else this.#suspected.delete(replica);
+    if (this.#isOpen) void this.#save();
   }
 
   of(replica: Replica): Divergence | null {
@@ -114,7 +143,9 @@ export class Quarantine {
           sources,
         }),
       );
-      if (replicas.length > 0) await disk?.replace(file, checkedText({ version, replicas }, crc32));
+      const suspected = Array.from(this.#suspected, ({ name, home }): Named => ({ replica: name, home }));
+      const facts = { version, replicas, ...suspected.length > 0 && { suspected } };
+      if (replicas.length + suspected.length > 0) await disk?.replace(file, checkedText(facts, crc32));
       else if ((await disk?.list())?.includes(file)) await disk!.remove(file);
     }).catch((error) => log(`Cannot update the file "${file}": ${describeSystemError(error)}`));
   }

@@ -27,7 +27,7 @@ async function openWith(bytes: Uint8Array, home?: number) {
   const log = (message: string): void => void notices.push(message);
   const quarantine = new Quarantine({ disk, crc32: runtime.crc32, replicas, log });
   await quarantine.open();
-  return { disk, calls, notices, divergences: replicas.map((replica) => quarantine.of(replica)) };
+  return { disk, replicas, calls, notices, divergences: replicas.map((replica) => quarantine.of(replica)) };
 }
 
 test("a stored file of format 1 quarantines its replica, and is written back unchanged", async () => {
@@ -54,4 +54,15 @@ test("a later group with the same name is not quarantined", async () => {
   expect((await openWith(saved, 1)).calls).toEqual(["withhold main", "suspend main"]);
   const later = await openWith(saved, 2);
   expect([later.calls, await later.disk.list()]).toEqual([[], []]);
+});
+
+test("a suspicion from before the file is read is added to what it has", async () => {
+  const { disk, replicas } = await openWith(fixture);
+  const quarantineOf = () => new Quarantine({ disk, crc32: runtime.crc32, replicas, log: () => {} });
+  const [first, second] = [quarantineOf(), quarantineOf()];
+  first.setSuspected(replicas[1]!, true);
+  await first.open();
+  await second.open();
+  expect(replicas.map((one) => [second.of(one) !== null, second.isSuspected(one)]))
+    .toEqual([[true, false], [false, true]]);
 });

@@ -18,6 +18,7 @@ async function start(learners: readonly string[], unchecked: readonly string[] =
   const nodes = ["n1", "n2", "n3"].map((name) => ({ name }));
   const groups = [{ name: "main", acceptors: ["n1"], learners, keys: [{}] }];
   const cluster = await Cluster.start(withMeta(parseTopology({ nodes, groups })), {
+    durability: "sync",
     options: (name) => unchecked.includes(name) ? { checkpoints: { stateCheckMs: 0 } } : {},
   });
   await cluster.settled();
@@ -42,6 +43,27 @@ slow.test("a suspected replica is withheld for as long as no peer can confirm it
   expect(test.isWithheld()).toBe(true);
   heal();
   await test.cluster.sleep(3_000);
+  expect(test.isWithheld()).toBe(false);
+});
+
+slow.test("a suspected replica stays withheld after a restart, until it is confirmed", async () => {
+  await using test = await start(["n1", "n2"]);
+  const { cluster } = test;
+  const restart = async (): Promise<void> => {
+    await cluster.sleep(100);
+    cluster.kill("n1");
+    await cluster.open("n1");
+  };
+  cluster.kill("n2");
+  test.suspect();
+  await restart();
+  await cluster.sleep(3_000);
+  expect(test.isWithheld()).toBe(true);
+  await cluster.open("n2");
+  await cluster.sleep(3_000);
+  expect(test.isWithheld()).toBe(false);
+  cluster.kill("n2");
+  await restart();
   expect(test.isWithheld()).toBe(false);
 });
 
