@@ -40,6 +40,9 @@ export class Readers {
   readonly #waiting = new Set<ReaderRoom>();
   /** How many streams hold each item. */
   readonly #holders = new Map<object, number>();
+  /** The large items that have been read in this tick, and the end of that tick. */
+  #readBytes = 0;
+  #tick: Promise<void> | null = null;
   #stopPolling: (() => void) | null = null;
   #polledAt = 0;
   /** When the event loop was last blocked. No client could read meanwhile. */
@@ -79,9 +82,27 @@ export class Readers {
   admits(bytes: number, margin: number, hasTurn: boolean): boolean {
     if (bytes <= this.share) return true;
     if (bytes <= shareMax && this.bytes + bytes <= burstFactor * this.#limitBytes) return true;
+    if (this.nextTick !== null) return false;
     // An item that is larger than the whole room goes when little else is held.
     return (hasTurn || this.#waiting.size === 0) &&
       (!this.isShort || this.bytes + bytes + margin <= (burstFactor - 1) * this.#limitBytes);
+  }
+
+  /** Null unless streams have read enough for this tick. Each copies its item, and the memory guard can collect only between ticks. */
+  get nextTick(): Promise<void> | null {
+    return this.#readBytes > this.#limitBytes ? this.#tick : null;
+  }
+
+  countRead(bytes: number): void {
+    if (bytes <= shareMax) return;
+    this.#readBytes += bytes;
+    this.#tick ??= new Promise((resolve) =>
+      this.clock.after(0, () => {
+        [this.#readBytes, this.#tick] = [0, null];
+        this.#grant();
+        resolve();
+      })
+    );
   }
 
   add(bytes: number): void {
@@ -93,6 +114,7 @@ export class Readers {
     for (const room of this.#waiting) {
       if (!this.admits(room.wanted, room.marginOf(room.wanted), true)) return;
       this.#waiting.delete(room);
+      this.countRead(room.wanted);
       room.grant();
     }
   }
@@ -164,6 +186,10 @@ export class ReaderRoom implements StreamRoom {
     return this.#readers.isShort;
   }
 
+  get nextTick(): Promise<void> | null {
+    return this.#readers.nextTick;
+  }
+
   /** When it began to hold the last of its items; Infinity without any. */
   get heldSince(): number {
     return this.#releases?.size ? this.#heldAt : Infinity;
@@ -178,12 +204,11 @@ export class ReaderRoom implements StreamRoom {
     const reserved = this.#reserved;
     const isSmall = bytes <= unreservedBytes;
     if (isSmall || bytes <= reserved || this.#isClosed) return this.#setReserved(isSmall ? 0 : bytes), null;
-    if (
-      this.#wait === null &&
-      this.#readers.admits(bytes - reserved, this.marginOf(bytes) - this.#margin, reserved > 0)
-    ) {
-      return this.#setReserved(bytes), null;
-    }
+    const isAdmitted = this.#wait === null &&
+      this.#readers.admits(bytes - reserved, this.marginOf(bytes) - this.#margin, reserved > 0);
+    // A page that is refused has been read too.
+    this.#readers.countRead(bytes);
+    if (isAdmitted) return this.#setReserved(bytes), null;
     this.wanted = Math.max(this.wanted, bytes);
     if (this.#wait === null) {
       let resolve!: () => void;

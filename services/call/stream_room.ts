@@ -9,6 +9,8 @@ export const unreservedBytes: number = 4 << 10;
 export interface StreamRoom {
   /** Whether streams together hold more than they should. */
   readonly isShort: boolean;
+  /** Null unless streams have read enough for this tick. For a source that learns a size only by reading. */
+  readonly nextTick: Promise<void> | null;
   /**
    * Reserves memory for what the source is about to keep, in place of the last reservation. Returns null if it may. Otherwise
    * it must keep nothing, and ask again after the promise, which resolves once the memory is reserved or the stream has ended.

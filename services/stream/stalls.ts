@@ -9,29 +9,35 @@ export class StallRelay {
   /** A report is dropped unless the reader is waiting. Reports are repeated, so none needs to be kept. */
   readonly onStalled = (stall: Stall): void => this.#wake(stall);
 
-  async *between<T>(items: AsyncIterable<T>): AsyncGenerator<T | Stalled> {
+  /** No generator, which would keep its last item alive on V8. */
+  between<T>(items: AsyncIterable<T>): AsyncIterableIterator<T | Stalled> {
     const iterator = items[Symbol.asyncIterator]();
+    let next: Promise<IteratorResult<T>> | null = null;
     let isPending = false;
     const settled = (): void => {
       isPending = false;
       this.#wake(null);
     };
-    try {
-      for (;;) {
-        const next = iterator.next();
-        isPending = true;
-        next.then(settled, settled);
-        while (isPending) {
-          const stall = await new Promise<Stall | null>((resolve) => this.#wake = resolve);
-          if (stall !== null) yield { kind: "stalled", ...stall };
+    return {
+      next: async () => {
+        if (next === null) {
+          isPending = true;
+          (next = iterator.next()).then(settled, settled);
         }
-        const { done, value } = await next;
-        if (done) return;
-        yield value;
-      }
-    } finally {
-      // A generator's `return` waits for its pending `next`.
-      iterator.return?.().catch(() => {});
-    }
+        const stall = isPending ? await new Promise<Stall | null>((resolve) => this.#wake = resolve) : null;
+        if (stall !== null) return { done: false, value: { kind: "stalled", ...stall } };
+        const result = next;
+        next = null;
+        return await result;
+      },
+      return() {
+        // A generator's `return` waits for its pending `next`.
+        iterator.return?.().catch(() => {});
+        return Promise.resolve({ done: true, value: undefined });
+      },
+      [Symbol.asyncIterator]() {
+        return this;
+      },
+    };
   }
 }

@@ -58,6 +58,8 @@ export function tail(
     },
   };
   const readNext = (): void => {
+    const tick = feed.room?.nextTick;
+    if (tick) return waitFor(tick.then(() => null));
     local ??= LocalTail.open(context, log.name, { generation, after: position }, reader);
     const records = local?.read(next) ?? null;
     if (records !== null) return records instanceof Promise ? waitFor(records) : turn(records);

@@ -10,6 +10,7 @@ import { type Mutable, partOf, wholeNumber } from "../params.ts";
 import type { Reply } from "../reply.ts";
 import type { RouteCall } from "../route.ts";
 import { isEventSource } from "../streams/event_source.ts";
+import { encodedPieces, followedBy } from "../streams/pieces.ts";
 import { firstPage, follows, streamFor, streamReply, wholeBytesMax } from "../streams/streams.ts";
 import { readCondition } from "./conditions.ts";
 import { pageOptions, pageReply } from "./pages.ts";
@@ -145,6 +146,7 @@ async function streamLog(
   const initialId = echoesIds ? echoedId(before, after) : hasOffset ? null : before;
   let resumeFrom = begin;
   let left = limit;
+  let from = next;
   let page: LogPage | null = first;
   return streamReply({
     ...streamFor(server, request),
@@ -158,36 +160,40 @@ async function streamLog(
     position: after,
     initialId: () => initialId,
     room,
-    open: async function* (signal) {
-      let from = next;
-      while (page !== null) {
-        const piece = encoded(page.records);
-        // While a client is slow, only the encoded piece stays in memory.
-        page = null;
-        if (piece.byteLength > 0) yield piece;
-        if (left <= 0 || from >= tail) break;
-        // A replica that has reached the first page's position has everything up to the tail, so no quorum is needed.
-        const rest = Math.min(tail - from, streamPageRecords);
-        const read = (): Promise<LogPage> =>
-          log.read({
-            from,
-            limit: rest,
-            bytes: options.bytes!,
-            consistency: "session",
-            after,
-            generation,
-            signal,
-          });
-        page = await readWithin(roomOf(signal), read, bytesOf);
-        from = page.next;
-      }
-      if (left <= 0 || !isEndless) return;
-      for await (const record of log.tail({ from, generation, signal })) {
-        yield encoded([record]);
-        if (left <= 0) return;
-      }
-    },
+    open: (signal) =>
+      followedBy(
+        stored(signal),
+        () =>
+          left <= 0 || !isEndless
+            ? null
+            : encodedPieces(log.tail({ from, generation, signal }), (record) => encoded([record]), () =>
+              left <= 0),
+      ),
   });
+
+  async function* stored(signal: AbortSignal): AsyncGenerator<Uint8Array> {
+    while (page !== null) {
+      const piece = encoded(page.records);
+      // While a client is slow, only the encoded piece stays in memory.
+      page = null;
+      if (piece.byteLength > 0) yield piece;
+      if (left <= 0 || from >= tail) break;
+      // A replica that has reached the first page's position has everything up to the tail, so no quorum is needed.
+      const rest = Math.min(tail - from, streamPageRecords);
+      const read = (): Promise<LogPage> =>
+        log.read({
+          from,
+          limit: rest,
+          bytes: options.bytes!,
+          consistency: "session",
+          after,
+          generation,
+          signal,
+        });
+      page = await readWithin(roomOf(signal), read, bytesOf);
+      from = page.next;
+    }
+  }
 
   /** All records in one piece, because a piece costs more than a small record does. */
   function encoded(records: readonly LogRecord[]): Uint8Array {

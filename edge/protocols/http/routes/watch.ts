@@ -15,6 +15,7 @@ import type { Reply } from "../reply.ts";
 import { route, type RouteCall, type Routes } from "../route.ts";
 import { traced } from "../sessions.ts";
 import { isEventSource } from "../streams/event_source.ts";
+import { encodedPieces } from "../streams/pieces.ts";
 import { resumedAfter, streamFor, streamReply, wholeBytesMax } from "../streams/streams.ts";
 
 /** Each report of progress needs a quorum. */
@@ -136,7 +137,7 @@ function watch(call: RouteCall<WatchRange & WatchQuery>): Promise<Reply> {
     format,
     initialId: () => after === undefined && isEventSource(request) ? loadingId : null,
     resume: () => last === undefined ? undefined : { after: last },
-    open: async function* (signal) {
+    open(signal) {
       const options = {
         signal,
         ...after !== undefined && { after },
@@ -144,29 +145,24 @@ function watch(call: RouteCall<WatchRange & WatchQuery>): Promise<Reply> {
         ...renewals && { renewals },
       };
       const changes: Watch<WatchEvent> = kv.watch(range, traced(request, options));
-      const events = progressMs === null ? changes : withProgress(server.access.clock, changes, progressMs);
+      const stop = progressMs === null
+        ? null
+        : every(server.access.clock, progressMs, () => changes.requestProgress());
       server.changes.users++;
-      try {
-        for await (const event of stalls?.between(events) ?? events) {
-          yield event.kind === "stalled"
+      return encodedPieces<WatchEvent | Stalled>(
+        stalls?.between(changes) ?? changes,
+        (event) =>
+          event.kind === "stalled"
             ? streamItem(format, stalledData(event), event.kind, null)
-            : pieceOf(event, changes);
-          if (isDone) return;
-        }
-      } finally {
-        server.changes.users--;
-      }
+            : pieceOf(event, changes),
+        () => isDone,
+        () => {
+          stop?.();
+          server.changes.users--;
+        },
+      );
     },
   });
-}
-
-async function* withProgress<T>(clock: Timers, changes: Watch<T>, everyMs: number): AsyncGenerator<T> {
-  const stop = every(clock, everyMs, () => changes.requestProgress());
-  try {
-    yield* changes;
-  } finally {
-    stop();
-  }
 }
 
 function stalledData({ key, keyBytes, ...stalled }: Stalled): Record<string, unknown> {

@@ -10,6 +10,7 @@ import { checkedPosition } from "../params.ts";
 import type { Reply } from "../reply.ts";
 import type { RouteCall } from "../route.ts";
 import { traced } from "../sessions.ts";
+import { encodedPieces } from "./pieces.ts";
 import { resumedAfter, streamFor, streamReply, wholeBytesMax } from "./streams.ts";
 
 type Ordered = DeliveryEvent | CommandEvent;
@@ -54,16 +55,15 @@ export function orderedStream<E extends Ordered>(
     // The oldest event may be gone by the time the client resumes.
     initialId: () => after === "start" ? after : begun ?? null,
     resume: () => last === undefined ? undefined : { after: last },
-    open: async function* (signal) {
+    open(signal) {
       let left = limit;
-      for await (
-        const event of open(traced(request, after === undefined ? { signal, onBegin } : { after, signal }))
-      ) {
+      const events = open(traced(request, after === undefined ? { signal, onBegin } : { after, signal }));
+      return encodedPieces(events, (event) => {
         const id = idOf(event);
         last = id ?? last;
-        yield itemOf(event, id);
-        if (counts(event) && --left <= 0) return;
-      }
+        if (counts(event)) left--;
+        return itemOf(event, id);
+      }, () => left <= 0);
     },
   });
 }

@@ -329,3 +329,17 @@ test("HEAD starts nothing", async () => {
   expect(reply.body).toBeUndefined();
   expect(started).toBe(false);
 });
+
+test("streams read no more than the limit in one tick, even if their clients take everything", async () => {
+  const readers = new Readers(runtime.clock, 1 << 20);
+  let count = 0;
+  const reads = Array.from({ length: 10 }, async () => {
+    const room = readers.open();
+    await room.reserve(400_000);
+    count++;
+    room.close();
+  });
+  for (let turn = 0; turn < 100; turn++) await Promise.resolve();
+  expect(count).toBe(3);
+  await Promise.all(reads);
+});
