@@ -1,8 +1,9 @@
-/** The formats of voted and delegated commands keep their bytes and their meaning. tests/data/parts_2.json has the bytes. */
+/** The formats of voted and delegated commands keep their bytes and their meaning. tests/data/parts_*.json have the bytes. */
 import { expect, test } from "bun:test";
 import { packMultiGroup, readMultiGroup } from "../../core/multi_group.ts";
+import { levelOf } from "../../services/call/command_levels.ts";
 import { PeerCodec } from "../../services/call/peers/codec.ts";
-import { headerBytes } from "../../services/machines/command.ts";
+import { headerBytes, parkingService } from "../../services/machines/command.ts";
 import { encodeAppendPart } from "../../services/machines/log/command.ts";
 import { LogMachine } from "../../services/machines/log/machine.ts";
 import { encodeResolve, readResolve } from "../../services/machines/parking/command.ts";
@@ -14,8 +15,10 @@ import { Chunker } from "../../services/machines/snapshot.ts";
 import { Reader } from "../../services/memory/bytes.ts";
 import * as notes from "../../services/commit/notes.ts";
 import { decodeNote, encodeNote, type Note } from "../../services/commit/vote_notes.ts";
-import written from "../data/parts_2.json";
+import ofLevel2 from "../data/parts_2.json";
+import ofLevel6 from "../data/parts_6.json";
 
+const written = { ...ofLevel2, ...ofLevel6 };
 const origin = 3 * 2 ** 32 + 77;
 const id = (offset: number) => ({
   position: { major: 1_798_000_000_000_000 + offset, group: 2, minor: 0 },
@@ -60,6 +63,32 @@ test("a checkpoint with a void attempt, a delegated command and a kept abort", (
   assembler.check();
   loader.finish();
   expect(restored).toEqual([parked, commits.all]);
+});
+
+const fence = { group: 2, rank: 7, isClosed: true };
+
+test.each(
+  [
+    ["withdrawal", { decisions: [{ ...id(1), commits: false, blockedBy: [2, 3] }], progress: [] }],
+    ["fence", { decisions: [], progress: [], fence }],
+  ] as const,
+)("a %s in a log needs command level 6", (name, resolve) => {
+  const bytes = stored(name, encodeResolve(resolve));
+  expect(readResolve(new Reader().reset(bytes, headerBytes))).toEqual(resolve);
+  expect(levelOf(parkingService, bytes)).toBe(6);
+});
+
+test("a checkpoint with a fence, and one that is lifted", () => {
+  const commits = new Commits();
+  const fences = [fence, { group: 3, rank: 9, isClosed: false }];
+  for (const one of fences) commits.addFence(one);
+  let restored: unknown;
+  const loader = parkingLoader(id(5).position, (_, { fences }) => restored = fences);
+  const assembler = new Assembler(loader);
+  assembler.add(stored("fences", new Chunker(parkingItems([], commits)).next(1 << 16)!));
+  assembler.check();
+  loader.finish();
+  expect(restored).toEqual(fences);
 });
 
 test("a delegated batch", () => {
