@@ -25,7 +25,7 @@ export function remotePlacement(transport: Transport): Placement {
 
 /**
  * A long poll, which is repeated while there is time. A repetition names its job, since a new one could undo a later move.
- * The response with that job may be lost, so a dry run first learns the prefix's last job, and only one request can follow it.
+ * The response with that job may be lost, so a dry run first learns the cluster's last job, and only one request can follow that.
  */
 async function place(
   transport: Transport,

@@ -7,14 +7,22 @@ import type { ClusterDocument } from "../document/document.ts";
 
 const slots = 64;
 
-/** 0 if there has been none. */
-export function lastJobOf({ lastPlacements }: ClusterDocument, prefix: string): number {
-  return lastPlacements?.[slotOf(prefix)] ?? 0;
+/** The newest job of the cluster; 0 if there has been none. */
+export function lastJobOf({ moveJobsStarted = 0 }: ClusterDocument): number {
+  return moveJobsStarted;
+}
+
+/** Whether a job after `since` may be the prefix's. Unfinished ones show their prefix, so a burst does not refuse its own calls. */
+export function mayBePlacedSince(document: ClusterDocument, prefix: string, since: number): boolean {
+  const { lastPlacements, moveJobs = [] } = document;
+  const last = lastPlacements?.[slotOf(prefix)] ?? 0;
+  if (last <= since) return false;
+  return moveJobs.filter(({ id, from }) => id > since && id <= last && from !== prefix).length < last - since;
 }
 
 /** Records the newest job of `document` as the prefix's. */
 export function withLastJob(document: ClusterDocument, prefix: string): ClusterDocument {
-  const lastPlacements = { ...document.lastPlacements, [slotOf(prefix)]: document.moveJobsStarted! };
+  const lastPlacements = { ...document.lastPlacements, [slotOf(prefix)]: lastJobOf(document) };
   return { ...document, lastPlacements };
 }
 

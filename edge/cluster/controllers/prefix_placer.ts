@@ -14,7 +14,7 @@ import type { LogSelection } from "../../../services/log/selection.ts";
 import { parseBound } from "../../../services/machines/keys.ts";
 import type { ConfigStore } from "../store/config_store.ts";
 import { type ClusterDocument, initialDocument } from "../document/document.ts";
-import { lastJobOf, withLastJob } from "../changes/last_placements.ts";
+import { lastJobOf, mayBePlacedSince, withLastJob } from "../changes/last_placements.ts";
 import { jobFor } from "../changes/move_jobs.ts";
 import {
   checkNeighbours,
@@ -115,8 +115,9 @@ export class PrefixPlacer {
       const onlyWaits = isKnown || earlier !== undefined;
       const startsJob = (current: ClusterDocument, next: ClusterDocument): boolean => {
         if (next.moveJobsStarted === current.moveJobsStarted) return false;
-        const found = lastJobOf(current, prefix);
-        if (lastJob !== undefined && !dryRun && found !== lastJob) throw placedSince(what, found);
+        if (lastJob !== undefined && !dryRun && mayBePlacedSince(current, prefix, lastJob)) {
+          throw placedSince(what, lastJobOf(current));
+        }
         return true;
       };
       const start = (): Promise<ClusterDocument> =>
@@ -128,7 +129,7 @@ export class PrefixPlacer {
         }, { actor: "place", dryRun, logHomes: homes, effects, signal });
       const isNeeded = !onlyWaits && withPlacement(seen, request) !== seen;
       const document = isNeeded ? await (dryRun ? start() : audit(start)) : seen;
-      if (dryRun) return lastJob === undefined ? placed : { ...placed, lastJob: lastJobOf(seen, prefix) };
+      if (dryRun) return lastJob === undefined ? placed : { ...placed, lastJob: lastJobOf(seen) };
       const job = (onlyWaits ? earlier : jobFor(document, request))?.id;
       if (job !== undefined) call.begun = { job, from: placed.from, endsHistory: placed.endsHistory };
       await this.#untilEnded(document.version, job, signal);

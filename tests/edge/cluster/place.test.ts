@@ -2,7 +2,8 @@
 import { expect, spyOn, test } from "bun:test";
 import { CarillonError } from "../../../core/errors.ts";
 import { parseTopology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document/document.ts";
+import { mayBePlacedSince, withLastJob } from "../../../edge/cluster/changes/last_placements.ts";
+import { type ClusterDocument, withMeta } from "../../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import { type CarillonWithAdmin, open, type Placement } from "../../../mod.ts";
 import { MoveMismatch } from "../../../services/call/move_steps.ts";
@@ -319,8 +320,21 @@ slow.test("a resent request succeeds if its move has ended, and concurrent ones 
   const client = await losingResponse(cluster, (send) => send());
   expect((await client.place("t/", "sin")).region).toBe("sin");
   // Some of these prefixes share a slot, and so meet the job of another.
+  const requests = spyOn(cluster.control(2).placer!, "place");
   const placed = await Promise.all(
     Array.from({ length: 24 }, (_, index) => client.place(`u/${index}/`, "iad")),
   );
   expect(new Set(placed.map(({ region }) => region))).toEqual(new Set(["iad"]));
+  expect(requests).toHaveBeenCalledTimes(2 * placed.length);
+});
+
+test("a later job may be a prefix's own, unless it is unfinished and has another prefix", () => {
+  const isRefused = (since: number, open: Record<number, string>): boolean => {
+    const moveJobs = Object.entries(open).map(([id, from]) => ({ id: Number(id), from }));
+    const document = withLastJob({ moveJobsStarted: 7 } as ClusterDocument, "t/");
+    return mayBePlacedSince({ ...document, moveJobs } as unknown as ClusterDocument, "t/", since);
+  };
+  expect([isRefused(7, {}), isRefused(5, { 6: "u/", 7: "v/" })]).toEqual([false, false]);
+  expect([isRefused(5, { 6: "t/", 7: "v/" }), isRefused(5, { 5: "u/", 7: "v/", 8: "w/" })])
+    .toEqual([true, true]);
 });
