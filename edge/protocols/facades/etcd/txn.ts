@@ -83,7 +83,8 @@ async function attempts(
       // That position was ordered during this call, so a read after it is linearizable.
       freshness = { consistency: "session", after: result.position };
     } catch (error) {
-      if (hasCode(error, "compacted")) {
+      // With another outcome, the commit was a late resend, and a new attempt could apply the writes twice.
+      if (hasCode(error, "compacted") && error.outcome === "none") {
         // The snapshot has left the history while it was being read.
         if (freshness.at !== undefined) freshness = linearizable;
         if (++evictions === evictionsMax) {

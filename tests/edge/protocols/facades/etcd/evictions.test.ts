@@ -1,8 +1,11 @@
 /** Calls during which their position leaves the history, or their key's metadata leaves the replicas' cache. */
 import { expect, spyOn, test } from "bun:test";
 import { CarillonError } from "../../../../../core/errors.ts";
+import { start } from "../../../../../core/position.ts";
 import { Revisions } from "../../../../../edge/protocols/facades/etcd/revisions.ts";
 import { open } from "../../../../../mod.ts";
+import { Transaction } from "../../../../../services/dispatch/txn/txn.ts";
+import { mayBeEvicted } from "../../../../../services/machines/idempotency/horizon.ts";
 import { Counters } from "../../../../../services/machines/txn/counters.ts";
 import { EtcdOperations } from "../../../../../services/machines/txn/etcd.ts";
 import { onVirtualTime } from "../../../../harness/virtual_time.ts";
@@ -43,4 +46,24 @@ test("a put keeps its key's version and lease if the replicas forget them after 
   expect((await post("kv/range", { key })).kvs).toMatchObject([
     { value: btoa("new"), version: "2", lease: "7", create_revision: header.revision },
   ]);
+});
+
+test("a transaction is not run again if the resend of its commit is refused as too late", async () => {
+  await using node = await open({ etcd: { host: "127.0.0.1", port: 2_379 } });
+  const post = poster(node);
+  const key = btoa("k");
+  await post("kv/put", { key });
+  const { run } = Transaction.prototype;
+  {
+    using _ = spyOn(Transaction.prototype, "run").mockImplementationOnce(
+      async function (this: Transaction, ...args) {
+        await run.apply(this, args);
+        throw mayBeEvicted("once", start, 0);
+      },
+    );
+    expect(await post("kv/txn", { success: [{ request_put: { key } }] })).toMatchObject({
+      message: "etcdserver: request timed out",
+    });
+  }
+  expect((await post("kv/range", { key })).kvs).toMatchObject([{ version: "2" }]);
 });
