@@ -1,6 +1,7 @@
 /** What the parts of a replica share: its logs, its end, and how it outlasts outages. */
 import { type CarillonError, restated } from "../../core/errors.ts";
 import { policies, retry, type RetryPolicy } from "../../services/call/retry.ts";
+import { hasCode } from "../util/errors.ts";
 import type { Platform } from "../util/timer.ts";
 import type { Logs } from "./api.ts";
 import { type Note, noteRecord } from "./notes.ts";
@@ -45,7 +46,7 @@ export async function persistently<T>(
   try {
     return await retry(platform, policy, () => {
       signal.throwIfAborted();
-      return request({ signal });
+      return request({ signal }).catch(retryableIfLate);
     }, { signal, onError });
   } catch (error) {
     signal.throwIfAborted();
@@ -53,6 +54,12 @@ export async function persistently<T>(
   } finally {
     onEnd?.();
   }
+}
+
+/** A group may refuse the client's own resend as too late, but the next attempt is a new call. */
+function retryableIfLate(error: unknown): never {
+  const isLate = hasCode(error, "compacted") && error.outcome === "unknown";
+  throw isLate ? restated(error, error.message, { retryable: true }) : error;
 }
 
 /** Resolves to its offset. A note may be stored twice. */

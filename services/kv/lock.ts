@@ -90,7 +90,8 @@ export async function takeLock(
  */
 function mayPass(error: unknown): error is CarillonError {
   return error instanceof CarillonError &&
-    (error.code === "overloaded" || error.code === "unreachable" && error.outcome === "unknown");
+    (error.code === "overloaded" ||
+      (error.code === "unreachable" || error.code === "compacted") && error.outcome === "unknown");
 }
 
 function againMs(ttlMs: number): number {

@@ -109,6 +109,16 @@ slow.test("a restart does not make a replica forget that it has evicted records"
   expect(await text(cluster, "paid")).toBe("1");
 });
 
+slow.test(
+  "a lock queues again if the resend of its entry is refused",
+  reaching(refused, async () => {
+    await using cluster = await started(1, small);
+    await using client = await losing(cluster, "response", () => turnOver(cluster.node("n1")));
+    await using lock = await client.kv.lock("l", { ttlMs: 2_000 });
+    expect(lock.signal.aborted).toBe(false);
+  }),
+);
+
 slow.test("a resend follows a move, and its first attempt was evicted", () => resendAfterMove("evicted"));
 
 slow.test("a resend follows a move, and its first attempt was lost", () => resendAfterMove("lost"));
