@@ -13,7 +13,7 @@ export interface Parts {
 }
 
 export const lazyParts: Parts = {
-  management: new LazyPart("admin, place and locate", () => import("./management.ts")),
+  management: new LazyPart("admin, place, locate and revert", () => import("./management.ts")),
   locks: new LazyPart("lock", () => import("../../services/kv/lock.ts")),
   schedules: new LazyPart("schedules and replay", () => import("./schedules.ts")),
   uploads: new LazyPart("fetch on Deno", () => import("../requests/whole_body.ts")),

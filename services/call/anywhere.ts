@@ -20,7 +20,7 @@ export interface Anywhere {
   /** The groups that owned these keys between the position and their arrivals. Throws `compacted`. */
   formerParts(arrivals: readonly Arrival[], after: Position, options: CallOptions): Promise<FormerPart[]>;
   formerEntries(read: FormerRead, options: CallOptions): Promise<FormerEntries>;
-  /** The position at which a group has applied an `add` with this idempotency key; null if it has not. */
+  /** The position at which a group has applied an `add` with this idempotency key; null if it has not. Throws `compacted` for a late resend. */
   addAttempt(attempt: AddAttempt, options: CallOptions): Promise<Position | null>;
   /** Orders a command in a log's group. It must be idempotent if this node lacks that group. */
   orderForLog<R extends { readonly kind: string }>(
@@ -87,6 +87,8 @@ export interface AddAttempt {
   /** The idempotency key. */
   readonly key: string;
   readonly upTo: Position;
+  /** See `Keyed.since`. */
+  readonly since?: number | undefined;
 }
 
 /** The changes that one group made to a key between two positions. */

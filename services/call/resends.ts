@@ -30,8 +30,6 @@ interface Carrier {
 const drift = 0.1;
 /** Each group that a call meets may refuse it once. */
 const refusalsMax = 8;
-/** The sender of a given token is elsewhere, so its first attempt may be of any age. */
-const noClocks: Clocks = { mono: () => Infinity, unixMs: () => Infinity };
 
 export class Resends {
   readonly #clocks: Clocks;
@@ -39,23 +37,17 @@ export class Resends {
   #unixMs = Infinity;
   /** Undefined while no attempt may have been applied. */
   #after: string | undefined;
-  #checked = "";
+  /** The latest proofs. A call may need those of several groups at once. */
+  #checked: readonly string[] = [];
   #refusals = 0;
 
   constructor(clocks: Clocks) {
     this.#clocks = clocks;
   }
 
-  /** For a resend that a client or a peer has made. */
-  static given(token: string): Resends {
-    const resends = new Resends(noClocks);
-    resends.doubt({ monoMs: 0, unixMs: 0, after: token });
-    return resends;
-  }
-
   /** Undefined for a first attempt. */
   get token(): string | undefined {
-    return this.#after === undefined ? undefined : (this.#after || "0") + this.#checked;
+    return this.#after === undefined ? undefined : [this.#after || "0", ...this.#checked].join();
   }
 
   /** Records an attempt that may have been applied, or may still be. */
@@ -77,7 +69,7 @@ export class Resends {
     // The monotonic clock of a suspended machine may stop, and the wall clock may be set back.
     const elapsedMs = Math.max(this.#clocks.mono() - this.#monoMs, this.#clocks.unixMs() - this.#unixMs);
     if (typeof rememberedMs === "number" && elapsedMs >= rememberedMs * (1 - drift)) return false;
-    this.#checked = `,${checked}`;
+    this.#checked = [...this.#checked, checked].slice(-refusalsMax);
     return ++this.#refusals <= refusalsMax;
   }
 
@@ -94,6 +86,13 @@ export class Resends {
       }
     }
   }
+}
+
+/** For a resend that a client or a peer has made. Its sender is elsewhere, so its first attempt may be of any age. */
+export function givenResends(token: string): Resends {
+  const resends = new Resends({ mono: () => Infinity, unixMs: () => Infinity });
+  resends.doubt({ monoMs: 0, unixMs: 0, after: token });
+  return resends;
 }
 
 export function sentNow(clocks: Clocks, after?: string): Sent {

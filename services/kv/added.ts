@@ -11,6 +11,7 @@ import type { Context } from "../call/context.ts";
 import { parseScopedKey } from "../call/idempotency.ts";
 import type { Partitions } from "../call/partitions.ts";
 import { passed } from "../call/ready.ts";
+import { withSince } from "../call/resent_since.ts";
 import type { AddAttempt } from "../call/anywhere.ts";
 import { idempotencyLimits } from "../machines/idempotency/table.ts";
 import { type KeyRange, within } from "../machines/keys.ts";
@@ -74,7 +75,12 @@ export function earlierAttempt(
   const { signal, timeoutMs } = options;
   const limits = { ...signal && { signal }, ...timeoutMs !== undefined && { timeoutMs } };
   const attempts = parts.map(({ group, ...range }) =>
-    context.anywhere.addAttempt({ group, range, key, upTo: now }, limits)
+    withSince(
+      context,
+      { group, options },
+      key,
+      (since) => context.anywhere.addAttempt({ group, range, key, upTo: now, since }, limits),
+    )
   );
   return Promise.all(attempts).then((positions) =>
     positions.find((one) => one !== null && keyAt(one) >= from) ?? undefined
@@ -84,14 +90,19 @@ export function earlierAttempt(
 /** Runs at a replica of the group. Once that has passed `upTo`, it refuses an attempt that is still on its way. */
 export async function addAttemptIn(
   context: Context,
-  { group, range, key, upTo }: AddAttempt,
+  { group, range, key, upTo, since }: AddAttempt,
   options: CallOptions,
 ): Promise<Position | null> {
   const { replica, machine } = context.replicas.kv(group);
   await passed(context, replica, upTo, options, findingAttempt);
   await executed(context, replica, rangeClaim(range), upTo, options, findingAttempt);
+  const { idempotency, applied } = replica;
   // A later position would evict records, which only commands may do.
-  return replica.idempotency.ofHome.find(key, start)?.position ?? machine.adopted.positionOf(key) ?? null;
+  const position = idempotency.ofHome.find(key, start)?.position ?? machine.adopted.positionOf(key);
+  if (position !== undefined) return position;
+  const refusal = idempotency.refusal({ key, since }, { ...latest(applied, upTo), group });
+  if (refusal !== null) throw refusal;
+  return null;
 }
 
 /** Timestamps may be ahead of the clock, and the merge `rr` has none. */

@@ -5,6 +5,7 @@ import type { Context } from "../call/context.ts";
 import { parseScopedKey } from "../call/idempotency.ts";
 import { type Command, order } from "../call/order.ts";
 import { ready } from "../call/ready.ts";
+import { withSince } from "../call/resent_since.ts";
 import { checkStrict } from "../call/strict.ts";
 import { headerBytes, logService, queueService, readKey, withKey } from "../machines/command.ts";
 import { plainKey } from "../machines/idempotency/tenant.ts";
@@ -53,6 +54,7 @@ export async function trimAhead(
   checkStrict(context, command.options);
   await ready(context, replica, options, what);
   if (isRepeated(replica, command)) return;
+  await refuseLateResend(context, replica, command);
   for (let offset; (offset = firstStep(context, log, end)) !== null;) {
     const step = offset > machine.extent(log.name).first
       ? { service: logService, bytes: encodeTrim(log, offset) }
@@ -73,5 +75,17 @@ function isRepeated(
     const keyed = readKey(new Reader().reset(withKey(bytes, service, key, identity), headerBytes))!;
     // A lookup at the start of time evicts no record.
     return parking.holderOf(key) !== undefined || idempotency.find(keyed, { ...start, group }).length > 0;
+  });
+}
+
+/** The group would refuse it too, but only after the first steps. */
+async function refuseLateResend(context: Context, replica: Replica, command: Command): Promise<void> {
+  const { group, options } = command;
+  if (options?.idempotencyKey === undefined) return;
+  const key = parseScopedKey(options.idempotencyKey);
+  const { idempotency, applied } = replica;
+  await withSince(context, command, key, (since) => {
+    const refusal = idempotency.refusal({ key, since }, { ...applied, group });
+    if (refusal !== null) throw refusal;
   });
 }

@@ -3,10 +3,13 @@ import { expect, spyOn, test } from "bun:test";
 import { formatPosition, parsePosition } from "../../core/position.ts";
 import * as m from "../../edge/protocols/facades/deno/messages.ts";
 import * as pb from "../../edge/protocols/facades/protobuf.ts";
+import { globalPlatform } from "../../edge/requests/platform.ts";
 import type { Carillon } from "../../mod.ts";
 import * as copies from "../../services/backup/copies.ts";
+import { Resends, sentNow, withResends } from "../../services/call/resends.ts";
 import { packed } from "../edge/protocols/facades/deno/kit.ts";
 import type { Cluster } from "../harness/cluster.ts";
+import { failure } from "../harness/failure.ts";
 import { startRegional } from "../harness/regional_cluster.ts";
 import { slow } from "../harness/slow.ts";
 import { until } from "../harness/until.ts";
@@ -124,6 +127,34 @@ slow.test.each(Object.entries(lateRetries))(
     expect(await state(us.kv, "eu/o/")).toEqual({ [key]: "early" });
   },
 );
+
+slow.test("across a boundary, a resent add is applied only if the former group cannot have evicted it", async () => {
+  await using cluster = await startRegional({
+    regions: { eu: 1, us: 1 },
+    serviceLimits: { idempotencyKeys: 4 },
+  });
+  const us = cluster.node("us1");
+  const boundary = await keyIn(us, "eu/o/", 20);
+  await move(cluster, "us", boundary, "eu/p");
+  const { clock } = globalPlatform;
+  const resent = (idempotencyKey: string) => {
+    const resends = new Resends(clock);
+    resends.doubt(sentNow(clock));
+    return withResends({ idempotencyKey }, resends);
+  };
+  await cluster.sleep(3_000);
+  const evicted = resent("evicted");
+  const { key } = await adders.alone(us, "evicted", { idempotencyKey: "evicted" });
+  expect(key < boundary).toBe(true);
+  for (let n = 0; n < 5; n++) await us.kv.put("eu/a", "", { idempotencyKey: `${n}` });
+  while (await keyIn(us, "eu/o/", 0) < boundary) await cluster.sleep(500);
+  expect(await failure(adders.alone(us, "evicted", evicted))).toMatchObject({
+    code: "compacted",
+    outcome: "unknown",
+  });
+  await adders.alone(us, "lost", resent("lost"));
+  expect(Object.values(await state(us.kv, "eu/o/"))).toEqual(["evicted", "lost"]);
+});
 
 slow.test("a group refuses a generated key that is outside its part of the prefix", async () => {
   const probe = await started();

@@ -16,7 +16,7 @@ import type {
 import { durationMsMax, readDuration } from "../../../services/call/duration.ts";
 import { carrying } from "../../../services/call/effects.ts";
 import { parseMoment } from "../../../services/call/moment.ts";
-import { Resends, withResends } from "../../../services/call/resends.ts";
+import { givenResends, withResends } from "../../../services/call/resends.ts";
 import { whyNoPosition } from "../../../services/call/parse.ts";
 import { pathOf } from "../../formats/path.ts";
 import { badRequest, quote } from "../../formats/problems.ts";
@@ -238,7 +238,7 @@ export function writeOptions(request: Request, query: Query, limits: HttpLimits)
   }
   options.idempotencyKey = quoted === null ? text : quoted[1]!.replace(/\\(["\\])/g, "$1");
   const token = resendToken(request);
-  return token === null ? options : withResends(options, Resends.given(token));
+  return token === null ? options : withResends(options, givenResends(token));
 }
 
 /** The header `Carillon-Resend`, in the form of `Resends.token`. */

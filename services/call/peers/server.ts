@@ -11,7 +11,7 @@ import { PhaseTimer, withTimer } from "../../phases.ts";
 import { unreachableGroup } from "../../replica/replicas.ts";
 import type { Context } from "../context.ts";
 import { prolongedOutage } from "../outages.ts";
-import { Resends, withResends } from "../resends.ts";
+import { givenResends, withResends } from "../resends.ts";
 import { BundleReplies } from "./bundle_replies.ts";
 import type { Packed, PeerCodec } from "./codec.ts";
 import { callNamed, streamNamed } from "./operations.ts";
@@ -146,7 +146,7 @@ export class PeerServer {
   ): unknown {
     this.#checkServes(groups ?? []);
     const options = withTimer(timeoutMs === undefined ? { signal } : { signal, timeoutMs }, timer);
-    if (resend !== undefined) withResends(options, Resends.given(resend));
+    if (resend !== undefined) withResends(options, givenResends(resend));
     return this.#counted(callNamed(name) ?? unknown(name)).run(
       own ? this.#context : this.applications,
       args as never,

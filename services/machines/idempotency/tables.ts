@@ -120,10 +120,13 @@ export class IdempotencyTables {
   }
 
   /**
-   * For the log's current command, which has no record: the error if it is a resend whose record may have been evicted.
-   * All replicas agree on whether there is one.
+   * For a request that has no record at `position`: the error if it is a resend whose record may have been evicted.
+   * For the log's current command, all replicas agree on whether there is one.
    */
-  refusal({ key, since }: Keyed, position: Position): CarillonError | null {
+  refusal(
+    { key, since }: { key: string; since?: number | undefined },
+    position: Position,
+  ): CarillonError | null {
     if (since === undefined) return null;
     const table = this.for(position);
     // The other replicas of a spanning group have other adopted records.

@@ -1,5 +1,6 @@
 /** No command frees more than a bounded number of a log's runs. */
 import { afterEach, expect, spyOn, test } from "bun:test";
+import { givenResends, withResends } from "../../../services/call/resends.ts";
 import { LogMachine } from "../../../services/machines/log/machine.ts";
 import { Records } from "../../../services/machines/log/records.ts";
 import { piecesPerTrim } from "../../../services/machines/log/retention.ts";
@@ -10,7 +11,7 @@ const start = closedAfterEach(afterEach);
 const runs = 2 * piecesPerTrim + 200;
 
 test("a huge log is trimmed and deleted in steps, and a refused trim deletes nothing", async () => {
-  const node = start({ nodes: 1 }).services[0]!;
+  const node = start({ nodes: 1, limits: { idempotencyKeys: 4 } }).services[0]!;
   const machine = node.replicas[0]!.sections.map(({ state }) => state).find((one) =>
     one instanceof LogMachine
   )!;
@@ -35,6 +36,9 @@ test("a huge log is trimmed and deleted in steps, and a refused trim deletes not
   machine.watch("l", () => machine.isDeleted("l") || firsts.push(machine.extent("l").first));
 
   expect([(await early()).code, (await failure(log.trim(runs + 1))).code, firsts]).toEqual([code, code, []]);
+  for (let n = 0; n < 5; n++) await node.kv.put("other", "", { idempotencyKey: `${n}` });
+  const late = await failure(log.trim(runs, withResends({ idempotencyKey: "early" }, givenResends("0"))));
+  expect([late.code, firsts]).toEqual(["compacted", []]);
   const stop = new AbortController();
   const firstKept = machine.firstKept.bind(machine);
   using _ = spyOn(machine, "firstKept").mockImplementation((...args) => {

@@ -1,7 +1,7 @@
 /** POST /v1/batch runs independent calls concurrently, and streams each result as soon as it is ready. */
 import type { Consumer, Kv, Taken } from "../../../../services/api.ts";
 import { withOutcome } from "../../../../services/call/effects.ts";
-import { Resends, withResends } from "../../../../services/call/resends.ts";
+import { givenResends, withResends } from "../../../../services/call/resends.ts";
 import { callOn } from "../../../../services/operations/operation.ts";
 import { PhaseTimer, withTimer } from "../../../../services/phases.ts";
 import { needsOf } from "../../../access/intents.ts";
@@ -180,7 +180,8 @@ class Batch {
       ? timeoutMs
       : leftMs(this.#request, timeoutMs, spentMs);
     if (this.#defaults.strict) options.strict ??= true;
-    if (this.#defaults.resend !== null) withResends(options, Resends.given(this.#defaults.resend));
+    const { resend } = this.#defaults;
+    if (resend !== null && "idempotencyKey" in options) withResends(options, givenResends(resend));
     if (owner === "kv") return callOn(this.#kv, operation, args);
     if (owner === "log") return callOn(service.log(log), operation, args);
     if (owner === "consumer") {
