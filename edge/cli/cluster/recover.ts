@@ -407,6 +407,12 @@ async function regainQuorums(
         noted.add(error.facts["awaited"]);
         continue;
       }
+      // The group serves already, and only the end of the recovery stops such writes.
+      if (error instanceof CarillonError && "incomplete" in error.facts) {
+        await call.output.note(`Warning: ${partsOf(error).text}. The repair will look for such writes.`);
+        hasBegun = true;
+        continue;
+      }
       if (!hasBegun || !(error instanceof CarillonError) || error.outcome !== "none") throw error;
       throw partlyApplied(error, "some groups were recovered");
     }

@@ -62,7 +62,7 @@ export async function forceGroups(
       text: incomplete.join("; "),
       remark: ". The group has a quorum again. Finish the recovery now, so that its repair finds such writes",
       next: command,
-    }, { outcome: "applied" });
+    }, { outcome: "applied", facts: { incomplete } });
   }
   return allGroups(topology).filter((group) => groups.includes(group.id) || before.includes(group))
     .map(({ name }) => name);

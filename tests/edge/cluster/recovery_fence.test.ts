@@ -1,7 +1,8 @@
 /** A group is recovered from a copy that lacks a transaction. The intact groups must agree on it, however slow they are. */
-import { expect } from "bun:test";
+import { expect, spyOn } from "bun:test";
 import { CarillonError } from "../../../core/errors.ts";
 import { parseTopology } from "../../../core/topology.ts";
+import { ForceSteps } from "../../../edge/cluster/controllers/force_steps.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
@@ -149,6 +150,15 @@ slow.test("a recovery does not wait for a log replica whose spanning group is lo
   cluster.kill("u");
   await cluster.sleep(3_000);
   expect((await cluster.node("a").admin.forceRecovery(["u"])).groups).toContain("u");
+});
+
+slow.test("the command reports a hand-over that has failed, and still finishes the recovery", async () => {
+  await using cluster = await start();
+  await lose(cluster);
+  using _ = spyOn(ForceSteps.prototype, "check").mockResolvedValueOnce(["group u may still accept writes"]);
+  const { code, stderr } = await cluster.carillon("copy", ["recover", "--lose", "u"]);
+  expect([code, stderr]).toEqual([0, expect.stringContaining("Warning: group u may still accept writes")]);
+  expect(cluster.control("copy").config().nodes.map(({ name }) => name)).not.toContain("u");
 });
 
 slow.test("a node that refuses its report is passed over only while it may run an earlier release", async () => {
