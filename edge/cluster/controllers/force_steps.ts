@@ -5,6 +5,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, Millis, NodeId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
+import type { Position } from "../../../core/position.ts";
 import { errorFrom, partsOf } from "../../../core/reasons.ts";
 import { groupName, hasGroup, metaId } from "../../../core/topology.ts";
 import { everyGroup, lostIn, type NodeView } from "../../../core/view.ts";
@@ -22,7 +23,15 @@ import {
 import { newerDocument } from "../check/configuration.ts";
 import { nodeParts } from "../check/invariant.ts";
 import { type ClusterDocument, initialDocument } from "../document/document.ts";
-import { commandsOf, complete, type HandOver, handOversOf, type Sources } from "../recovery/hand_overs.ts";
+import {
+  commandsOf,
+  complete,
+  type Departure,
+  departuresAfter,
+  type HandOver,
+  handOversOf,
+  type Sources,
+} from "../recovery/hand_overs.ts";
 import { announcementOf } from "../recovery/losses.ts";
 import { groupsAtSurvivors } from "../recovery/recovery.ts";
 import type { ConfigStore } from "../store/config_store.ts";
@@ -73,9 +82,9 @@ export class ForceSteps {
     )
       .map(({ id }) => id);
     if (groups.length === 0 || topology.groups.length === 1) return new Map();
-    if (topology.order.merge === "ts") await this.#settle(request);
+    const departures = topology.order.merge === "ts" ? await this.#settle(request) : [];
     try {
-      const sources = await this.#sources(request);
+      const sources = { ...await this.#sources(request), departures };
       return new Map(
         await Promise.all(groups.map(async (id) => [id, await handOversOf(context, id, sources)] as const)),
       );
@@ -114,7 +123,8 @@ export class ForceSteps {
     return sentences;
   }
 
-  async #settle(request: ForceRequest): Promise<void> {
+  /** Returns the moves that the groups have missed, as the same reports show them. */
+  async #settle(request: ForceRequest): Promise<readonly Departure[]> {
     const { context, context: { orderer: { topology }, mono, after }, view } = this.#options;
     const gone = topology.nodes.filter(({ name }) => request.lost.includes(name)).map(({ id }) => id);
     // Groups that are lost together cannot wait for each other.
@@ -125,7 +135,9 @@ export class ForceSteps {
     const end = mono() + waitMs;
     for (let timeoutMs = firstRoundMs;;) {
       const nodes = this.#survivors(request);
-      const question = { ...settlement.round, gone, timeoutMs };
+      const ends = everyGroup(view()).filter(({ group }) => request.groups.includes(group))
+        .map(({ group, frontier }) => ({ group, frontier }));
+      const question = { ...settlement.round, gone, ends, timeoutMs };
       const reports = await Promise.all(nodes.map((node) => this.#ask(node, question, request.signal)));
       const given = reports.filter((one) => one !== "unsupported");
       const isLast = settlement.add(given);
@@ -133,8 +145,9 @@ export class ForceSteps {
       const behind = groupsToSettle(context, lost, nodes.filter((_, at) => reports[at] !== "unsupported"))
         .filter((group) => !given.some((one) => one?.settled.includes(group)));
       if (silent.length + behind.length === 0) {
-        if (isLast) return;
-        continue;
+        if (!isLast) continue;
+        const departures = given.flatMap((one) => one?.departures ?? []);
+        return [...new Map(departures.map((one) => [JSON.stringify(one), one])).values()];
       }
       MARK: mark?.("recovery: waits for the decisions of another group");
       if (mono() >= end) throw this.#unsettled(request, silent, behind);
@@ -144,7 +157,7 @@ export class ForceSteps {
   }
 
   /** Null if the node gives no report. */
-  async #ask(node: NodeId, question: Question, signal?: AbortSignal): Promise<Report | "unsupported" | null> {
+  async #ask(node: NodeId, question: Question, signal?: AbortSignal): Promise<Answer | "unsupported" | null> {
     const { context } = this.#options;
     // The node reports what it has when the round's time is over.
     const options = { timeoutMs: 2 * question.timeoutMs, ...signal && { signal } };
@@ -171,7 +184,7 @@ export class ForceSteps {
   }
 
   /** The survivor's own copy of the configuration may lack the commit of a move. */
-  async #sources(request: ForceRequest): Promise<Sources> {
+  async #sources(request: ForceRequest): Promise<Omit<Sources, "departures">> {
     const { signal } = request;
     const { context, context: { orderer: { topology } }, configStore, view } = this.#options;
     const options: CallOptions = { timeoutMs: waitMs / 2, ...signal && { signal } };
@@ -231,12 +244,18 @@ function waiting({ command }: ForceRequest, awaited: string, text: string): Cari
 interface Question extends Round {
   /** The nodes that the operator has named. */
   readonly gone: readonly NodeId[];
+  /** Where the logs end from which the survivor will continue. */
+  readonly ends: readonly { readonly group: GroupId; readonly frontier: Position }[];
   readonly timeoutMs: Millis;
+}
+
+interface Answer extends Report {
+  readonly departures: readonly Departure[];
 }
 
 const settleCall = peerCall(
   "recovery.settle",
-  (context, { gone, timeoutMs, ...round }: Question, options) => {
+  async (context, { gone, ends, timeoutMs, ...round }: Question, options): Promise<Answer> => {
     const { orderer } = context;
     const { view } = nodeParts.get(context)!;
     const away = new Set(gone);
@@ -253,6 +272,8 @@ const settleCall = peerCall(
       view().subscriptions.some(({ groups, blockedOn }) =>
         `${groups}` === `${group}` && round.lost.includes(blockedOn)
       );
-    return reportOn(context, round, isStalled, { ...options, timeoutMs });
+    const report = await reportOn(context, round, isStalled, { ...options, timeoutMs });
+    const departures = ends.flatMap(({ group, frontier }) => departuresAfter(context, group, frontier));
+    return { ...report, departures };
   },
 );

@@ -5,7 +5,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, Millis } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
-import { start } from "../../../core/position.ts";
+import { type Position, start } from "../../../core/position.ts";
 import { groupsReaching, metaId } from "../../../core/topology.ts";
 import type { CallOptions } from "../../../services/api.ts";
 import type { Context } from "../../../services/call/context.ts";
@@ -15,6 +15,7 @@ import { ready } from "../../../services/call/ready.ts";
 import { catalogGroup } from "../../../services/log/catalog_calls.ts";
 import { awaitsLost } from "../../../services/losses/settle.ts";
 import { kvService, logMoveService, stamp } from "../../../services/machines/command.ts";
+import type { KeyRange } from "../../../services/machines/keys.ts";
 import * as keyCommand from "../../../services/machines/kv/moves.ts";
 import * as logCommand from "../../../services/machines/log/move_command.ts";
 import { textBinary } from "../../../services/memory/text.ts";
@@ -27,7 +28,7 @@ const readMs: Millis = 1_000;
 const what = "repeat the hand-over of a move";
 
 export interface HandOver {
-  readonly move: KeyMove | LogMove;
+  readonly move: Pick<KeyMove, "source" | "target">;
   readonly service: number;
   /** Repeating one does not change the owner. Empty if the moving logs cannot be listed yet. */
   readonly steps: readonly Uint8Array[];
@@ -35,12 +36,16 @@ export interface HandOver {
   readonly isDone: () => boolean;
 }
 
+/** Keys that a target has come to own after the end of the source's surviving log. The bounds are binary strings. */
+export interface Departure extends KeyRange, Pick<KeyMove, "source" | "target"> {}
+
 export interface Sources {
   readonly document: ClusterDocument;
   /** The groups without a quorum. */
   readonly lost: readonly GroupId[];
   /** The configuration group has lost its quorum in this recovery, and with it perhaps the commit of a move. */
   readonly mayLackCommits: boolean;
+  readonly departures: readonly Departure[];
   readonly options: CallOptions;
 }
 
@@ -53,11 +58,26 @@ export async function handOversOf(context: Context, group: GroupId, sources: Sou
   const mayHaveLeft = (move: KeyMove | LogMove): boolean =>
     move.source === group && isActive(move) &&
     (move.stage === "committed" || move.stage === "copying" && mayLackCommits && canAsk(move.target));
+  // With its configuration intact, the group serves no keys whose move has ended.
+  const departures = mayLackCommits ? sources.departures.filter(({ source }) => source === group) : [];
+  const open = movesOf(document).filter(isActive).map((move): KeyMove =>
+    departures.some((one) => isOf(move, one)) ? { ...move, stage: "committed" } : move
+  );
+  const forgotten = departures.filter((one) => !open.some((move) => isOf(move, one)));
   const all = await Promise.all([
-    ...movesOf(document).filter(mayHaveLeft).map((move) => ofKeys(context, move, sources)),
+    ...open.filter(mayHaveLeft).map((move) => ofKeys(context, move, sources)),
+    ...forgotten.map((one) => ofDeparture(context, one)),
     ...(document.logMoves ?? []).filter(mayHaveLeft).map((move) => ofLogs(context, move, sources)),
   ]);
   return all.filter((one) => one !== null).filter(({ isDone }) => !isDone());
+}
+
+/** What this node's replicas know of moves from the source since this position. */
+export function departuresAfter({ replicas }: Context, source: GroupId, end: Position): Departure[] {
+  return [...replicas.kvs].flatMap(([target, { machine }]) =>
+    machine.history.arrivals.after(end, [{ from: "", to: null }])
+      .filter((arrival) => arrival.source === source).map(({ from, to }) => ({ from, to, source, target }))
+  );
 }
 
 /** For the journal record of the forced epoch, so that no client is served before them. */
@@ -118,6 +138,22 @@ async function ofKeys(context: Context, move: KeyMove, { options }: Sources): Pr
   // It names no source, so watches cannot follow it: the target may have entries that they have never seen.
   const steps = [keyCommand.encodeConcurrentStep(keyCommand.opHandOver, keys, 0)];
   return { move, service: kvService, steps, isDone };
+}
+
+function isOf({ from, to, source, target }: KeyMove, departure: Departure): boolean {
+  return source === departure.source && target === departure.target && textBinary(from) === departure.from &&
+    (to === null ? null : textBinary(to)) === departure.to;
+}
+
+/** The move's number is unknown, and `yield` records none. The repair decides who owns the keys. */
+function ofDeparture(context: Context, departure: Departure): HandOver {
+  MARK: mark?.("recovery: only the target remembers a move");
+  const { from, to, source } = departure;
+  const isDone = (): boolean =>
+    context.replicas.kvs.get(source)?.machine.moves.foreignIn(departure)
+      .some((part) => part.from === from && part.to === to) ?? false;
+  const steps = [keyCommand.encodeStep(keyCommand.opYield, { from, to, number: 0xffff_ffff, attempt: 1 })];
+  return { move: departure, service: kvService, steps, isDone };
 }
 
 async function ofLogs(context: Context, move: LogMove, sources: Sources): Promise<HandOver | null> {

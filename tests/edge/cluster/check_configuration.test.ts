@@ -4,13 +4,13 @@ import { Group } from "../../../core/group/group.ts";
 import { metaId, parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { kvService } from "../../../services/machines/command.ts";
-import { opOwn } from "../../../services/machines/kv/moves.ts";
+import { opHandOver, opOwn } from "../../../services/machines/kv/moves.ts";
 import { catalogMoved } from "../../harness/catalog.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
-import { before, expectFine, move } from "./lagging.ts";
+import { before, expectFine, move, movesEnded } from "./lagging.ts";
 
 onVirtualTime();
 
@@ -22,9 +22,10 @@ function missing(groups: readonly number[]): Disposable {
   });
 }
 
-async function start(learners: readonly string[]): Promise<Cluster> {
+/** Each of the `others` is a node with a group of its own. */
+async function start(learners: readonly string[], others: readonly string[] = []): Promise<Cluster> {
   const topology = withMeta(parseTopology({
-    nodes: ["fra", "sin", "iad"].map((name) => ({ name, region: name })),
+    nodes: ["fra", "sin", "iad", ...others].map((name) => ({ name, region: name })),
     groups: [
       { name: "fra", acceptors: ["fra"], learners, keys: [{ to: "sin" }] },
       {
@@ -34,6 +35,7 @@ async function start(learners: readonly string[]): Promise<Cluster> {
         keys: [{ from: "sin", to: "z" }],
       },
       { name: "iad", acceptors: ["iad"], learners: ["iad"], keys: [{ from: "z" }] },
+      ...others.map((name) => ({ name, acceptors: [name], learners: [name], keys: [] })),
     ],
   }));
   const cluster = await Cluster.start(topology, {
@@ -86,6 +88,41 @@ slow.test.each([
       .toEqual(["new", ["old", "new"], ["new"]]);
   },
 );
+
+slow.test.each([
+  ["its target is lost too", "sin", "all"],
+  ["the survivors have missed its commit", "sin", "end"],
+  ["only another node has seen its end", "other", "all"],
+])("a key that is deleted during a recovery stays deleted after a move, if %s", async (_, target, missed) => {
+  await using cluster = await start(["fra", "iad"], target === "other" ? ["other"] : []);
+  const [fra, iad] = [cluster.node("fra"), cluster.node("iad")];
+  await cluster.sleep(200);
+  const handOver = before(cluster, kvService, opHandOver);
+  const begin = () => fra.admin.moveKeys(target, { prefix: "a/" });
+  if (missed === "end") await begin().then(() => handOver).then(() => cluster.sleep(200));
+  {
+    using _ = missing([metaId, 1]);
+    if (missed === "all") await begin();
+    (await handOver)();
+    await movesEnded(cluster);
+    await cluster.sleep(200);
+    cluster.kill("fra", "sin");
+    await cluster.sleep(4_000);
+  }
+  let deleted: Promise<unknown>;
+  {
+    using _ = missing(target === "other" ? [metaId] : []);
+    await iad.admin.forceRecovery(["fra", "sin"]);
+    await until("the group serves", () => iad.kv.put("b/stays", "").catch(() => null));
+    deleted = until("the deletion", () => iad.kv.delete("a/key").then(() => true, () => null));
+    await cluster.sleep(500);
+  }
+  expect(await cluster.carillon("iad", ["recover", "--lose", "fra,sin"])).toMatchObject({ code: 0 });
+  await deleted;
+  await movesEnded(cluster, "iad");
+  expect(await iad.kv.get("a/key")).toBeNull();
+  await expectFine(cluster);
+});
 
 // The lost nodes have also begun a comparison of state hashes, which the survivor completes after its recovery.
 test("the copies of an unfinished move are kept if its source is given up", async () => {

@@ -190,6 +190,7 @@ slow.test("if the configuration may have lost a commit, the target is asked whet
       document,
       lost: [sin],
       mayLackCommits,
+      departures: [],
       options: {},
     }))
       .map(({ service }) => service);
