@@ -41,6 +41,7 @@ import { sleep } from "../util/timer.ts";
 import { Balancing, type BalancingOptions } from "./balancing.ts";
 import { DiskRegistry } from "./disk_registry.ts";
 import type { OwnIdentity } from "./identity.ts";
+import { checkMayStoreFile } from "./edited_file.ts";
 import { Erasures } from "./erasures.ts";
 import { LeftReplicas } from "./left_replicas.ts";
 import { watchNewLogs } from "./new_logs.ts";
@@ -152,6 +153,7 @@ export class ClusterAgent {
       // The etcd ports may be on other nodes.
       usesEtcd: async (call) => options.servesEtcd || await services.kv.get(counterKey, call) !== null,
       startedEmpty: services.context.orderer.startedEmpty,
+      checkFile: (call) => checkMayStoreFile(services.context, call),
       isUnmixed: () => node.releases.clusterLevel > 0,
       complete: (next, before = next) => {
         const level = services.commandLevel();

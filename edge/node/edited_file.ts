@@ -15,7 +15,7 @@ import {
   type Topology,
 } from "../../core/topology.ts";
 import { everyGroup } from "../../core/view.ts";
-import type { CallOptions } from "../../services/api.ts";
+import type { CallOptions, Kv } from "../../services/api.ts";
 import { sleep } from "../../services/call/activities.ts";
 import type { Context } from "../../services/call/context.ts";
 import { factsCall } from "../../services/call/facts.ts";
@@ -40,13 +40,21 @@ import {
 import { silentIn } from "../cluster/document/placement.ts";
 import { binaryRange } from "../cluster/document/ranges.ts";
 import type { ReportUnmet } from "../cluster/document/unmet.ts";
-import { adviceOn, type HarmfulEdit, hidesKeys, splitsEtcd } from "../cluster/rules/edits.ts";
+import {
+  adviceOn,
+  type HarmfulEdit,
+  hidesKeys,
+  postponeUnaccepted,
+  splitsEtcd,
+} from "../cluster/rules/edits.ts";
 import { layoutKey, readLayout, writeLayout } from "../cluster/store/shared_layout.ts";
 import { nameOf } from "../health/status.ts";
 import type { Clock } from "../runtime.ts";
+import { isDiskFull } from "../runtime/system_errors.ts";
 import { replicaOfFile } from "../storage/checkpoints/store.ts";
-import type { Membership } from "../storage/journal/members.ts";
+import type { LastRun, Membership } from "../storage/journal/members.ts";
 import { failureLog } from "../util/failure_log.ts";
+import { hiddenSince } from "./hidden_keys.ts";
 import type { Components } from "./open.ts";
 
 export interface EditedFileOptions extends Omit<Components, "access"> {
@@ -101,6 +109,11 @@ export function leftoversAt({ replicas }: Context): Leftovers {
   return nodes.get(replicas)?.leftovers ?? { isPending: false, files: [] };
 }
 
+/** Call after a linearizable read of the configuration group. */
+export async function checkMayStoreFile({ replicas }: Context, options: CallOptions): Promise<void> {
+  if (await nodes.get(replicas)?.differsFromAccepted(options)) postponeUnaccepted();
+}
+
 export class EditedFile {
   /** A digest of who owns which keys in this node's file. */
   readonly ownership: string;
@@ -140,6 +153,27 @@ export class EditedFile {
     });
   }
 
+  /** A node that is empty or was cut off may not have noticed that yet. */
+  async differsFromAccepted(options: CallOptions): Promise<boolean> {
+    const shared = this.#kv && await readLayout(this.#kv, { ...options, consistency: "local" });
+    return reassigned(shared?.groups ?? [], this.#owners).some(({ target }) => target !== undefined);
+  }
+
+  /** Judges an edit in the restart that upgrades a standalone node, which must be ready. Throws the refusal. */
+  async checkLastRun(lastRun: LastRun): Promise<void> {
+    const { file, services: { context }, membership } = this.#options;
+    if (hiddenSince(lastRun, this.#owners, context).length > 0) {
+      await this.#sleep(secondLookMs);
+      const hidden = hiddenSince(lastRun, this.#owners, context);
+      if (hidden.length > 0) {
+        throw hidesKeys({ file, before: { groups: this.#owners }, ranges: hidden, hidden });
+      }
+    }
+    await membership!.accept().catch((error) => {
+      if (!isDiskFull(error)) throw error;
+    });
+  }
+
   async #run(): Promise<void> {
     const { topology, services, log } = this.#options;
     const { signal } = this.#closing;
@@ -164,10 +198,9 @@ export class EditedFile {
 
   /** Returns false if it has to be repeated. */
   async #round(options: CallOptions): Promise<boolean> {
-    const { topology, file, services, membership } = this.#options;
+    const { topology, file, membership } = this.#options;
     const left = this.#left ??= await this.#findLeft();
-    const hasPeers = file.nodes.length > 1 || Object.keys(this.#former).length > 0;
-    const kv = hasPeers ? services.cluster : null;
+    const kv = this.#kv;
     if (kv !== null && !this.#hasCoordinator(metaId)) {
       this.#onUnchecked("the configuration group has no coordinator");
       return false;
@@ -413,6 +446,12 @@ export class EditedFile {
     return everyGroup(this.#options.node.wholeView()).some(({ group, coordinator }) =>
       group === id && coordinator !== 0
     );
+  }
+
+  /** The store of the configuration group. Null for a node that has never had peers. */
+  get #kv(): Kv | null {
+    const { file, services } = this.#options;
+    return file.nodes.length > 1 || Object.keys(this.#former).length > 0 ? services.cluster : null;
   }
 
   get #isOverridden(): boolean {

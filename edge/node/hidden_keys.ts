@@ -6,11 +6,15 @@ import type { Context } from "../../services/call/context.ts";
 import { rangeText } from "../cluster/changes/keys.ts";
 import { repairCommand } from "../cluster/check/report.ts";
 import { type ClusterDocument, isMoving } from "../cluster/document/document.ts";
+import { type Owner, type Reassigned, reassigned } from "../cluster/document/layout.ts";
 import { binaryRange } from "../cluster/document/ranges.ts";
 import type { UnmetReason } from "../cluster/document/unmet.ts";
 import { ownerOf } from "../../core/key_ranges.ts";
 import { binaryText } from "../../services/memory/text.ts";
+import type { LastRun } from "../storage/journal/members.ts";
 import { currentGroups } from "./partitions.ts";
+
+const pageKeys = 1_024;
 
 export class HiddenKeys {
   readonly #context: Context;
@@ -54,6 +58,25 @@ export class HiddenKeys {
       }];
     });
   }
+}
+
+/** The ranges that groups have lost since `lastRun`: those in which they store a key that was written in it. */
+export function hiddenSince(lastRun: LastRun, owners: readonly Owner[], { replicas }: Context): Reassigned[] {
+  return owners.flatMap(({ id, name, keys }) => {
+    const [stamps, machine] = [lastRun[id], replicas.kvs.get(id)?.machine];
+    if (stamps === undefined || machine === undefined) return [];
+    return reassigned([{ id, name, keys: gapsOf(keys) }], owners).filter((range) => {
+      for (let { from, to } = binaryRange(range);;) {
+        const page = machine.sizes({ from, to }, pageKeys);
+        for (const [key] of page) {
+          const { major } = machine.versionOf(key)!;
+          if (stamps[0] <= major && major < stamps[1]) return true;
+        }
+        if (page.length < pageKeys) return false;
+        from = `${page.at(-1)![0]}\0`;
+      }
+    });
+  });
 }
 
 function gapsOf(keys: readonly KeyRange[]): KeyRange[] {

@@ -172,12 +172,14 @@ export async function openNode(
       crashed.error = error;
       void local.close();
     };
-    if (saved === null) {
-      new EditedFile({ ...local.components, file, self, membership, clock: runtime.clock, log, onRefused })
-        .start();
-    }
+    const edited = saved === null
+      ? new EditedFile({ ...local.components, file, self, membership, clock: runtime.clock, log, onRefused })
+      : null;
+    edited?.start();
+    const lastRun = membership?.lastRun();
     // A standalone node needs no peer for the check, so it refuses an edit before it listens.
-    if (topology.edit !== undefined && topology.nodes.length === 1) await untilReadyAlone();
+    if (lastRun || topology.edit !== undefined && topology.nodes.length === 1) await untilReadyAlone();
+    if (lastRun) await edited!.checkLastRun(lastRun);
     await local.listen();
     local.servePeers();
     local.watch();

@@ -22,7 +22,10 @@ export interface HarmfulEdit {
 
 /** The first change stores the file, which would make its edit permanent. */
 export function checkEditAccepted({ edit }: ClusterDocument): void {
-  if (edit === undefined) return;
+  if (edit !== undefined) postponeUnaccepted();
+}
+
+export function postponeUnaccepted(): never {
   postpone({
     kind: "edited-file",
     text: "this node's configuration file gives keys to other groups, and that edit has yet to be accepted",

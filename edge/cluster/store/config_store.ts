@@ -73,6 +73,8 @@ export interface ConfigStoreOptions {
   /** Whether the cluster has etcd clients. Asked only if an operator would split their keys. Default false. */
   readonly usesEtcd?: (options: CallOptions) => Promise<boolean>;
   readonly startedEmpty?: boolean;
+  /** Throws if the first change must not store this node's file. */
+  readonly checkFile?: (options: CallOptions) => Promise<void>;
   /** Adds what follows from the rest of a document. Returns the same one if nothing is missing. */
   readonly complete?: (document: ClusterDocument, before?: ClusterDocument) => ClusterDocument;
   /** The node's limit for values. See `checkRoom`. */
@@ -232,6 +234,8 @@ export class ConfigStore {
     };
     // Each change reads for itself, so that without a quorum it fails within its own timeout.
     const entry = await this.#read(signal);
+    // A recovery continues with whatever has survived.
+    if (entry === null && actor !== "recovery") await this.#options.checkFile?.(signal ? { signal } : {});
     if (callers.includes(actor)) await this.#untilInformed(signal ?? this.#closing.signal);
     if (dryRun) return apply((await this.#load(entry, signal ? { signal } : {})).document);
     const stored = await this.#queue.submit({ apply, entry, effects, signal });

@@ -3,11 +3,12 @@
  * (docs/design/placement.md#edited-files). Earlier releases ignore the entry.
  */
 import { CarillonError } from "../../../core/errors.ts";
-import type { CallOptions, Kv, Version } from "../../../services/api.ts";
+import type { CallOptions, Kv, ReadOptions, Version } from "../../../services/api.ts";
 import type { FormerRoles } from "../document/former_roles.ts";
 import type { Owner } from "../document/layout.ts";
 
 export const layoutKey = "file-layout";
+const format = 1;
 
 export interface SharedLayout {
   /** The owners of the keys. The first also has the catalog of logs, unless that has moved. */
@@ -19,9 +20,17 @@ export interface SharedLayout {
 
 type Read = SharedLayout & { readonly version: Version };
 
-export async function readLayout(kv: Kv, options: CallOptions): Promise<Read | null> {
+export async function readLayout(kv: Kv, options: ReadOptions): Promise<Read | null> {
   const entry = await kv.get(layoutKey, options);
-  return entry && { ...entry.json() as SharedLayout, version: entry.version };
+  if (entry === null) return null;
+  const { format: found, groups, isChecked, formerRoles } = entry.json() as SharedLayout & {
+    format: unknown;
+  };
+  if (found === format) return { groups, isChecked, formerRoles, version: entry.version };
+  throw new CarillonError(
+    "config",
+    `Cannot read the cluster's key ranges: they are of format ${found}, and this version reads format ${format}; upgrade this node`,
+  );
 }
 
 /** Writes nothing if `base` is the same. Returns false if another node has replaced `base`. */
@@ -44,5 +53,5 @@ export async function writeLayout(
 }
 
 function textOf({ groups, isChecked, formerRoles }: SharedLayout): string {
-  return JSON.stringify({ groups, isChecked, formerRoles });
+  return JSON.stringify({ format, groups, isChecked, formerRoles });
 }

@@ -12,7 +12,14 @@
 import type { JournalRecord } from "../../../core/effects.ts";
 import type { Entry } from "../../../core/entry.ts";
 import { CarillonError } from "../../../core/errors.ts";
-import { ballotNode, type GroupId, type NodeId, originNode } from "../../../core/ids.ts";
+import {
+  type Ballot,
+  ballotNode,
+  type GroupId,
+  type NodeId,
+  originNode,
+  type Stamp,
+} from "../../../core/ids.ts";
 import { normalized } from "../../../core/key_ranges.ts";
 import type { Order } from "../../../core/position.ts";
 import { errorFrom } from "../../../core/reasons.ts";
@@ -47,16 +54,21 @@ interface Group {
   readonly q2: number;
 }
 
+/** By group, the first timestamp of the commands that a standalone node has ordered in one run, and the one after the last. */
+export type LastRun = Readonly<Record<GroupId, readonly [Stamp, Stamp]>>;
+
 export interface Members {
   readonly order: Order;
   /** The groups that the node is a member of. */
   readonly groups: readonly Group[];
   /** The acceptors of the configuration group, derived from the configuration file. 0.1.1 does not record them. */
   readonly meta?: readonly NodeId[];
-  /** Releases before 0.5.0 ignore this and the next, and drop them if they rewrite the file. */
+  /** Releases before 0.5.0 ignore this and the next two, and drop them if they rewrite the file. */
   readonly layout?: Layout;
   /** The replicas that edits have dropped. */
   readonly formerRoles?: FormerRoles;
+  /** In place of `layout`, until a file is accepted. */
+  readonly lastRun?: LastRun;
 }
 
 /** The membership record of a directory, after it has been validated against the configuration. */
@@ -66,6 +78,11 @@ export interface Membership {
   /** Null unless the configuration takes keys from a group. The node then starts with `meanwhile` instead. */
   readonly edit: { readonly before: Layout; readonly meanwhile: Topology } | null;
   readonly formerRoles: FormerRoles;
+  /**
+   * After `save`. Null unless an earlier release has last run this node alone, and recorded no key ranges. The keys that it wrote
+   * then show which ranges it had.
+   */
+  lastRun(): LastRun | null;
   /** Records `file`, once its edit is known to hide no keys. Throws on a full disk. */
   accept(): Promise<void>;
   /** Records that the cluster has these owners instead of those of `file`, and that the node has not used those groups. */
@@ -150,12 +167,17 @@ export async function checkMembers(
     });
   const writers = new Set<NodeId>();
   const [used, trimmed] = [new Set<GroupId>(), new Set<GroupId>()];
+  const needsRun = found !== null && found.layout === undefined && edit === null && file.nodes.length === 1 &&
+    file.order.merge === "ts";
+  const runs = new Map<GroupId, Run>();
   return {
     file,
     edit,
     formerRoles,
+    lastRun: () => wanted.lastRun ?? null,
     note: (record) => {
       if (found === null) return writersOf(record).forEach((writer) => writers.add(writer));
+      if (needsRun) noteRun(runs, record);
       if (record.kind === "base" && record.trimmed > 0) trimmed.add(record.group);
       if ("group" in record && !used.has(record.group) && hasCommands(record)) used.add(record.group);
     },
@@ -168,6 +190,9 @@ export async function checkMembers(
           lastCopy(group, file, needsCheckpoint) ?? (needsCheckpoint ? respanned(group, layout, self) : null),
         );
       }
+      // A refused start is a run too, so the next one needs the record.
+      const lastRun = needsRun ? found.lastRun ?? lastRunOf(runs, layout) : null;
+      if (lastRun !== null) wanted = { ...recordOf(file, undefined), lastRun };
       if (!same(retained(), found)) await tryToWrite();
     },
     accept: () => {
@@ -208,6 +233,31 @@ function inferredLayout(found: Members, file: Topology, self: NodeId): Layout {
     nodes,
     groups: groups.map((group) => ({ ...group, keys: normalized([...group.keys, ...taken]) })),
   };
+}
+
+interface Run {
+  readonly ballot: Ballot;
+  stamps?: readonly [Stamp, Stamp];
+}
+
+/** A standalone node takes a new ballot at every start. */
+function noteRun(runs: Map<GroupId, Run>, record: JournalRecord): void {
+  if (!("ballot" in record)) return;
+  const promised = "promised" in record ? record.promised : record.ballot;
+  let run = runs.get(record.group);
+  if (run === undefined || promised > run.ballot) runs.set(record.group, run = { ballot: promised });
+  for (const { ballot, stamp, count, kind } of entriesOf(record)) {
+    if (ballot === run.ballot && kind === "batch") run.stamps = [run.stamps?.[0] ?? stamp, stamp + count];
+  }
+}
+
+/** Omits a group that owns all keys, since it hides none. */
+function lastRunOf(runs: ReadonlyMap<GroupId, Run>, { groups }: Layout): LastRun | null {
+  const entries = groups.flatMap(({ id, keys: [first] }) => {
+    const stamps = runs.get(id)?.stamps;
+    return stamps === undefined || first?.from === "" && first.to === null ? [] : [[id, stamps] as const];
+  });
+  return entries.length === 0 ? null : Object.fromEntries(entries);
 }
 
 /** The new groups. A running node cannot add one that spans others or is spanned, so then all begin at once. */
@@ -327,8 +377,15 @@ async function read({ disk, crc32, log }: Tools): Promise<Members | null> {
       }, and this version reads format ${format}; start the newer version`,
     );
   }
-  const { order, groups, meta, layout, formerRoles } = facts as unknown as Members;
-  return { order, groups, ...meta && { meta }, ...layout && { layout }, ...formerRoles && { formerRoles } };
+  const { order, groups, meta, layout, formerRoles, lastRun } = facts as unknown as Members;
+  return {
+    order,
+    groups,
+    ...meta && { meta },
+    ...layout && { layout },
+    ...formerRoles && { formerRoles },
+    ...lastRun && { lastRun },
+  };
 }
 
 /** Returns the conflict between configuration and record, with its remedy, or null if the node may start. */

@@ -7,6 +7,7 @@ import { reasonOf } from "../../../core/reasons.ts";
 import type { Topology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { type ClusterInput, parseCluster } from "../../../edge/cluster/regions/input.ts";
+import { layoutKey, readLayout } from "../../../edge/cluster/store/shared_layout.ts";
 import { checkedText, readCheckedText } from "../../../edge/formats/checked_text.ts";
 import { Cluster, type ClusterOptions, wipe } from "../../harness/cluster.ts";
 import { slow } from "../../harness/slow.ts";
@@ -270,9 +271,52 @@ slow.test("a node that was down during a move accepts the file that follows it",
   expect([await site.read("n3", "user/ada"), site.crashes.size]).toEqual(["Ada", 0]);
 });
 
+slow.test("a boundary that moves in the restart that upgrades a standalone node is refused", async () => {
+  await using site = await Site.start(1, splitAt("x"));
+  await site.cluster.node("n1").kv.put("user/ada", "Ada");
+  const refusal = await site.edit(splitAt("m"), undefined, asOlder);
+  expect(reasonOf(refusal)?.next).toBe("carillon keys move second --from m");
+  expect((await site.edit(splitAt("m")))?.message).toBe(refusal!.message);
+  expect(await site.edit(splitAt("x"))).toBeUndefined();
+  await site.follow(refusal);
+  expect([await site.read("n1", "user/ada"), await site.ownerOf("user/ada")]).toEqual(["Ada", "second"]);
+});
+
+slow.test("that restart may move a boundary across empty key space, and records the ranges", async () => {
+  await using site = await Site.start(1, splitAt("x"));
+  await site.cluster.node("n1").kv.put("a", "1");
+  expect(await site.edit(splitAt("m"), undefined, asOlder)).toBeUndefined();
+  await site.cluster.node("n1").kv.put("user/ada", "Ada");
+  expect(reasonOf(await site.edit(splitAt("x")))?.subject).toBe("second");
+});
+
+slow.test("a node that was cut off during an edit does not store its outdated file", async () => {
+  await using site = await Site.start(3, splitAt("x"));
+  const { cluster } = site;
+  const heal = cluster.isolate(["n3"]);
+  await site.edit(splitAt("m"), ["n1", "n2"]);
+  await cluster.node("n1").kv.put("user/ada", "Ada", { timeoutMs: 10_000 });
+  heal();
+  const change = await cluster.carillon("n3", ["groups", "add", "third", "--acceptors", "n1"]);
+  expect(change.stderr).toContain("that edit has yet to be accepted");
+  expect(await site.read("n1", "user/ada")).toBe("Ada");
+});
+
+slow.test("the accepted ranges are stored in format 1", async () => {
+  await using site = await Site.start(3, splitAt("x"));
+  const kv = site.cluster.node("n1").components.services.cluster!;
+  const fixture = readFileSync(new URL("../../data/file_layout_1", import.meta.url), "utf8").trim();
+  expect((await kv.get(layoutKey))?.text()).toBe(fixture);
+  expect((await readLayout(kv, {}))?.groups.map(({ name }) => name)).toEqual(["main", "second"]);
+  await kv.put(layoutKey, fixture.replace('"format":1', '"format":2'));
+  await expect(readLayout(kv, {})).rejects.toThrow("upgrade this node");
+});
+
 slow.test("a directory of 0.4.0 that hides keys opens, and raises an alert until it is repaired", async () => {
   await using site = await Site.start(1, splitAt("x"));
   await site.cluster.node("n1").kv.put("user/ada", "Ada");
+  await site.edit(splitAt("x"));
+  await site.cluster.node("n1").kv.put("a", "written in the last run");
   expect(await site.edit(splitAt("m"), undefined, asOlder)).toBeUndefined();
   await site.cluster.sleep(6_000);
   expect(await (await site.cluster.client("n1")).admin.metrics()).toContain(
