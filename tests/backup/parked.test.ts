@@ -93,8 +93,10 @@ test("a partial backup has blocked keys and logs as they were, and lists them", 
   await node!.log("jobs").create({ group: "eu" });
   await node!.kv.put("a", "old");
   node!.replicas[1]!.close();
-  const txn = node!.txn().put("a", "txn").append("jobs", "txn").put("z", "txn").commit();
+  const txn = node!.txn().put("a", "txn").deleteRange({ start: "d", end: "e" }).append("jobs", "txn")
+    .put("z", "txn").commit();
   await settled();
+  // This deletion is withdrawn, so the backup does not list it.
   const writes = Promise.allSettled([txn, node!.kv.deleteRange({ start: "a", end: "b" })]);
   await node!.kv.put("c", "free");
   const [whole, partial] = [
@@ -110,7 +112,7 @@ test("a partial backup has blocked keys and logs as they were, and lists them", 
   expect(describeMissing(backup.missing!)).toEqual([
     "group us",
     'keys from "m" (us)',
-    'undecided writes, which wait for group us, to key "a" and keys from "a" before "b" and log jobs',
+    'undecided writes, which wait for group us, to key "a" and keys from "d" before "e" and log jobs',
   ]);
   expect(await contentOf(backup)).toEqual({ a: "old", c: "free", "log jobs": [] });
 });

@@ -57,6 +57,7 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
 
   "Timeout": () => [services.timeoutMsMax, services.timeoutMs],
   "Long poll": () => [field("edge/", "defaultHttpLimits", "waitMsMax")],
+  "Wait of `erasure`": () => [constant("edge/client", "nodeTimeoutMsMax")],
   "HTTP body": () => [constant("edge/", "batchBodyBytesMax")],
   "Nesting": () => [
     constant("edge/formats/json", "depthMax"),
@@ -104,6 +105,7 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Last error": () => [constant("services/queue", "reasonBytesMax")],
   "Attempts": () => [find("services/", /triesDefault, ([\d_]+)/), constant("services/", "triesDefault")],
   "Leased jobs": () => [constant("services/", "openMax")],
+  "Runs of consecutive slots": () => [constant("services/machines/queue", "runsMax")],
   "Records per `log.delay`": () => [constant("services/", "delayedMax")],
 
   "Changes kept": history,
@@ -112,6 +114,8 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Checkpointed commands": () => [core.retainBytes, core.retainEntries],
   "Idempotency keys per group": () => [services.idempotencyKeys, idempotencyMs()],
   "Duplicate messages": () => [services.idempotencyKeys],
+  "Changes of coordinator": () => ["gapsMax", "exactGaps"].map((name) => constant("services/replica", name)),
+  "Purges": () => [constant("services/", "purgesMax")],
   "Events per node": () => [constant("edge/health", "eventsMax")],
 
   "Concurrent requests": () => [constant("edge/", "requestsMax"), constant("edge/", "requestsMin")],

@@ -369,6 +369,12 @@ const cluster: readonly Finding[] = [{
     "Clients that stall at different large items are disconnected in rounds of 2 s, and other streams' items of over 64 KiB wait meanwhile. With 256 MiB a round has about 20 items of 1 MB, so 300 such clients cost about half a minute. Computed.",
   harm: "transient",
   evidence: { kind: "code", file: "edge/access/readers.ts", quote: "const readingMs = 2_000;" },
+}, {
+  name: "deno-buffers-stalled-streams",
+  summary:
+    "On Deno, a stalled HTTP/1.1 stream takes about 0.5 MB that the budget does not count, probably in the write buffer of `Deno.serve`. With 300 such watchers of 900 kB values, a node of 256 MiB is killed; with 100 it lives. Reproduced; the cause is not traced.",
+  harm: "lasting",
+  evidence: { kind: "code", file: "edge/protocols/http/streams/streams.ts", quote: "let chunkBytes = 0;" },
 }];
 
 /** Queues, workers and schedules. */

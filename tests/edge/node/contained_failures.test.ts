@@ -123,7 +123,7 @@ test("malformed read options leave no unhandled rejection", async () => {
 test("cutting off a slow reader, which a timer does, works with a Host header that is no host", () => {
   const paths: string[] = [];
   const front = {
-    access: {},
+    access: { admission: {} },
     limits: {},
     options: { onCut: (path: string) => paths.push(path) },
   } as unknown as ServerContext;

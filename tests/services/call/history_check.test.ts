@@ -16,8 +16,10 @@ test("only positions strictly between two ballots are in a gap", () => {
   ]);
 });
 
-test("only the newest gaps are kept, and older positions are accepted", () => {
+test("old gaps are joined, so no lost position is accepted", () => {
   const gaps = new Gaps();
   for (let ballot = 0; ballot < 2_000; ballot++) gaps.add(at(ballot * 10 + 5), at(ballot * 10 + 10));
-  expect([gaps.has(at(7)), gaps.has(at(19_997))]).toEqual([false, true]);
+  const lost = Array.from({ length: 2_000 }, (_, ballot) => at(ballot * 10 + 7));
+  expect(lost.filter((position) => !gaps.has(position))).toEqual([]);
+  expect([gaps.all.length, gaps.has(at(19_992))]).toEqual([1_024, false]);
 });
