@@ -3,7 +3,7 @@
  * predicts that position. If a boundary cuts the prefix, the command carries its group's bounds, and the machine refuses
  * a key outside them.
  */
-import type { GroupId } from "../../core/ids.ts";
+import type { GroupId, Micros } from "../../core/ids.ts";
 import { formatPosition, latest, type Position, start } from "../../core/position.ts";
 import type { CallOptions, IdempotentOptions } from "../api.ts";
 import { executed } from "../call/blocked.ts";
@@ -11,6 +11,7 @@ import type { Context } from "../call/context.ts";
 import { parseScopedKey } from "../call/idempotency.ts";
 import type { Partitions } from "../call/partitions.ts";
 import { passed } from "../call/ready.ts";
+import { resendsOf } from "../call/resends.ts";
 import { withSince } from "../call/resent_since.ts";
 import type { AddAttempt } from "../call/anywhere.ts";
 import { idempotencyLimits } from "../machines/idempotency/table.ts";
@@ -31,6 +32,9 @@ export interface AddRoute {
   readonly bounds?: KeyRange;
 }
 
+/** How far an unmarked call looks back. It may be a first attempt, which should not need another group for long. */
+const unmarkedMicros: Micros = 600_000_000;
+
 export const findingAttempt = (): string => "look for an earlier attempt to add this key";
 
 /** The owner of the key that a command at the position generates. Throws `no-partition`. */
@@ -48,9 +52,8 @@ export function routeAdd(
 }
 
 /**
- * The position of an attempt with the same idempotency key, in a group whose part of the prefix the time has left since
- * the oldest record that may still exist.
- * Returns null without a promise if there is no such group.
+ * The position of an attempt with the same idempotency key, in a group whose part of the prefix the time has left.
+ * A resend looks back as long as records last. Returns null without a promise if there is no such group.
  */
 export function earlierAttempt(
   context: Context,
@@ -64,7 +67,8 @@ export function earlierAttempt(
   if (bounds === undefined || !context.upgraded.reached(4)) return null;
   const keyAt = (position: Position): string => adding.key + formatPosition(position);
   const { ageMax } = idempotencyLimits(context.orderer.topology.order, Infinity);
-  const from = keyAt({ ...start, major: Math.max(0, now.major - ageMax) });
+  const lookBackMicros = resendsOf(options)?.token === undefined ? unmarkedMicros : ageMax;
+  const from = keyAt({ ...start, major: Math.max(0, now.major - lookBackMicros) });
   if (bounds.from <= from) return null;
   // A move after the boundary's time has brought the idempotency records of its source along.
   const arrivals = context.replicas.kvs.get(group)?.machine.history.arrivals.after(start, [bounds]) ?? [];

@@ -123,10 +123,20 @@ slow.test.each(Object.entries(lateRetries))(
     expect(key < boundary).toBe(true);
     while (await keyIn(us, "eu/o/", 0) < boundary) await cluster.sleep(500);
     await meanwhile(cluster, boundary);
-    await adders.alone(us, "early", { idempotencyKey: "early" });
+    await adders.alone(us, "early", withResends({ idempotencyKey: "early" }, Resends.given("0")));
     expect(await state(us.kv, "eu/o/")).toEqual({ [key]: "early" });
   },
 );
+
+slow.test("a first attempt to add does not need the group that has the keys of an hour ago", async () => {
+  await using cluster = await startRegional({ regions: { eu: 1, us: 1, ap: 1 } });
+  const eu = cluster.node("eu1");
+  await move(cluster, "us", "eu/o/", await keyIn(eu, "eu/o/", -3_600));
+  cluster.kill("us1");
+  await cluster.sleep(3_000);
+  const { key } = await adders.alone(eu, "new", { idempotencyKey: "new" });
+  expect((await eu.kv.get(key))?.text()).toBe("new");
+});
 
 slow.test("across a boundary, a resent add is applied only if the former group cannot have evicted it", async () => {
   await using cluster = await startRegional({
