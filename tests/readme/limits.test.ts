@@ -115,6 +115,7 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Idempotency keys per group": () => [services.idempotencyKeys, idempotencyMs()],
   "Duplicate messages": () => [services.idempotencyKeys],
   "Changes of coordinator": () => ["gapsMax", "exactGaps"].map((name) => constant("services/replica", name)),
+  "Positions of multi-group commands": () => [constant("services/replica", "positionsMax")],
   "Purges": () => [constant("services/", "purgesMax")],
   "Events per node": () => [constant("edge/health", "eventsMax")],
 

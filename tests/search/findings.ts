@@ -180,12 +180,6 @@ const cluster: readonly Finding[] = [{
   harm: "transient",
   evidence: { kind: "code", file: "services/log.ts", quote: "if (isRestored()) return await readAgain();" },
 }, {
-  name: "restart-leaves-clock-ahead",
-  summary:
-    "A quick restart leaves clocks up to 1 s ahead, so a transaction of two regions can take that long. Reproduced.",
-  harm: "transient",
-  evidence: { kind: "code", file: "core/ceiling.ts", quote: "A crash advances the clock to its ceiling" },
-}, {
   name: "stalling-node-excuses-dead-peer",
   summary:
     "A node that stalls repeatedly keeps excusing a dead peer, so calls time out instead of failing fast. Found by reading.",
@@ -201,12 +195,6 @@ const cluster: readonly Finding[] = [{
     file: "services/log/retain.ts",
     quote: "const existing = retentionOf(context, log);",
   },
-}, {
-  name: "borrowed-position-is-forgotten",
-  summary:
-    "The valid position of a command that one group has missed is forgotten after 4 096 others. A reader that resumes there gets `compacted`. Found by reading.",
-  harm: "usability",
-  evidence: { kind: "code", file: "services/replica/borrowed.ts", quote: "const positionsMax = 4_096;" },
 }, {
   name: "clearing-moved-log-stalls",
   summary:
@@ -375,6 +363,16 @@ const cluster: readonly Finding[] = [{
     "On Deno, a stalled HTTP/1.1 stream takes about 0.5 MB that the budget does not count, probably in the write buffer of `Deno.serve`. With 300 such watchers of 900 kB values, a node of 256 MiB is killed; with 100 it lives. Reproduced; the cause is not traced.",
   harm: "lasting",
   evidence: { kind: "code", file: "edge/protocols/http/streams/streams.ts", quote: "let chunkBytes = 0;" },
+}, {
+  name: "ranged-transaction-waits-elsewhere",
+  summary:
+    "A transaction has a range in one group, and only single keys in another, where it queues behind a command with a lost region. That part may have voted, so it is not withdrawn, and the range is blocked until the outage ends. Found by reading.",
+  harm: "lasting",
+  evidence: {
+    kind: "code",
+    file: "services/machines/parking/withdrawal.ts",
+    quote: "without a range may have cast a certain vote",
+  },
 }];
 
 /** Queues, workers and schedules. */
