@@ -6,7 +6,7 @@ import * as pb from "../../edge/protocols/facades/protobuf.ts";
 import { globalPlatform } from "../../edge/requests/platform.ts";
 import type { Carillon } from "../../mod.ts";
 import * as copies from "../../services/backup/copies.ts";
-import { Resends, sentNow, withResends } from "../../services/call/resends.ts";
+import { givenResends, Resends, sentNow, withResends } from "../../services/call/resends.ts";
 import { packed } from "../edge/protocols/facades/deno/kit.ts";
 import type { Cluster } from "../harness/cluster.ts";
 import { failure } from "../harness/failure.ts";
@@ -123,7 +123,7 @@ slow.test.each(Object.entries(lateRetries))(
     expect(key < boundary).toBe(true);
     while (await keyIn(us, "eu/o/", 0) < boundary) await cluster.sleep(500);
     await meanwhile(cluster, boundary);
-    await adders.alone(us, "early", withResends({ idempotencyKey: "early" }, Resends.given("0")));
+    await adders.alone(us, "early", withResends({ idempotencyKey: "early" }, givenResends("0")));
     expect(await state(us.kv, "eu/o/")).toEqual({ [key]: "early" });
   },
 );
