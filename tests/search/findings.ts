@@ -373,6 +373,22 @@ const cluster: readonly Finding[] = [{
     file: "services/machines/parking/withdrawal.ts",
     quote: "without a range may have cast a certain vote",
   },
+}, {
+  name: "first-attempt-outlives-resend",
+  summary:
+    "A first attempt has no bound, so only the record of its resend stops it. If it is delayed, as in a partitioned node, for a day of timestamps, or until the group has stored 200 000 newer records of moves and applied resends, the write is applied twice. In a spanning group, ordinary writes evict that record too. Found by reading.",
+  harm: "wrong data",
+  evidence: {
+    kind: "code",
+    file: "services/machines/idempotency/tables.ts",
+    quote: "this.#adopted?.keep({ ...record, key, scope: scope && bounded(scope) });",
+  },
+}, {
+  name: "unchecked-file-routes-briefly",
+  summary:
+    "A node that is empty, or has missed an accepted edit of the key ranges, follows its own file until it has read the accepted ranges from the configuration group: up to half a second after that has a coordinator, or ten seconds after a partition has healed. If the file differs, it can deny a key or write it to the wrong group meanwhile. `keys-hidden` reports such a write. Found by reading.",
+  harm: "wrong data",
+  evidence: { kind: "code", file: "edge/node/edited_file.ts", quote: "await readLayout(kv, options);" },
 }];
 
 /** Queues, workers and schedules. */
