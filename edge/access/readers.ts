@@ -196,7 +196,9 @@ export class ReaderRoom implements StreamRoom {
   }
 
   get stalledSince(): number {
-    const unusedSince = this.#reserved > 0 ? this.#reservedAt + unusedMs - readingMs : Infinity;
+    // The rest of a reservation has to wait while a slow client reads the item before it.
+    const isUnused = this.#reserved > 0 && this.heldSince === Infinity;
+    const unusedSince = isUnused ? this.#reservedAt + unusedMs - readingMs : Infinity;
     return Math.min(this.reader?.stalledSince ?? Infinity, unusedSince);
   }
 
@@ -234,6 +236,7 @@ export class ReaderRoom implements StreamRoom {
       if (!releases.delete(release)) return;
       const change = readers.countHolder(held!, bytes, -1);
       held = null;
+      this.#reservedAt = readers.clock.mono();
       readers.add(change);
     };
     releases.add(release);

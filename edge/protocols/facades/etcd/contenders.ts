@@ -3,6 +3,7 @@
  * `NAME/LEASE` with its lease, and the one that was created first is the owner.
  */
 import type { Version } from "../../../../services/api.ts";
+import { roomOf } from "../../../../services/call/stream_room.ts";
 import { binaryBytes, binaryString } from "../../../../services/memory/bytes.ts";
 import { hasCode } from "../../../util/errors.ts";
 import { emptyMessage, type Type } from "../protobuf.ts";
@@ -102,7 +103,9 @@ export function unlessCompacted(error: unknown): null {
 
 async function changeOf(call: Call, key: Uint8Array, after: Version, signal: AbortSignal): Promise<void> {
   const keys = boundsOf(storedRange({ key, range_end: noBytes }));
-  for await (const { kind } of call.kv.watch(keys, { after, signal })) if (kind !== "caught-up") return;
+  for await (const { kind } of call.kv.watch(keys, { after, signal })) if (kind !== "caught-up") break;
+  // The watch has reserved room for a value that is not sent.
+  roomOf(signal)?.reserve(0);
 }
 
 /** Runs as the node, since the caller's token may be the reason. If it fails, the key ends with its lease. */

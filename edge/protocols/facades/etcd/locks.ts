@@ -1,4 +1,5 @@
 /** The lock and election services, which clients use that do not implement these recipes themselves. */
+import { roomOf } from "../../../../services/call/stream_room.ts";
 import { binaryString } from "../../../../services/memory/bytes.ts";
 import type { Decoded, Encodable } from "../protobuf.ts";
 import type { Call, Duplex } from "./call.ts";
@@ -102,8 +103,10 @@ export async function observe(call: Call, stream: Duplex<Named, Leader>): Promis
         continue;
       }
       const kv = call.facade.revisions.keyValueOf(change.entry);
-      if (sent !== undefined && !isSent(kv.key)) continue;
-      await stream.send({ header: call.facade.header(kv.mod_revision), kv: sent = kv });
+      if (sent === undefined || isSent(kv.key)) {
+        await stream.send({ header: call.facade.header(kv.mod_revision), kv: sent = kv });
+      }
+      roomOf(signal)?.reserve(0);
     }
   };
   while (!signal.aborted) await stream.patiently(followLeader).catch(unlessCompacted);

@@ -343,3 +343,18 @@ test("streams read no more than the limit in one tick, even if their clients tak
   expect(count).toBe(3);
   await Promise.all(reads);
 });
+
+test("a slow client is not dropped for the reservation of the items after the one that it reads", async () => {
+  const readers = new Readers(runtime.clock, 1 << 20);
+  const body = await bodyOf(options(async function* (signal) {
+    await roomOf(signal)!.reserve(2_000_000);
+    yield new Uint8Array(1_000_000);
+    yield new Uint8Array(1_000_000);
+  }, { readers, format: "cbor-seq" }));
+  let bytes = 0;
+  for await (const chunk of body) {
+    bytes += chunk.byteLength;
+    await elapse(1_000, "a slow link");
+  }
+  expect(bytes).toBeGreaterThanOrEqual(2_000_000);
+});

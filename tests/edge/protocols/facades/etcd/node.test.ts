@@ -1,7 +1,8 @@
 /** The etcd port with the rest of a node: credentials, groups, backups, imports, the stored layout and shutdown. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
+import { Readers } from "../../../../../edge/access/readers.ts";
 import { checkSafety, loadConfig } from "../../../../../edge/config.ts";
 import { importEtcd } from "../../../../../edge/protocols/facades/etcd/import.ts";
 import { HealthRequest, HealthResponse } from "../../../../../edge/protocols/facades/etcd/messages.ts";
@@ -11,7 +12,7 @@ import { counterKey, unstamped } from "../../../../../services/machines/kv/etcd_
 import { until } from "../../../../harness/until.ts";
 import { root, tokenFor } from "../../../security/credentials/callers.ts";
 import { bytes, Client, eventsOf, openWithEtcd, span } from "./kit.ts";
-import { lock, observe, queued } from "./locks.ts";
+import { elect, lock, observe, queued } from "./locks.ts";
 
 test("tokens are passwords, and their grants apply to both branches and to open watches", async () => {
   await using node = await openWithEtcd({ token: root });
@@ -230,4 +231,24 @@ test("locks need the rights of their keys, and health checks need no token but h
   expect(await watch().status).toStartWith("12 ");
   await node.close();
   expect(await watches[0]!.status).toBe("14 etcdserver: server stopped");
+});
+
+test("observers and candidates keep no room for the large values that they have seen", async () => {
+  await using node = await openWithEtcd();
+  using etcd = new Client(node.etcdUrl);
+  const [first, second] = [await etcd.grant(60), await etcd.grant(60)];
+  const { leader } = await elect<{ leader: object }>(etcd, "Campaign", { name: bytes("e"), lease: first });
+  lock(etcd, "e", second);
+  await queued(etcd, "e", first, second);
+  const observer = observe(etcd, "e");
+  await observer.next();
+  const add = spyOn(Readers.prototype, "add");
+  try {
+    await elect(etcd, "Proclaim", { leader, value: new Uint8Array(20_000) });
+    await observer.next();
+    const readers = add.mock.contexts[0] as Readers;
+    await until(() => `${readers.bytes} bytes are released`, () => readers.bytes === 0, 3_000);
+  } finally {
+    add.mockRestore();
+  }
 });
