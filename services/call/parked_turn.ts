@@ -41,7 +41,11 @@ export async function inTurn<C extends Waiting, T>(
       const leftMs = Math.floor(deadline - mono());
       if (hasWaited && leftMs <= 0) throw indexFull(what(), keySpace.parkedFull());
       try {
-        return await send(hasWaited ? { ...command, options: { ...options, timeoutMs: leftMs } } : command);
+        return await send(
+          hasWaited
+            ? { ...command, options: { ...options, ...waitingOf(options), timeoutMs: leftMs } }
+            : command,
+        );
       } catch (error) {
         if (!endsSoon(context, error) || mono() + waitMs >= deadline) throw error;
       }

@@ -347,6 +347,18 @@ slow.test("a wait for room ends at the deadline or by the signal, and nothing is
     .toEqual(["x/22"]);
 });
 
+slow.test("a transaction that has waited for room still obeys an inherited signal", async () => {
+  await using cluster = await start(distant);
+  const proposed = spyOn(cluster.at("small").context.commit, "propose");
+  const first = Array.from({ length: 12 }, (_, n) => wide(cluster, "small", n));
+  const stop = new AbortController();
+  const cancelled = wide(cluster, "small", 20, stop);
+  while (proposed.mock.calls.length <= first.length) await cluster.sleep(5);
+  stop.abort();
+  expect(await cancelled).toMatchObject({ code: "cancelled", outcome: "unknown" });
+  await Promise.all(first);
+});
+
 slow.test("a burst also waits for room at another replica, but not for room for keys", async () => {
   await using cluster = await start(distant);
   const burst = (from: number) =>
