@@ -18,9 +18,10 @@ import { unixMillis } from "../../runtime.ts";
 import { failureLog } from "../../util/failure_log.ts";
 import type { PrefixPlacer } from "../controllers/prefix_placer.ts";
 import { type ClusterDocument, initialDocument } from "../document/document.ts";
-import { quote } from "../document/refusals.ts";
+import { silentIn } from "../document/placement.ts";
+import { namesOf, quote } from "../document/refusals.ts";
 import type { ReportUnmet, UnmetReason } from "../document/unmet.ts";
-import { forcedGroups, groupsAtSurvivors } from "../recovery/recovery.ts";
+import { forcedGroups, groupsAtSurvivors, recoverCommand } from "../recovery/recovery.ts";
 import type { ConfigStore } from "../store/config_store.ts";
 import { type Job, jobKeys, type Jobs, resultKeptMs, type StoredJob } from "./jobs.ts";
 import { hasGlobalData, surroundingGroup } from "./scope.ts";
@@ -132,9 +133,7 @@ export class JobRunner {
       if (!groupsAtSurvivors(document, view).some(isMeta)) return;
       if (forcedGroups(document, view).some(isMeta)) {
         MARK: mark?.("erase: meets an unfinished recovery");
-        const text =
-          "a recovery of the configuration group is unfinished, and may yet be abandoned; finish it first";
-        throw errorFrom("bad-request", { kind: "unfinished-recovery", text, next: "carillon doctor" });
+        throw unfinishedRecovery(document, view);
       }
       // The recovery is finished, and the next epoch is about to begin.
       await sleep(this.#context.after, epochPollMs, signal);
@@ -349,4 +348,28 @@ function limited(max: number): <T>(task: () => Promise<T>) => Promise<T> {
       queued.shift()?.();
     }
   };
+}
+
+/** Once the configuration has the forced epoch, the operator may have finished, and only the next epoch is missing. */
+function unfinishedRecovery(document: ClusterDocument, view: NodeView): CarillonError {
+  const { forcedEpoch, acceptors } = document.meta;
+  const isRecorded = view.groups.some(({ group, epoch }) => group === metaId && epoch === forcedEpoch);
+  const silent = namesOf(document, silentIn(view).filter((node) => acceptors.includes(node)));
+  return errorFrom("bad-request", {
+    kind: "unfinished-recovery",
+    ...isRecorded
+      ? {
+        text:
+          `a recovery of the configuration group waits for ${
+            silent.join(" and ")
+          }, and may yet be abandoned; ` +
+          "start each node that is only down, and remove each that is lost",
+        next: `carillon ${recoverCommand(silent, [])}`,
+      }
+      : {
+        text:
+          "a recovery of the configuration group is unfinished, and may yet be abandoned; finish it first",
+        next: "carillon doctor",
+      },
+  });
 }

@@ -230,6 +230,29 @@ slow.test(
   }),
 );
 
+slow.test.each(["started", "removed"])(
+  "if a recovery only lacks its next epoch, an erase names the acceptor that has to be %s",
+  async (remedy) => {
+    await using cluster = await start({ fra: 3 }, { durability: "sync" });
+    const db = cluster.node(1);
+    await fill(db, prefix);
+    cluster.kill("fra-2", "fra-3");
+    await cluster.sleep(5_000);
+    await db.admin.forceRecovery(["fra-2", "fra-3"]);
+    await cluster.sleep(1_000);
+    await cluster.control(1).removeLost(["fra-2"]);
+    await cluster.sleep(1_000);
+    expect(await failure(db.erase(prefix))).toMatchObject({
+      message: expect.stringContaining("waits for fra-3"),
+      facts: { because: { kind: "unfinished-recovery", next: "carillon recover --lose fra-3" } },
+    });
+    if (remedy === "started") await cluster.open("fra-3");
+    else expect((await cluster.carillon(1, ["recover", "--lose", "fra-3"])).code).toBe(0);
+    await cluster.sleep(5_000);
+    expect(await db.erase(prefix)).toMatchObject({ keys: 1, left: { keys: 0, logs: 0 } });
+  },
+);
+
 slow.test("an abandoned recovery deletes nothing that was written after a finished erase", async () => {
   const topology = withMeta(parseTopology({
     nodes: ["n1", "n2", "n3", "n4", "n5"].map((name) => ({ name })),
