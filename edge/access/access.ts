@@ -5,6 +5,7 @@
 import type { NodeId, Now } from "../../core/ids.ts";
 import { metaId, type NodeSpec } from "../../core/topology.ts";
 import type { Carillon, Version } from "../../services/api.ts";
+import { learnOfClosings } from "../../services/dispatch/restore_dispatcher.ts";
 import { defaultServiceLimits, type ServiceLimits } from "../../services/limits.ts";
 import type { Services } from "../../services/services.ts";
 import type { AdminSources } from "../admin/local.ts";
@@ -178,8 +179,8 @@ export class Access {
   }
 
   /**
-   * Returns a promise only for a token that this node has not verified yet. Throws `unauthenticated`, or an error that is
-   * retryable if the node cannot tell.
+   * Returns a promise only for a token that this node has not verified yet, or for a restore. Throws `unauthenticated`, or an
+   * error that is retryable if the node cannot tell.
    */
   authenticate(
     { token, tokenField, isRestore, address }: Credentials,
@@ -188,8 +189,10 @@ export class Access {
       this.#stages.authenticator.identify(token, tokenField, address),
       isRestore,
     );
-    if (session instanceof Session && !this.requiresToken) session.trail.uncheckedToken = token ?? "";
-    return session;
+    if (this.requiresToken) return session;
+    return session instanceof Session
+      ? withUncheckedToken(session, token)
+      : session.then((session) => withUncheckedToken(session, token));
   }
 
   /**
@@ -208,13 +211,16 @@ export class Access {
       return caller.then((caller) => this.#sessionOf(caller, isRestore));
     }
     if (isRestore && this.#stages.policy.allows(caller, { resource: "cluster", right: "admin" })) {
-      return new Session(this.#restoreStages, caller);
+      const { context } = this.#node.carillon;
+      const begin = (): Session =>
+        new Session(this.#favoursRestores ? this.#restoreStages : this.#stages, caller);
+      return (context && learnOfClosings(context))?.then(begin) ?? begin();
     }
     return new Session(this.#stages, caller);
   }
 
-  /** While this is false, `isRestore` makes no difference. */
-  get favoursRestores(): boolean {
+  /** While this is false, a restore's calls are like any others. */
+  get #favoursRestores(): boolean {
     const { restoreGate, context } = this.#node.carillon;
     return restoreGate?.isActive === true || context?.quotas.isActive === true;
   }
@@ -330,4 +336,9 @@ function backends(
     ...cluster && { cluster },
   };
   return callerBackends(data, sources, policy);
+}
+
+function withUncheckedToken(session: Session, token: string | null): Session {
+  session.trail.uncheckedToken = token ?? "";
+  return session;
 }

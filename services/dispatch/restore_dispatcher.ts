@@ -6,10 +6,12 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { Ballot, GroupId } from "../../core/ids.ts";
 import { mark } from "../../core/mark.ts";
+import { metaId } from "../../core/topology.ts";
 import type { CallOptions, Key, LogSettings } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { withOutcome } from "../call/effects.ts";
 import { partitionsOf } from "../call/partitions.ts";
+import { ready } from "../call/ready.ts";
 import { awaitedBackup } from "../call/restoring.ts";
 import { mayLoseCommands, syncGroup } from "../call/synced.ts";
 import { knownLog } from "../log/find.ts";
@@ -26,6 +28,20 @@ interface Syncs {
 }
 
 const syncsOf = new WeakMap<Context["replicas"], Map<GroupId, Syncs>>();
+
+/**
+ * Call this before each request of a restore, since this node may have missed the closing too. Resolves when its topology has
+ * every earlier change. Null if no group needs syncs.
+ */
+export function learnOfClosings(context: Context): Promise<void> | null {
+  const replica = context.replicas.kvs.get(metaId)?.replica;
+  const { groups } = context.orderer.topology;
+  if (replica === undefined || !groups.some(({ id }) => mayLoseCommands(context, id))) return null;
+  return ready(context, replica, undefined, () => "find out which data is closed for a restore")
+    .then(async () => {
+      for (const adopt of context.adopters) await adopt();
+    });
+}
 
 export class RestoreDispatcher implements Invoker {
   readonly #context: Context;

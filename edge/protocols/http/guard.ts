@@ -31,7 +31,7 @@ export function authenticate(
   if (!requiresToken && request.headers.has(hopHeader) && request.headers.has(restrictedHeader)) {
     throw cannotRestrict(access.nodeName);
   }
-  const isRestore = access.favoursRestores && request.headers.has(restoreHeader);
+  const isRestore = request.headers.has(restoreHeader);
   return access.authenticate({
     token,
     tokenField,

@@ -328,6 +328,28 @@ slow.test("a restore's write is not acknowledged unsynced by an acceptor that ha
   expect((await kv.scan({ prefix: "m" })).entries.map(({ key }) => key)).toEqual(["m1", "m2"]);
 });
 
+slow.test.each([["group", { groups: ["g2"] }], ["cluster", {}]])(
+  "a node that has missed the closing of a %s acknowledges no unsynced write of a restore",
+  async (_, closed) => {
+    await using cluster = await start();
+    const headers = { "carillon-restore": "1", "carillon-timeout": "1s" };
+    const restore = async (): Promise<boolean> => {
+      const request = new Request("http://localhost/v1/kv/m", { method: "PUT", headers, body: "restored" });
+      return (await cluster.node(target).fetch(request)).ok;
+    };
+    const heal = cluster.partition([target]);
+    await cluster.sleep(3_000);
+    await cluster.node(other).admin.beginRestore("monday", closed);
+    stall(cluster, target);
+    expect(await restore()).toBe(false);
+    heal();
+    await losePower(cluster, target);
+    await until("the restore continues", restore);
+    await cluster.node(other).admin.finishRestore(closed);
+    expect((await cluster.node(other).kv.get("m"))?.text()).toBe("restored");
+  },
+);
+
 slow.test.each([["has a log", true], ["is empty", false]])(
   "a closed group without a quorum holds up a change only if it has a log: it %s",
   async (_, hasLog) => {
