@@ -389,6 +389,28 @@ const cluster: readonly Finding[] = [{
     "A node that is empty, or has missed an accepted edit of the key ranges, follows its own file until it has read the accepted ranges from the configuration group: up to half a second after that has a coordinator, or ten seconds after a partition has healed. If the file differs, it can deny a key or write it to the wrong group meanwhile. `keys-hidden` reports such a write. Found by reading.",
   harm: "wrong data",
   evidence: { kind: "code", file: "edge/node/edited_file.ts", quote: "await readLayout(kv, options);" },
+}, {
+  name: "deno-trusts-older-clients",
+  summary:
+    "A node on Deno accepts an HTTP/2 body without a length from what looks like a client of 0.4.0 or earlier on Deno, since those have to keep working. That rests on a test of one version of Deno's `fetch`, which sends the whole body before a reset. Behind a proxy that adds no header, part of a cancelled upload is stored. Found by reading.",
+  harm: "wrong data",
+  evidence: {
+    kind: "code",
+    file: "edge/requests/whole_body.ts",
+    quote: "if (isFromOlderClient(headers)) return;",
+  },
+}, {
+  name: "deno-takes-reset-for-no-body",
+  summary:
+    "Deno 2.9.5 shows no difference between a request without a body and an HTTP/2 request that is reset together with its head. Without a length, such a request stores an empty value if it has a `Host` header, or runs with its defaults if its JSON body is optional. A framework's copy of the request hides a reset also after a part of the body.",
+  harm: "wrong data",
+  evidence: { kind: "code", file: "edge/requests/whole_body.ts", quote: "function isBodiless" },
+}, {
+  name: "async-replica-returns-in-election",
+  summary:
+    "With `async`, acceptors without a replica elect after a power failure once one replica can continue from their log. If another with lost writes returns just then, the first may learn those before the new ballot. Then no replica has a checkpoint of the acceptors' history, and the group does not serve. Found by reading.",
+  harm: "lasting",
+  evidence: { kind: "code", file: "core/group/rejoining.ts", quote: "get #hasReplicasLog" },
 }];
 
 /** Queues, workers and schedules. */
