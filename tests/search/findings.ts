@@ -358,12 +358,6 @@ const cluster: readonly Finding[] = [{
   harm: "transient",
   evidence: { kind: "code", file: "edge/access/readers.ts", quote: "const readingMs = 2_000;" },
 }, {
-  name: "deno-buffers-stalled-streams",
-  summary:
-    "On Deno, a stalled HTTP/1.1 stream takes about 0.5 MB that the budget does not count, probably in the write buffer of `Deno.serve`. With 300 such watchers of 900 kB values, a node of 256 MiB is killed; with 100 it lives. Reproduced; the cause is not traced.",
-  harm: "lasting",
-  evidence: { kind: "code", file: "edge/protocols/http/streams/streams.ts", quote: "let chunkBytes = 0;" },
-}, {
   name: "ranged-transaction-waits-elsewhere",
   summary:
     "A transaction has a range in one group, and only single keys in another, where it queues behind a command with a lost region. That part may have voted, so it is not withdrawn, and the range is blocked until the outage ends. Found by reading.",
@@ -411,6 +405,18 @@ const cluster: readonly Finding[] = [{
     "With `async`, acceptors without a replica elect after a power failure once one replica can continue from their log. If another with lost writes returns just then, the first may learn those before the new ballot. Then no replica has a checkpoint of the acceptors' history, and the group does not serve. Found by reading.",
   harm: "lasting",
   evidence: { kind: "code", file: "core/group/rejoining.ts", quote: "get #hasReplicasLog" },
+}, {
+  name: "deno-buffers-stalled-streams",
+  summary:
+    "On Deno, `Deno.serve` buffers about 0.45 MB for a stalled HTTP/1.1 stream, whatever the size of its chunks. The budget does not count it. Ending the stream does not close the connection, so it lasts until the client leaves. With 300 such watchers of 900 kB values, a node of 256 MiB is killed; with 100 it lives. Reproduced.",
+  harm: "lasting",
+  evidence: { kind: "code", file: "edge/protocols/http/streams/streams.ts", quote: "let chunkBytes = 0;" },
+}, {
+  name: "slow-clients-delay-large-items",
+  summary:
+    "A client that reads slowly is never disconnected, and keeps the room of its item until it has read it. With 256 MiB, about 24 such clients at different items of 1 MB make all other items of over 64 KiB wait, and a streamed scan with such a first page gets `overloaded`. Computed.",
+  harm: "transient",
+  evidence: { kind: "code", file: "edge/access/readers.ts", quote: "const burstFactor = 4;" },
 }];
 
 /** Queues, workers and schedules. */
