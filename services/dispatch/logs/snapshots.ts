@@ -115,7 +115,7 @@ async function syncedHeader(
 
 /** Null if the log is another program's. */
 async function lastHeader(log: Pick<Log, "read">, options: CallOptions): Promise<Header | "empty" | null> {
-  let [record] = (await log.read({ ...options, from: "tail-1" })).records;
+  let record = (await log.read({ ...options, from: "tail-1" })).records.at(0);
   if (record === undefined) return "empty";
   for (let passed = 0; record !== undefined && passed < foreignRecordsMax; passed++) {
     const header = headerIn(record.bytes());
