@@ -126,6 +126,21 @@ export const excuses = {
     page: "reference/limits.md",
     sentence: "Parked multi-group commands per group, and as many behind them",
   },
+  "late-resend": {
+    covers: "A resend ends as `unknown`, in a plan whose groups keep few idempotency records.",
+    page: "reference/limits.md",
+    sentence: "retry fails with `compacted` and the outcome `unknown`; any other is applied again",
+  },
+  "resend-after-move": {
+    covers: "A resend ends as `unknown` after a change of the cluster, which may have moved its data.",
+    page: "reference/limits.md",
+    sentence:
+      "A marked retry of a write that was never applied can also fail so: if its data has moved meanwhile",
+  },
+  "resend-after-restart": {
+    covers: "A resend ends as `unknown` after some node has restarted.",
+    finding: "restart-refuses-first-retry",
+  },
   "abandoned-call": {
     covers:
       "`in-progress`, for 4 s after a caller has stopped waiting. That call itself may find its log deleted or replaced.",

@@ -417,6 +417,16 @@ const cluster: readonly Finding[] = [{
     "A client that reads slowly is never disconnected, and keeps the room of its item until it has read it. With 256 MiB, about 24 such clients at different items of 1 MB make all other items of over 64 KiB wait, and a streamed scan with such a first page gets `overloaded`. Computed.",
   harm: "transient",
   evidence: { kind: "code", file: "edge/access/readers.ts", quote: "const burstFactor = 4;" },
+}, {
+  name: "restart-refuses-first-retry",
+  summary:
+    "A client that has seen no recent position resends a write that was never applied, and the replica has restarted since the first attempt. The call fails with `compacted` and the outcome `unknown`, even if the group has never evicted a record. Repeating it with the same idempotency key succeeds. A checkpoint does not store how long ago its missing records were ordered. Seen in seeds, which `resend-after-restart` excuses.",
+  harm: "transient",
+  evidence: {
+    kind: "code",
+    file: "services/machines/idempotency/table.ts",
+    quote: "this.#restoredHorizon = this.horizon(position);",
+  },
 }];
 
 /** Queues, workers and schedules. */

@@ -35,6 +35,7 @@ export type Cause =
   | "a short log"
   | "frequent checkpoints"
   | "few parked commands"
+  | "few idempotency keys"
   /** A caller has stopped waiting for a call that may still be running. */
   | "an abandoned call";
 
@@ -121,6 +122,10 @@ export class Causes {
     this.#note(
       "few parked commands",
       plan.serviceLimits.parkedCommands < defaultServiceLimits.parkedCommands,
+    );
+    this.#note(
+      "few idempotency keys",
+      plan.serviceLimits.idempotencyKeys < defaultServiceLimits.idempotencyKeys,
     );
     this.#note("frequent checkpoints", plan.checkpoints.everyBytes < defaultCheckpointLimits.everyBytes);
     this.#note("a short log", plan.limits.retainEntries < defaultLimits.retainEntries);

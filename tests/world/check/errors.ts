@@ -40,6 +40,7 @@ export interface Failure {
  * `no quorum` and `a fail-over`: see availability.ts. `an outage`: no quorum for some time.
  * `haste`: the caller has waited for less than a call may take.
  * `a recovery`: one of its groups has lost writes, and the cluster has not settled since.
+ * `an earlier restart`, `an earlier change`: at any time, since the first attempt of a resend may be of any age.
  */
 type Explanation =
   | Exclude<Cause, "a disturbance">
@@ -48,7 +49,9 @@ type Explanation =
   | "a fail-over"
   | "haste"
   | "lost writes"
-  | "a recovery";
+  | "a recovery"
+  | "an earlier restart"
+  | "an earlier change";
 type Table = Partial<Record<Code, readonly Explanation[]>>;
 
 const excuseOf: Readonly<Record<Explanation, ExcuseName>> = {
@@ -73,6 +76,9 @@ const excuseOf: Readonly<Record<Explanation, ExcuseName>> = {
   "a short log": "skipped-result",
   "frequent checkpoints": "checkpoint-backlog",
   "few parked commands": "parking-full",
+  "few idempotency keys": "late-resend",
+  "an earlier change": "resend-after-move",
+  "an earlier restart": "resend-after-restart",
   "an abandoned call": "abandoned-call",
 };
 
@@ -146,6 +152,11 @@ const unknownYet = /yet: this node is still catching up with the cluster's confi
 /** Further explanations for errors that say more than their code, also through an adapter. */
 const byMessage: readonly (readonly [RegExp, readonly Explanation[]])[] = [
   [/others are waiting for the votes of other groups/, ["few parked commands"]],
+  [/no longer has all idempotency records/, [
+    "few idempotency keys",
+    "an earlier change",
+    "an earlier restart",
+  ]],
   // No feature needs level 6.
   [/yet: the upgrade is held at command level [34];|need all nodes to run 0\.3\.0/, ["an upgrade"]],
   [unknownYet, ["a restart"]],
@@ -300,6 +311,10 @@ export class Errors {
         return isRecent(explanation) && availability.meetsChange(scope);
       case "a restart":
         return isRecent(explanation, scope.nodes);
+      case "an earlier restart":
+        return causes.lastAt("a restart") > -Infinity;
+      case "an earlier change":
+        return causes.lastAt("a change") > -Infinity;
       case "a cut to the clients":
         return embeddedIn === undefined && isRecent(explanation, scope.nodes);
       default:
