@@ -154,8 +154,8 @@ const byMessage: readonly (readonly [RegExp, readonly Explanation[]])[] = [
   [/others are waiting for the votes of other groups/, ["few parked commands"]],
   [/no longer has all idempotency records/, [
     "few idempotency keys",
-    "an earlier change",
     "an earlier restart",
+    "an earlier change",
   ]],
   // No feature needs level 6.
   [/yet: the upgrade is held at command level [34];|need all nodes to run 0\.3\.0/, ["an upgrade"]],
