@@ -149,14 +149,18 @@ const explanations = {
 /** A node that has just started may not know a group that was added later. It cannot open a stream of that group either. */
 const unknownYet = /yet: this node is still catching up with the cluster's configuration/;
 
+/** It has the code `compacted`, but does not depend on the history of keys. */
+const refusedResend = /no longer has all idempotency records/;
+const lostRecords: readonly Explanation[] = [
+  "few idempotency keys",
+  "an earlier restart",
+  "an earlier change",
+  "lost writes",
+];
+
 /** Further explanations for errors that say more than their code, also through an adapter. */
 const byMessage: readonly (readonly [RegExp, readonly Explanation[]])[] = [
   [/others are waiting for the votes of other groups/, ["few parked commands"]],
-  [/no longer has all idempotency records/, [
-    "few idempotency keys",
-    "an earlier restart",
-    "an earlier change",
-  ]],
   // No feature needs level 6.
   [/yet: the upgrade is held at command level [34];|need all nodes to run 0\.3\.0/, ["an upgrade"]],
   [unknownYet, ["a restart"]],
@@ -258,6 +262,7 @@ export class Errors {
     const table: Table = explanations[kind];
     if (kind === "established stream" && unknownYet.test(message)) return [...table[code] ?? [], "a restart"];
     if (!kind.endsWith("call")) return table[code] ?? [];
+    if (refusedResend.test(message)) return lostRecords;
     const isBlocked = message.includes(blocked) && this.#mayBeBlocked(attempt, message);
     const special = isBlocked ? slowness : byMessage.find(([pattern]) => pattern.test(message))?.[1];
     return [...table[code] ?? [], ...special ?? []];
