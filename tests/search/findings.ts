@@ -427,6 +427,12 @@ const cluster: readonly Finding[] = [{
     file: "services/machines/idempotency/table.ts",
     quote: "this.#restoredHorizon = this.horizon(position);",
   },
+}, {
+  name: "edit-at-upgrade-hides-keys",
+  summary:
+    "If a boundary is moved in the file in the same restart that upgrades from 0.4.0 or earlier, only some standalone nodes refuse it. Others serve the edit, so the keys read as absent, and raise `CarillonKeysHidden`. Those releases did not record their key ranges.",
+  harm: "lost data",
+  evidence: { kind: "code", file: "edge/node/edited_file.ts", quote: "async checkLastRun(" },
 }];
 
 /** Queues, workers and schedules. */
