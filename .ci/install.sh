@@ -9,7 +9,7 @@ from_debian() (
   missing=""
   # Each entry is a package, or program:package.
   for entry in age busybox chromium curl dash etcd:etcd-server etcdctl:etcd-client faketime fish gcc git ip:iproute2 \
-    kubectl:kubernetes-client mount nginx:nginx-light nghttp:nghttp2-client openssl patroni promtool:prometheus \
+    kubectl:kubernetes-client mount nats-server nginx:nginx-light nghttp:nghttp2-client openssl patroni promtool:prometheus \
     ps:procps python3 shellcheck spin ssh:openssh-client sshd:openssh-server strace systemd-analyze:systemd unshare:util-linux unzip \
     wget zsh; do
     command -v "${entry%:*}" >/dev/null 2>&1 || missing="$missing ${entry#*:}"

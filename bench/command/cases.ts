@@ -9,6 +9,8 @@ export const cases = {
   clients: "puts and gets through each system's npm client, compared with etcd and NATS",
   etcd: "puts and linearizable reads of one etcd client, against etcd and our etcd port",
   fanout: "puts with 1 000 watchers, and 100 000 watches, compared with etcd",
+  readers:
+    "catching up on a log, and thousands of tails, watchers and listeners, compared with NATS and etcd",
   txn: "transactions over one and two groups, compared with puts",
   scans: "scans over HTTP, compared with a bare server",
   large: "CPU time per KB of large puts",

@@ -23,6 +23,7 @@ export class Tally {
 
   /** Resolves after this many further messages. Call it before they can arrive. */
   expect(messages: number): Promise<void> {
+    if (messages === 0) return Promise.resolve();
     this.#awaited = this.#count + messages;
     return new Promise((resolve, reject) => this.#settle = { resolve, reject });
   }
@@ -36,15 +37,18 @@ export class EtcdConnection {
     this.#session.on("error", () => {}).on("connect", () => this.#session.setLocalWindowSize(16 << 20));
   }
 
-  /** Opens a stream with one watch for each key. */
-  watch(keys: readonly string[], prev_kv: boolean, tally: Tally): void {
+  /** Opens a stream with one watch for each key, which extends to `end` if that is given. */
+  watch(keys: readonly string[], prev_kv: boolean, tally: Pick<Tally, "add" | "fail">, end = ""): void {
+    const range_end = utf8.encode(end);
     const deframer = new Deframer();
     this.#open("Watch/Watch").on("data", (chunk: Uint8Array) => {
       deframer.push(chunk);
       while (deframer.take(Infinity) !== null) tally.add();
     }).on("close", () => tally.fail("a Watch stream has ended")).write(
       joined(
-        keys.map((key) => frame(m.WatchRequest, { create_request: { key: utf8.encode(key), prev_kv } })),
+        keys.map((key) =>
+          frame(m.WatchRequest, { create_request: { key: utf8.encode(key), range_end, prev_kv } })
+        ),
       ),
     );
   }

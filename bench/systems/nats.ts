@@ -41,7 +41,7 @@ async function startNats(parent: string): Promise<System> {
     directory,
     commands,
     endpoints: ports.slice(0, 3).map((port) => ({ host: "127.0.0.1", port })),
-    ready: async (endpoint) => (await query(endpoint, "$JS.API.INFO", "")).includes('"streams"'),
+    ready: hasJetStream,
   });
   try {
     const common = { num_replicas: 3, storage: "file", retention: "limits" };
@@ -62,6 +62,32 @@ async function startNats(parent: string): Promise<System> {
     throw error;
   }
   return system;
+}
+
+/** One server without streams. */
+export async function startSingleNats(parent: string): Promise<System> {
+  const directory = await scratchDirectory(parent);
+  const [port] = await freePorts(1);
+  return await startServers({
+    name: "nats",
+    directory,
+    commands: [[
+      binary,
+      "--addr",
+      "127.0.0.1",
+      "--port",
+      String(port),
+      "--jetstream",
+      "--store_dir",
+      directory,
+    ]],
+    endpoints: [{ host: "127.0.0.1", port: port! }],
+    ready: hasJetStream,
+  });
+}
+
+async function hasJetStream(endpoint: Endpoint): Promise<boolean> {
+  return (await query(endpoint, "$JS.API.INFO", "")).includes('"streams"');
 }
 
 async function createStream(
@@ -161,6 +187,26 @@ export const connectNats: Connect = async (target, clients, valueBytes, onRespon
     wire.write(request.bytes);
   };
 };
+
+/** Subscribes on a connection of its own. Resolves once the server has registered that. */
+export async function subscribeNats(
+  target: Endpoint,
+  subject: string,
+  onMessage: () => void,
+  broken: () => void,
+): Promise<Wire> {
+  const { promise, resolve } = Promise.withResolvers<void>();
+  const wire: Wire = await Wire.connect(target, {
+    receive(bytes) {
+      if (bytes.includes(pong)) resolve();
+      return eachMessage(bytes, (_, from, to) => to < from ? wire.write(pong) : onMessage());
+    },
+    broken,
+  });
+  wire.write(Buffer.from(`${hello}SUB ${subject} 1\r\nPING\r\n`));
+  await promise;
+  return wire;
+}
 
 const pong = Buffer.from("PONG\r\n");
 

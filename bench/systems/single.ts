@@ -4,11 +4,12 @@ import type { Endpoint } from "../protocols/client.ts";
 import { etcdCommand, isEtcdReady } from "./etcd.ts";
 import { freePorts, scratchDirectory, startServers, type System } from "./processes.ts";
 
-/** `carillon`: the command of its executable. `http` is where it serves its own API. */
+/** `carillon`: the command of its executable, which gets the `flags`. `http` is where it serves its own API. */
 export async function startSingle(
   name: "etcd" | "carillon",
   parent: string,
   carillon: readonly string[],
+  flags: readonly string[] = [],
 ): Promise<System & { readonly http: Endpoint }> {
   const directory = await scratchDirectory(parent);
   const ports = await freePorts(3);
@@ -19,6 +20,7 @@ export async function startSingle(
     : [
       ...carillon, "start",
       "--node.data", join(directory, "data"), "--listen.etcd", client, "--listen.link", peer, "--listen.http", http,
+      ...flags,
     ];
   const endpoints = [{ host: "127.0.0.1", port: ports[0]! }];
   const system = await startServers({ name, directory, commands: [command], endpoints, ready: isEtcdReady });

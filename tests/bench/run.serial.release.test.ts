@@ -1,5 +1,8 @@
 /** Benchmark cases run to completion with their smallest settings, and print the expected rows. */
 import { expect, test } from "bun:test";
+import { etcdInstalled } from "../../bench/systems/etcd.ts";
+import { nats } from "../../bench/systems/nats.ts";
+import { needs } from "../harness/prerequisite.ts";
 
 /** Runs a case and returns the cells of its output. The figures of such short runs are not meaningful. */
 function run(...args: string[]): Promise<string[][]> {
@@ -127,3 +130,23 @@ test("the one-caller case measures each load, and counts the packets of a put", 
   // A request, a proposal, a vote and a response.
   expect(Number(measured[0]!.at(-2))).toBeGreaterThanOrEqual(4);
 }, 180_000);
+
+needs("NATS and etcd", nats.installed() && etcdInstalled())(
+  "the readers case has a ratio for each load",
+  async () => {
+    const rows = await run("readers", "--quick");
+    const measured = rows.filter(([, system]) => system === "this");
+    expect(measured.map(([load]) => load)).toEqual([
+      "catching up on 500 binary records",
+      "catching up on 500 text records",
+      "catching up on 10 240 binary records",
+      "20 tails, bursts of 10",
+      "40 watchers, bursts of 1",
+      "20 listeners, bursts of 10",
+      "0 tails",
+      "80 tails",
+    ]);
+    for (const row of measured) expect(parseFloat(row[3]!)).toBeGreaterThan(0);
+  },
+  180_000,
+);
