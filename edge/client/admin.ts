@@ -28,16 +28,7 @@ import { type Pass, sendBy } from "../requests/send.ts";
 import type { Platform } from "../util/timer.ts";
 import { backupChunks } from "./backup.ts";
 import { follow } from "./follow.ts";
-import {
-  type Document,
-  documentIn,
-  documentsOf,
-  malformed,
-  numberOf,
-  parseDocument,
-  textOf,
-  textsOf,
-} from "./items.ts";
+import { type Document, documentIn, documentsOf, malformed, numberOf, textOf, textsOf } from "./items.ts";
 import { explainMissingRoute } from "./missing_route.ts";
 import { type Call, type FullAnswer, Transport } from "./transport.ts";
 
@@ -149,9 +140,13 @@ export function remoteAdmin(transport: Transport): Admin {
       next: textOf(document, "next"),
     })),
     async *followEvents({ after, signal } = {}) {
-      const path = (last: string | null): string => requestOf("events", [{ after: last ?? after }]).path;
-      for await (const { data } of follow(transport, { path, signal, retryForMs: eventsRetryForMs })) {
-        yield eventOf(parseDocument(data));
+      const path = (): string => requestOf("events", [{ after }]).path;
+      for await (const events of follow(transport, { path, signal, retryForMs: eventsRetryForMs })) {
+        for (const { data } of events) {
+          const event = eventOf(data);
+          after = event.id;
+          yield event;
+        }
       }
     },
     async readiness(options) {

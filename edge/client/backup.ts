@@ -13,6 +13,7 @@ import {
   sumBytes,
 } from "../formats/backup_frame.ts";
 import { failureOf, problemOf, reasonOf } from "../requests/failure.ts";
+import { forward } from "./passing.ts";
 import type { Transport } from "./transport.ts";
 
 /** Nodes send a heartbeat every 15 seconds. */
@@ -39,7 +40,8 @@ export async function* backupChunks(
     ...at !== undefined && { at: String(at) },
   }).toString();
   try {
-    const response = await transport.forward(
+    const response = await forward(
+      transport,
       new Request(`http://node/v1/backup${query && `?${query}`}`, {
         headers: { "carillon-timeout": `${timeoutMs}ms` },
         signal: stop.signal,

@@ -1,10 +1,9 @@
 /** One request to /v1/batch. Its results are handed over as they arrive. */
 import { CarillonError } from "../../core/errors.ts";
-import { CborReader } from "../codec/cbor_reader.ts";
 import { encodeResponse } from "../codec/cbor_response.ts";
+import { SequenceParser } from "../codec/cbor_sequence.ts";
 import { failureOf, foreign, neverSent, unreachable } from "../requests/failure.ts";
 import type { Answer, Send } from "../requests/send.ts";
-import { joined } from "../util/text.ts";
 import type { Timers } from "../util/timer.ts";
 import type { Source } from "./attempts.ts";
 import type { Operation } from "./call.ts";
@@ -165,27 +164,19 @@ function refusalOf(url: string, answer: Answer, body: Uint8Array): BatchFailure 
 /** Returns the number of results. */
 async function readResults(answer: Answer, onResult: BatchRequest["onResult"]): Promise<number> {
   const seen = new Set<number>();
-  let pieces: Uint8Array[] = [];
-  /** Bytes that have to arrive before another result can be complete. */
-  let missing = 0;
+  const parser = new SequenceParser();
   for await (const chunk of answer.chunks()) {
-    pieces.push(chunk);
-    if ((missing -= chunk.byteLength) > 0) continue;
-    const bytes = joined(pieces);
-    const reader = new CborReader(bytes);
     try {
-      for (let from = 0, item = reader.next(); item !== undefined; from = reader.at, item = reader.next()) {
+      parser.push(chunk, (item, bytes) => {
         const result = asDocument(item);
         const index = numberOf(result, "index");
         seen.add(index);
-        onResult(index, result, reader.at - from);
-      }
+        onResult(index, result, bytes);
+      });
     } catch (cause) {
       // Not a CarillonError, whose outcome would be taken for that of the calls.
       throw new Error(`its response is malformed (${(cause as Error).message})`);
     }
-    pieces = reader.at === bytes.byteLength ? [] : [bytes.subarray(reader.at)];
-    missing = reader.needed - bytes.byteLength;
   }
   return seen.size;
 }

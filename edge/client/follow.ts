@@ -1,14 +1,17 @@
 /**
  * A resumable stream: when its connection breaks, a new one to any node starts after the last event. The stream fails
  * only on a permanent error, or if no node responds for a long time. A silent one leaves a node that is cut off.
+ * It is read a chunk at a time, as CBOR or as server-sent events (docs/design/calls.md).
  */
 import { CarillonError } from "../../core/errors.ts";
 import { Backoff, isTemporary, policies } from "../../services/call/retry.ts";
-import { problemOf } from "../requests/failure.ts";
+import { DecodeError } from "../codec/bytes.ts";
+import { SequenceParser } from "../codec/cbor_sequence.ts";
+import { errorOfProblem, NoResponse } from "../requests/failure.ts";
 import type { Answer } from "../requests/send.ts";
 import type { Connections } from "./connections.ts";
-import { malformed } from "./items.ts";
-import { eventsOf, type ServerEvent } from "./sse.ts";
+import { asDocument, type Document, malformed, parseDocument } from "./items.ts";
+import { EventParser } from "./sse.ts";
 import type { Stream, Transport } from "./transport.ts";
 
 /** A connection that has lasted this long counts as a success. */
@@ -17,13 +20,31 @@ const defaultRetryForMs = 30_000;
 /** How often a stream asks whether its node is ready: while it is kept waiting, and while it is idle. */
 const waitingCheckMs = 3_000;
 const idleCheckMs = 12_000;
+/** A CBOR stream that owes bytes for this long is taken to be behind a proxy that buffers it. */
+const owedMs = 3_000;
+/** How long the client then asks only for server-sent events. The cause may have been the network. */
+const textOnlyMs = 600_000;
+/** An endless item would otherwise exhaust memory. */
+const itemBytesMax = 32 << 20;
+
+const cborType = "application/cbor-seq";
+const textType = "text/event-stream";
+
+export interface StreamEvent {
+  /** The kind of the item. A record in CBOR has none. */
+  readonly event: unknown;
+  /** Its byte strings are views of a chunk. */
+  readonly data: Document;
+}
 
 export interface FollowOptions {
   /**
-   * Returns the path that requests the events after the id `last`, which is null at first, or null if the stream
-   * cannot resume. `opened`: there has been a connection.
+   * Returns the path that requests the events after those that have been yielded, or null if the stream cannot resume.
+   * `opened`: there has been a connection.
    */
-  readonly path: (last: string | null, opened: boolean) => string | null;
+  readonly path: (opened: boolean) => string | null;
+  /** Whether `path` has a position to resume from. Without this option, the stream is never read as CBOR. */
+  readonly hasPosition?: () => boolean;
   readonly signal: AbortSignal | undefined;
   /** The stream fails after this long without an event or a stable connection. Default 30 000. */
   readonly retryForMs?: number;
@@ -31,8 +52,8 @@ export interface FollowOptions {
   readonly headers?: () => Record<string, string>;
   /** Called with each response that begins a stream. */
   readonly onOpen?: (response: Pick<Answer, "header">) => void;
-  /** Called with the id at which the stream begins, if the node sends one before the first event. */
-  readonly onBegin?: ((id: string) => void) | undefined;
+  /** Called with the position at which the stream begins, if the node reports one before the first event. */
+  readonly onBegin?: (position: string) => void;
   /** Called with the reason before each further connection. */
   readonly onReconnect?: ((error: CarillonError) => void) | undefined;
   /** It continues a stream that was established, and so waits for a quorum. */
@@ -42,7 +63,7 @@ export interface FollowOptions {
 }
 
 /** For a stream that keeps its connection. One that takes turns uses `eventsFrom`. */
-export function follow(transport: Transport, options: FollowOptions): AsyncGenerator<ServerEvent> {
+export function follow(transport: Transport, options: FollowOptions): AsyncGenerator<StreamEvent[]> {
   const { connections } = transport;
   const events = eventsFrom(transport, options);
   return connections ? keeping(connections, events) : events;
@@ -50,8 +71,8 @@ export function follow(transport: Transport, options: FollowOptions): AsyncGener
 
 async function* keeping(
   connections: Connections,
-  events: AsyncGenerator<ServerEvent>,
-): AsyncGenerator<ServerEvent> {
+  events: AsyncGenerator<StreamEvent[]>,
+): AsyncGenerator<StreamEvent[]> {
   const release = connections.keep();
   try {
     yield* events;
@@ -60,25 +81,24 @@ async function* keeping(
   }
 }
 
+/** Yields the events of each chunk together. */
 export async function* eventsFrom(
   transport: Transport,
   options: FollowOptions,
-): AsyncGenerator<ServerEvent> {
-  const { path, signal, headers, onOpen, onBegin, onReconnect, catchesUp = false } = options;
+): AsyncGenerator<StreamEvent[]> {
+  const { clock } = transport;
+  const { path, hasPosition, signal, headers, onOpen, onBegin, onReconnect, catchesUp = false } = options;
   const { continues = false, retryForMs = defaultRetryForMs } = options;
-  let last: string | null = null;
   let opened = false;
   let hasBegun = continues;
   let brokenSince: number | null = null;
-  const begins = (id: string): void => {
-    last = id;
-    onBegin?.(id);
-  };
   const backoff = new Backoff(transport.platform, policies.stream);
   for (;;) {
-    const next = path(last, opened);
+    const next = path(opened);
     let broken: CarillonError;
     let openedAt = Infinity;
+    /** The start position in the headers of a CBOR stream, until it is reported. Server-sent events have an id for this. */
+    let begin = null as string | null;
     const connection = new Connection(transport, signal);
     try {
       if (next === null) {
@@ -87,48 +107,84 @@ export async function* eventsFrom(
           "Cannot continue the stream: it broke before the node had reported its start position",
         );
       }
+      // Without a position, the stream could not start again as text. So it leaves the choice to the node, which knows
+      // whether a proxy is between them. Earlier releases take the first type: their CBOR may lack the start position.
+      const accept = hasPosition === undefined || clock.mono() < transport.textOnlyUntil
+        ? textType
+        : hasPosition()
+        ? `${cborType}, ${textType}`
+        : `${textType}, ${cborType};direct=1`;
       const answer = await transport.open({
         method: "GET",
         path: next,
-        headers: { accept: "text/event-stream", ...headers?.() },
+        headers: { accept, ...headers?.() },
         signal: connection.signal,
       });
       connection.opened(answer, catchesUp);
       onOpen?.(answer);
       opened = true;
-      openedAt = transport.clock.mono();
-      // The first heartbeat only carries the headers.
-      const idles = (): void => {
-        if (transport.clock.mono() - openedAt >= waitingCheckMs) void connection.check(idleCheckMs);
-      };
-      for await (const event of eventsOf(answer.chunks(), begins, idles)) {
-        if (event.event === "problem") {
-          throw problemOf(event.data, false) ?? malformed("its last event is not a problem document");
+      openedAt = clock.mono();
+      const isCbor = answer.header("content-type")?.startsWith(cborType);
+      const [sequence, text] = [new SequenceParser(), new EventParser()];
+      if (isCbor && !hasPosition?.()) begin = answer.header("carillon-position");
+      // A node sends the first bytes with the headers.
+      if (isCbor) connection.expect();
+      for await (const chunk of answer.chunks()) {
+        connection.received();
+        const events: StreamEvent[] = [];
+        let problem: Document | undefined;
+        const add = (event: unknown, data: Document | null): void => {
+          // A node that reports a stall first has not found its start position yet.
+          if (begin !== null && event !== "stalled" && event !== "problem") onBegin?.(begin);
+          begin = null;
+          if (data === null) {
+            // The first heartbeat only carries the headers.
+            if (clock.mono() - openedAt >= waitingCheckMs) void connection.check(idleCheckMs);
+          } else if (event === "problem") problem = data;
+          else {
+            if (event === "stalled") void connection.check(waitingCheckMs);
+            else if (event === "caught-up") connection.caughtUp();
+            events.push({ event, data });
+          }
+        };
+        if (isCbor) parseCbor(sequence, chunk, add);
+        else {
+          for (const item of text.push(chunk)) {
+            if (item === null) add("", null);
+            else if (item.data === null) onBegin?.(item.id);
+            else add(item.event, parseDocument(item.data));
+          }
         }
-        if (event.event === "stalled") void connection.check(waitingCheckMs);
-        else if (event.event === "caught-up") connection.caughtUp();
-        hasBegun = true;
-        backoff.reset();
-        brokenSince = null;
-        if (event.id !== "") last = event.id;
-        transport.saw(event.id);
-        yield event;
+        if (events.length > 0) {
+          hasBegun = true;
+          backoff.reset();
+          brokenSince = null;
+          yield events;
+        }
+        if (problem) {
+          throw errorOfProblem(problem, false) ?? malformed("its last event is not a problem document");
+        }
+        if (sequence.pending + text.pending > itemBytesMax) malformed("an item is too large");
+        if (sequence.pending > 0 && hasPosition?.()) connection.expect();
       }
       broken = new CarillonError("unreachable", "Cannot continue the stream: the node ended it", {
         retryable: true,
       });
     } catch (error) {
       if (!(error instanceof CarillonError) || transport.closed) throw error;
+      // A proxy may also hold back the headers, or whole items and the heartbeats.
+      if (error instanceof NoResponse) connection.preferText();
       // The token has expired during the stream. If the next one is refused too, the stream does not open.
       const hasExpired = error.code === "unauthenticated" && openedAt !== Infinity && transport.renewsToken;
       if (error.code === "no-quorum") await connection.check(waitingCheckMs);
-      if (!connection.hasLeft && !hasExpired && !isTemporary(error, policies.stream)) throw error;
-      broken = connection.hasLeft ? unready() : error;
+      if (!connection.left && !hasExpired && !isTemporary(error, policies.stream)) throw error;
+      broken = connection.left ?? error;
     } finally {
       connection.close();
     }
+    if (begin !== null) onBegin?.(begin);
     // A stream may be idle for hours, so a stable connection counts as success even without events.
-    if (transport.clock.mono() - openedAt > stableMs) {
+    if (clock.mono() - openedAt > stableMs) {
       hasBegun ||= broken.code !== "no-quorum";
       backoff.reset();
       brokenSince = null;
@@ -140,22 +196,40 @@ export async function* eventsFrom(
     }
     // Nor does the load of other clients end it.
     if (broken.code === "overloaded" && opened) brokenSince = null;
-    brokenSince ??= transport.clock.mono();
-    if (next === null || transport.clock.mono() - brokenSince > retryForMs) throw broken;
+    brokenSince ??= clock.mono();
+    if (next === null || clock.mono() - brokenSince > retryForMs) throw broken;
     onReconnect?.(broken);
     await transport.pause(backoff.nextMs(broken), signal);
   }
 }
 
-/** One connection of a stream. Its signal aborts with the caller's, or when the client has left its node. */
+function parseCbor(
+  parser: SequenceParser,
+  chunk: Uint8Array,
+  add: (event: unknown, data: Document | null) => void,
+): void {
+  try {
+    parser.push(chunk, (item) => {
+      const data = item === null ? null : asDocument(item);
+      add(data?.code === undefined ? data?.kind : "problem", data);
+    });
+  } catch (error) {
+    throw error instanceof DecodeError ? malformed("it is not CBOR") : error;
+  }
+}
+
+/** One connection of a stream. Its signal aborts with the caller's, or when the client has left it. */
 class Connection {
-  hasLeft = false;
+  /** Why the client has left it. */
+  left: CarillonError | null = null;
   readonly #transport: Transport;
   readonly #caller: AbortSignal | undefined;
   readonly #controller = new AbortController();
   readonly #cancel = (): void => this.#controller.abort(this.#caller?.reason);
   #stream: Stream | null = null;
   #cancelPoll = (): void => {};
+  /** Ends the wait that `expect` has begun. */
+  received = (): void => {};
 
   constructor(transport: Transport, caller: AbortSignal | undefined) {
     this.#transport = transport;
@@ -178,14 +252,33 @@ class Connection {
   }
 
   async check(ageMsMax: number): Promise<void> {
-    if (!await this.#stream?.leaveUnready(ageMsMax) || this.signal.aborted) return;
-    this.hasLeft = true;
-    this.#controller.abort();
+    if (await this.#stream?.leaveUnready(ageMsMax)) {
+      this.#leave("at a node that is not ready; it continues at another");
+    }
+  }
+
+  /** The node owes bytes. */
+  expect(): void {
+    this.received = this.#transport.clock.after(owedMs, () => {
+      this.preferText();
+      this.#leave("as CBOR, which a proxy may be buffering; it continues as server-sent events");
+    });
+  }
+
+  preferText(): void {
+    this.#transport.textOnlyUntil = this.#transport.clock.mono() + textOnlyMs;
   }
 
   close(): void {
     this.#cancelPoll();
+    this.received();
     this.#caller?.removeEventListener("abort", this.#cancel);
+  }
+
+  #leave(why: string): void {
+    if (this.signal.aborted) return;
+    this.left = new CarillonError("unreachable", `Cannot continue the stream ${why}`, { retryable: true });
+    this.#controller.abort();
   }
 
   #poll(): void {
@@ -195,9 +288,4 @@ class Connection {
       this.#poll();
     });
   }
-}
-
-function unready(): CarillonError {
-  const message = "Cannot continue the stream at a node that is not ready; it continues at another";
-  return new CarillonError("unreachable", message, { retryable: true });
 }

@@ -16,6 +16,7 @@ import type { Content } from "../../services/memory/content.ts";
 import { fromBase64, textBinary, toBase64, utf8OrNull } from "../../services/memory/text.ts";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
 import { CborReader } from "../codec/cbor_reader.ts";
+import { cborPageItems } from "../codec/cbor_response.ts";
 import { mediaType } from "../formats/media_type.ts";
 import type { FullAnswer } from "./call.ts";
 
@@ -147,6 +148,11 @@ export function parseDocument(text: string): Document {
     if (error instanceof CarillonError) throw error;
     malformed("it is not JSON");
   }
+}
+
+/** The type to accept for a page. JSON would need base64 for binary values, but a page in CBOR has fewer items at most. */
+export function pageType({ limit = 0 }: { readonly limit?: number | undefined }): string {
+  return limit <= cborPageItems ? "application/cbor" : "application/json";
 }
 
 export function documentIn(reply: FullAnswer): Document {

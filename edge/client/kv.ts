@@ -46,7 +46,6 @@ import type { Content } from "../../services/memory/content.ts";
 import { binaryText, toBase64Url } from "../../services/memory/text.ts";
 import { InvokedKv, kvOperations } from "../../services/operations/kv.ts";
 import { Runner } from "../../services/operations/operation.ts";
-import { cborPageItems } from "../codec/cbor_response.ts";
 import { inWorkerd } from "../requests/platform.ts";
 import { randomId } from "../util/timer.ts";
 import { batchItem } from "./batch_item.ts";
@@ -67,6 +66,7 @@ import {
   malformed,
   maybeNumber,
   numberOf,
+  pageType,
   replayedOf,
   resultIn,
   textOf,
@@ -332,9 +332,7 @@ class RemoteKv implements PurgingKv {
   }
 
   async scan(options: ScanOptions = {}): Promise<Page> {
-    // JSON would need base64 for binary values, but a page in CBOR has fewer entries at most.
-    const accept = (options.limit ?? 0) <= cborPageItems ? "application/cbor" : "application/json";
-    return await this.#readRange(kvOperations.scan, "/v1/kv", accept, options, (page) => ({
+    return await this.#readRange(kvOperations.scan, "/v1/kv", pageType(options), options, (page) => ({
       entries: documentsOf(page, "entries").map(entryOfDocument),
       cursor: page.cursor === null ? null : textOf(page, "cursor"),
       position: textOf(page, "position"),

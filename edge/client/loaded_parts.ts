@@ -1,17 +1,17 @@
 /** The whole client, for programs whose size does not matter, and whose files may be replaced while they run. */
 import * as locks from "../../services/kv/lock.ts";
 import * as workers from "../../services/queue/worker.ts";
-import * as uploads from "../requests/whole_body.ts";
 import * as management from "./management.ts";
 import type { Part } from "./part.ts";
 import type { Parts } from "./parts.ts";
+import * as passing from "./passing.ts";
 import * as schedules from "./schedules.ts";
 
 export const loadedParts: Parts = {
   management: loaded(management),
   locks: loaded(locks),
   schedules: loaded(schedules),
-  uploads: loaded(uploads),
+  passing: loaded(passing),
   workers: loaded(workers),
 };
 

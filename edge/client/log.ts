@@ -43,7 +43,7 @@ import {
   documentsOf,
   maybeNumber,
   numberOf,
-  parseDocument,
+  pageType,
   recordOf,
   replayedOf,
   textOf,
@@ -171,6 +171,7 @@ class RemoteLog implements JobLog {
         fields: { ...options, generation, ...options.waitMs !== undefined && { waitMs } },
         method: "GET",
         path: "/records",
+        content: () => ({ headers: { accept: pageType(options) } }),
         waitMs,
         result: (page) => ({
           records: documentsOf(page, "records").map(recordOf),
@@ -197,9 +198,11 @@ class RemoteLog implements JobLog {
     let generation = options.generation ?? first.generation;
     // Nor after a recovery or a restore that has lost records which it has seen, and whose offsets are used again.
     let after: string | undefined;
-    const events = follow(this.#transport, {
-      path: (last) =>
-        `${this.#path}/records?from=${last === null ? first.offset : Number(last) + 1}` +
+    let from = first.offset;
+    const chunks = follow(this.#transport, {
+      hasPosition: () => true,
+      path: () =>
+        `${this.#path}/records?from=${from}&follow=1` +
         (after === undefined ? "" : "&consistency=session"),
       headers: () => headersOf({ generation, after }),
       onOpen(response) {
@@ -209,11 +212,14 @@ class RemoteLog implements JobLog {
       },
       signal,
     });
-    for await (const event of events) {
-      const record = recordOf(parseDocument(event.data));
-      if (after !== undefined && record.position > after) after = record.position;
-      this.#transport.saw(record.position);
-      yield record;
+    for await (const events of chunks) {
+      for (const { data } of events) {
+        const record = recordOf(data);
+        from = record.offset + 1;
+        if (after !== undefined && record.position > after) after = record.position;
+        this.#transport.saw(record.position);
+        yield record;
+      }
     }
   }
 

@@ -1,8 +1,55 @@
-/** Aborts forwarded requests when their caller aborts or the client closes. */
+/** Forwards a caller's request to a node, and aborts it when the caller aborts or the client closes. */
+import { CarillonError } from "../../core/errors.ts";
+import { isAmbiguous, pathOf } from "../formats/path.ts";
+import { cancelled, closed } from "../requests/failure.ts";
+import { forNode } from "../requests/next_hop.ts";
+import { checkWhole } from "../requests/whole_body.ts";
+import { untilAborted } from "./abandoning.ts";
 import type { Closing } from "./closing.ts";
+import type { Transport } from "./transport.ts";
+
+export async function forward(transport: Transport, request: Request): Promise<Response> {
+  if (transport.closed) throw closed("none");
+  const path = pathOf(request.url);
+  if (isAmbiguous(path)) throw ambiguous(path);
+  const { pathname, search } = new URL(request.url);
+  const { clock } = transport;
+  const { method, signal } = request;
+  const isWrite = method !== "GET" && method !== "HEAD";
+  const token = await transport.tokenFor(request);
+  const body = isWrite && await untilAborted(clock, signal, request.arrayBuffer()).catch((error) => {
+    throw signal.aborted ? cancelled("none", error) : error;
+  });
+  if (body) checkWhole(request, new Uint8Array(body));
+  const outgoing = {
+    method,
+    headers: Object.fromEntries(forNode(request, token)),
+    ...(body ? { body: new Uint8Array(body) } : {}),
+  };
+  return await transport.forward(
+    { signal, isWrite, search },
+    (url, pass, closing) =>
+      passUntil(
+        signal,
+        closing,
+        (signal) => untilAborted(clock, signal, pass(`${url}${pathname}${search}`, { ...outgoing, signal })),
+      ),
+  );
+}
+
+/** A node refuses such a path too, but URL normalization would turn it into another key's path first. */
+function ambiguous(path: string): CarillonError {
+  return new CarillonError(
+    "bad-key",
+    `Cannot forward the path ${
+      JSON.stringify(path.slice(0, 100))
+    }: URL parsers would normalize it to another path; ` +
+      `send the key as ?key64= on /v1/kv, or a "\\" as %5C`,
+  );
+}
 
 /** Calls `pass` with a signal that is aborted when that of the caller is, or when the client is closed. */
-export async function passUntil(
+async function passUntil(
   caller: AbortSignal,
   client: Closing,
   pass: (signal: AbortSignal) => Promise<Response>,

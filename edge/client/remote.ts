@@ -27,7 +27,6 @@ import {
   documentIn,
   messageOf,
   numberOf,
-  parseDocument,
   replayedOf,
   textOf,
   typeHeader,
@@ -215,20 +214,31 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Extens
     { after, signal, onBegin }: NonNullable<Parameters<Carillon["deliveries"]>[1]> = {},
   ): AsyncGenerator<DeliveryEvent> {
     const base = `/v1/deliveries?groups=${namesOf(groups)}`;
-    const path = (last: string | null, opened: boolean): string | null => {
-      const from = last ?? after;
+    const path = (opened: boolean): string | null => {
       // Without `after`, deliveries start at a position that only the node knows. If the connection breaks before the
       // node has reported it, a new one would start later and miss messages.
-      if (from === undefined && opened) return null;
-      return from === undefined ? base : `${base}&after=${encodeURIComponent(from)}`;
+      if (after === undefined) return opened ? null : base;
+      return `${base}&after=${encodeURIComponent(after)}`;
     };
-    const begins = onBegin && ((id: string): void => onBegin(id === "start" ? "0".repeat(20) : id));
-    for await (const { event, data } of follow(this.#transport, { path, signal, onBegin: begins })) {
-      const document = parseDocument(data);
-      if (event === "message") yield messageOf(document);
-      else if (event === "caught-up") yield { kind: "caught-up", position: textOf(document, "position") };
-      else if (event === "stalled") {
-        yield { kind: "stalled", group: textOf(document, "group"), forMs: numberOf(document, "forMs") };
+    const chunks = follow(this.#transport, {
+      path,
+      signal,
+      hasPosition: () => after !== undefined,
+      onOpen: () => after === "start" && onBegin?.("0".repeat(20)),
+      onBegin(position) {
+        if (after !== undefined) return;
+        after = position;
+        onBegin?.(position);
+      },
+    });
+    for await (const events of chunks) {
+      for (const { event, data } of events) {
+        if (event === "stalled") {
+          yield { kind: event, group: textOf(data, "group"), forMs: numberOf(data, "forMs") };
+        }
+        if (event !== "message" && event !== "caught-up") continue;
+        this.#transport.saw(after = textOf(data, "position"));
+        yield event === "message" ? messageOf(data) : { kind: event, position: after };
       }
     }
   }
@@ -242,13 +252,7 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Extens
 
   /** Sends a request to a node, whatever host its URL names. */
   readonly fetch = (request: Request): Promise<Response> =>
-    "Deno" in globalThis
-      ? this.#parts.uploads.use(
-        this.#transport,
-        {},
-        ({ checkWhole }) => this.#transport.forward(request, checkWhole),
-      )
-      : this.#transport.forward(request);
+    this.#parts.passing.use(this.#transport, {}, ({ forward }) => forward(this.#transport, request));
 
   close(): Promise<void> {
     return this.#closing ??= this.#close();

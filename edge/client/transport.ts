@@ -5,7 +5,6 @@ import { type Activities, sleep } from "../../services/call/activities.ts";
 import { checkDuration } from "../../services/call/duration.ts";
 import { effectsOf } from "../../services/call/effects.ts";
 import { sentNow } from "../../services/call/resends.ts";
-import { isAmbiguous, pathOf } from "../formats/path.ts";
 import {
   cancelled,
   closed,
@@ -16,12 +15,10 @@ import {
   reasonOf,
   unreachable,
 } from "../requests/failure.ts";
-import { forNode } from "../requests/next_hop.ts";
 import { inWorkerd } from "../requests/platform.ts";
 import { type Answer, type Pass, type Send, withHeaders } from "../requests/send.ts";
 import type { Platform, Timers } from "../util/timer.ts";
 import { warnOnce } from "../util/warnings.ts";
-import { untilAborted } from "./abandoning.ts";
 import { Attempts, type Source } from "./attempts.ts";
 import {
   type Call,
@@ -40,7 +37,6 @@ import { Deadline, Share } from "./deadline.ts";
 import { Discovery } from "./discovery.ts";
 import { Nearest } from "./nearest.ts";
 import { type Node, Nodes } from "./nodes.ts";
-import { passUntil } from "./passing.ts";
 import { Routes } from "./routes.ts";
 import { Scheduler } from "./scheduler.ts";
 import { Throttle } from "./throttle.ts";
@@ -105,6 +101,8 @@ export class Transport {
   readonly activities: Activities = new CallersActivities(warnOnce, () => this.#needsContext);
   readonly platform: Platform;
   readonly clock: Timers;
+  /** Until this time, streams are not requested as CBOR (follow.ts). */
+  textOnlyUntil = -Infinity;
   readonly #nodes: Nodes;
   readonly #sendPublic: Send;
   readonly #pass: Pass;
@@ -315,44 +313,26 @@ export class Transport {
     }
   }
 
-  /** Forwards a caller's request. A read is repeated after a broken connection, a write only if it was not sent. */
-  async forward(request: Request, check?: (request: Request, body: Uint8Array) => void): Promise<Response> {
-    if (this.closed) throw closed("none");
-    const path = pathOf(request.url);
-    if (isAmbiguous(path)) throw ambiguous(path);
-    const { pathname, search } = new URL(request.url);
-    const { method } = request;
-    const write = method !== "GET" && method !== "HEAD";
-    const token = this.#tokenFunction === null || request.headers.has("authorization")
+  /** The token for a request that is forwarded. */
+  tokenFor({ headers, signal }: Request): Promise<string | null> | string | null {
+    return this.#tokenFunction === null || headers.has("authorization")
       ? this.#token
-      : await askForToken(this.clock, this.#tokenFunction, { signal: request.signal }, this.#closing);
-    const body = write &&
-      await untilAborted(this.clock, request.signal, request.arrayBuffer()).catch((error) => {
-        throw request.signal.aborted ? cancelled("none", error) : error;
-      });
-    if (body) check?.(request, new Uint8Array(body));
-    const outgoing = {
-      method,
-      headers: Object.fromEntries(forNode(request, token)),
-      ...(body ? { body: new Uint8Array(body) } : {}),
-    };
+      : askForToken(this.clock, this.#tokenFunction, { signal }, this.#closing);
+  }
+
+  /** See passing.ts. A read is repeated after a broken connection, a write only if it was not sent. */
+  async forward(
+    { signal, isWrite, search }: { signal: AbortSignal; isWrite: boolean; search: string },
+    send: (url: string, pass: Pass, closing: Closing) => Promise<Response>,
+  ): Promise<Response> {
     this.#nearest?.poll();
     this.#routes?.loop.onRequest(search);
     // Only the caller limits the request. The timeout is that of a probe.
-    const deadline = new Deadline(this.clock, request.signal, this.#closing, defaultTimeoutMs);
+    const deadline = new Deadline(this.clock, signal, this.#closing, defaultTimeoutMs);
     deadline.disarm();
     try {
-      return await this.#exchange({ isWrite: write, settings: {} }, deadline, null, async ({ node }) => {
-        const response = await passUntil(
-          request.signal,
-          this.#closing,
-          (signal) =>
-            untilAborted(
-              this.clock,
-              signal,
-              this.#pass(`${node.url}${pathname}${search}`, { ...outgoing, signal }),
-            ),
-        );
+      return await this.#exchange({ isWrite, settings: {} }, deadline, null, async ({ node }) => {
+        const response = await send(node.url, this.#pass, this.#closing);
         this.#nodes.responded(node);
         return response;
       });
@@ -578,15 +558,4 @@ function newRoutes(nodes: Nodes, nearest: Nearest, discovers: boolean): Routes {
       discovery?.add(hint);
     },
   });
-}
-
-/** A node refuses such a path too, but URL normalization would turn it into another key's path first. */
-function ambiguous(path: string): CarillonError {
-  return new CarillonError(
-    "bad-key",
-    `Cannot forward the path ${
-      JSON.stringify(path.slice(0, 100))
-    }: URL parsers would normalize it to another path; ` +
-      `send the key as ?key64= on /v1/kv, or a "\\" as %5C`,
-  );
 }

@@ -3,7 +3,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { Change, Renewal, RenewalWatchOptions, Stall, Watch } from "../../services/api.ts";
 import { momentText } from "../../services/call/moment.ts";
 import { eventsFrom } from "./follow.ts";
-import { changeOf, type Document, keyIn, numberOf, parseDocument, textOf } from "./items.ts";
+import { changeOf, type Document, keyIn, numberOf, textOf } from "./items.ts";
 import type { Transport } from "./transport.ts";
 import { WatchDeduplicator } from "./watch_dedup.ts";
 
@@ -30,10 +30,10 @@ export function remoteWatch(
     // With renewals, the repetition may have later expiry times, so such changes are held back instead.
     let held: Change[] = [];
     let told = false;
-    const path = (last: string | null): string | null => {
+    const path = (): string | null => {
       once.begin();
       held = [];
-      const from = last ?? after;
+      const from = after;
       // The connection broke during the initial snapshot. A new one would repeat its entries.
       if (from === undefined && told) return null;
       if (from !== undefined) query.set("after", momentText(from));
@@ -66,25 +66,32 @@ export function remoteWatch(
           if (connections !== null) await connections.turn(transport.clock, connection.signal, { giveWay });
           const options = {
             path,
+            hasPosition: () => after !== undefined,
             signal: connection.signal,
             onReconnect: reconnects,
             continues: hasGivenWay && told,
             catchesUp: true,
           };
-          for await (const { event, id, data } of eventsFrom(transport, options)) {
+          reading: for await (const events of eventsFrom(transport, options)) {
             isUnreachable = false;
-            if (event === "renew") yield renewalOf(parseDocument(data));
-            if (event === "stalled") onStalled?.(stallOf(parseDocument(data)));
-            if (event !== "put" && event !== "delete" && event !== "caught-up") continue;
-            told = true;
-            if (id !== "") after = id;
-            isCaughtUp ||= event === "caught-up";
-            const change = changeOf(event, parseDocument(data));
-            if (renewals === true) {
-              held.push(change);
-              if (!("more" in change)) yield* held.splice(0);
-            } else if (once.isNew(change)) yield change;
-            if (isCaughtUp && isRequested) break;
+            for (const { event, data } of events) {
+              if (event === "renew") yield renewalOf(data);
+              if (event === "stalled") onStalled?.(stallOf(data));
+              if (event !== "put" && event !== "delete" && event !== "caught-up") continue;
+              told = true;
+              isCaughtUp ||= event === "caught-up";
+              const change = changeOf(event, data);
+              const isLast = !("more" in change);
+              // The existing entries arrive in no order, so the first position to resume from is that of `caught-up`.
+              if (isLast && (isCaughtUp || after !== undefined)) {
+                transport.saw(after = change.kind === "put" ? change.entry.version : change.position);
+              }
+              if (renewals === true) {
+                held.push(change);
+                if (isLast) yield* held.splice(0);
+              } else if (once.isNew(change)) yield change;
+              if (isCaughtUp && isRequested) break reading;
+            }
           }
         } catch (error) {
           // Nodes of earlier releases refuse these parameters.

@@ -186,7 +186,7 @@ test("a stream resumes after the last event when its connection breaks, at the s
     seen.push(record.offset);
     if (seen.length === 3) break;
   }
-  expect([seen, asked]).toEqual([[7, 8, 9], ["from=7", "from=8&consistency=session"]]);
+  expect([seen, asked]).toEqual([[7, 8, 9], ["from=7&follow=1", "from=8&follow=1&consistency=session"]]);
 });
 
 slow.test("a value that begins with a byte-order mark is all there", async () => {

@@ -80,6 +80,7 @@ test("a stream that is quiet for hours outlives any number of restarts", async (
     open: () => {
       const quiet = ++opened < 4;
       return Promise.resolve({
+        header: () => null,
         async *chunks() {
           yield new TextEncoder().encode(quiet ? ": heartbeat\n\n" : message(8));
           skippedMs += 3_600_000;
@@ -88,10 +89,9 @@ test("a stream that is quiet for hours outlives any number of restarts", async (
     },
     clock: runtime.clock,
     platform: runtime,
-    saw() {},
   } as unknown as Transport;
-  for await (const { id } of follow(transport, { path: () => "/", signal: undefined })) {
-    expect(id).toBe(position(8));
+  for await (const [event] of follow(transport, { path: () => "/", signal: undefined })) {
+    expect(event!.data["position"]).toBe(position(8));
     break;
   }
   expect(opened).toBe(4);

@@ -1,6 +1,6 @@
 /** A reader that resumes at an offset gets an error if the log was deleted and recreated in between. */
 import { expect, test } from "bun:test";
-import { eventsOf } from "../../../edge/client/sse.ts";
+import { EventParser } from "../../../edge/client/sse.ts";
 import { open } from "../../../edge/open.ts";
 import { serve, type Served } from "../../backup/served.ts";
 import { failure } from "../../harness/failure.ts";
@@ -94,11 +94,12 @@ test("an EventSource resumes in its own log only, and ids of events stay offsets
   await fill(served, "old", 3);
   const listen = async (headers: Record<string, string>) => {
     const response = await fetch(`${served.url}/v1/logs/l/records?from=0&limit=1`, { headers });
-    const places: string[] = [];
-    const events = await Array.fromAsync(
-      eventsOf(response.body!, (id) => places.push(id.replace(/@[0-9a-f]{20}$/, ""))),
-    );
-    return { status: response.status, ids: events.map(({ id }) => id), places };
+    const events = new EventParser().push(await response.bytes()).filter((event) => event !== null);
+    return {
+      status: response.status,
+      ids: events.filter(({ data }) => data !== null).map(({ id }) => id),
+      places: events.filter(({ data }) => data === null).map(({ id }) => id.replace(/@[0-9a-f]{20}$/, "")),
+    };
   };
   expect(await listen(eventSource)).toEqual({ status: 200, ids: ["0"], places: ["start@0", "0@0"] });
   expect(await listen({ ...eventSource, "last-event-id": "0@0" })).toMatchObject({ ids: ["1"] });

@@ -10,7 +10,7 @@ import type { JobLog } from "../../../services/api.ts";
 import type { Pass } from "../../../edge/requests/send.ts";
 import * as locks from "../../../services/kv/lock.ts";
 import * as workers from "../../../services/queue/worker.ts";
-import * as uploads from "../../../edge/requests/whole_body.ts";
+import * as passing from "../../../edge/client/passing.ts";
 import { failure } from "../../harness/failure.ts";
 import { slow } from "../../harness/slow.ts";
 import { elapse, until } from "../../harness/until.ts";
@@ -35,7 +35,7 @@ function page() {
     management: part(management),
     locks: part(locks),
     schedules: part(schedules),
-    uploads: part(uploads),
+    passing: part(passing),
     workers: part(workers),
   };
   return { client: connectWith(parts, "http://127.0.0.1", { batch: false }, pass), downloads, sent };
