@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { packMultiGroup, readMultiGroup } from "../../core/multi_group.ts";
 import { levelOf } from "../../services/call/command_levels.ts";
 import { PeerCodec } from "../../services/call/peers/codec.ts";
-import { headerBytes, parkingService } from "../../services/machines/command.ts";
+import { headerBytes, parkingService, txnService } from "../../services/machines/command.ts";
 import { encodeAppendPart } from "../../services/machines/log/command.ts";
 import { LogMachine } from "../../services/machines/log/machine.ts";
 import { encodeResolve, readResolve } from "../../services/machines/parking/command.ts";
@@ -12,6 +12,7 @@ import type { Taken } from "../../services/machines/parking/parked.ts";
 import { parkingItems, parkingLoader } from "../../services/machines/parking/snapshot.ts";
 import { Assembler } from "../../services/machines/restore.ts";
 import { Chunker } from "../../services/machines/snapshot.ts";
+import { encodeTxn, readTxn } from "../../services/machines/txn/command.ts";
 import { Reader } from "../../services/memory/bytes.ts";
 import * as notes from "../../services/commit/notes.ts";
 import { decodeNote, encodeNote, type Note } from "../../services/commit/vote_notes.ts";
@@ -76,6 +77,14 @@ test.each(
   const bytes = stored(name, encodeResolve(resolve));
   expect(readResolve(new Reader().reset(bytes, headerBytes))).toEqual(resolve);
   expect(levelOf(parkingService, bytes)).toBe(6);
+});
+
+test("a part whose transaction has a range elsewhere needs command level 6", () => {
+  const operations = [{ kind: "delete", number: 0, group: 2, key: "k" }] as const;
+  const bytes = stored("rangeElsewhere", encodeTxn(operations, true));
+  const read = readTxn(new Reader().reset(bytes, headerBytes))!;
+  expect([[...read], read.hasRangeElsewhere]).toEqual([[...operations], true]);
+  expect([levelOf(txnService, bytes), levelOf(txnService, encodeTxn(operations))]).toEqual([6, 2]);
 });
 
 test("a checkpoint with a fence, and one that is lifted", () => {

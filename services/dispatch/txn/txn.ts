@@ -315,6 +315,10 @@ export class Transaction extends Steps {
     else if (context.orderer.topology.order.merge !== "ts") {
       throw needsTimestamps(groups.map((id) => groupById(context.orderer.topology, id).name));
     }
+    // A part that waits must be able to withdraw, or it would block the ranges of the others for as long.
+    const ranged = groups.length > 1 ? operations.filter(spansKeys) : [];
+    const supported = ranged.length > 0 && context.upgraded.supports(6, options);
+    const marksParts = typeof supported === "boolean" ? supported : await supported;
     const bytes = encodeTxn(operations);
     const command = {
       service: txnService,
@@ -322,7 +326,11 @@ export class Transaction extends Steps {
       groups,
       bytes,
       claims: operations.length,
-      partOf: (group: GroupId) => encodeTxn(operations.filter((one) => one.group === group)),
+      partOf: (group: GroupId) =>
+        encodeTxn(
+          operations.filter((one) => one.group === group),
+          marksParts && ranged.some((one) => one.group !== group),
+        ),
       identity: options?.idempotencyKey === undefined ? bytes : encodeTxn(steps.map(asked)),
       what: this.#what,
       options,
@@ -482,6 +490,11 @@ function asked(step: Step): Operation {
     default:
       return { ...step, group: 0 } as Operation;
   }
+}
+
+/** The check of one key's renewals has the form of a range too. */
+function spansKeys(operation: Operation): boolean {
+  return "to" in operation && operation.to !== `${operation.key}\0`;
 }
 
 function lacksAppend(

@@ -5,7 +5,7 @@
  * Nothing here is replicated state. Replicas may become certain at different times, but never of different votes.
  */
 import { comparePositions } from "../../../core/position.ts";
-import type { Claim, ClaimTable } from "./claims.ts";
+import { type Claim, type ClaimTable, hasRange } from "./claims.ts";
 import { type CertainVote, isReadLock, type Parked, type PendingWrites } from "./parked.ts";
 
 export interface CertainVotesHost {
@@ -29,9 +29,10 @@ export class CertainVotes {
     if (parked.certainVote !== null || parked.isInDoubt) return parked.certainVote;
     if (isReadLock(parked)) return parked.certainVote = { isYes: true };
     const causes: Parked[] = [];
-    const vote = parked.claims.every(({ to }) => to === null)
-      ? this.#host.evaluate(parked, parked.claims.map((claim) => this.#pending(parked, claim, causes)))
-      : null;
+    // A command with a range may be withdrawn, and could not take its vote back.
+    const vote = hasRange(parked.claims)
+      ? null
+      : this.#host.evaluate(parked, parked.claims.map((claim) => this.#pending(parked, claim, causes)));
     parked.certainVote = vote;
     parked.isInDoubt = vote === null;
     if (vote === null) { for (const cause of causes) (cause.doubters ??= new Set()).add(parked); }

@@ -18,6 +18,13 @@ export interface Claim {
   readonly rule?: number;
   /** For a log: the only records whose running leases the write may end or shorten. If absent, any. */
   readonly settles?: readonly number[];
+  /** While the command waits for this claim, it holds a range in another group. */
+  readonly holdsRange?: boolean;
+}
+
+/** Whether a command with these claims has a range, in this group or in another. */
+export function hasRange(claims: readonly Claim[]): boolean {
+  return claims.some(({ to, holdsRange }) => to !== null || holdsRange === true);
 }
 
 export function keyClaim(key: string, writes: boolean = false): Claim {

@@ -4,7 +4,7 @@
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
-import { ClaimTable } from "./claims.ts";
+import { ClaimTable, hasRange } from "./claims.ts";
 import { isReadLock, type Parked } from "./parked.ts";
 
 /** The node's part. Nothing that it does is replicated state. */
@@ -25,14 +25,14 @@ export const noWithdrawals: Withdrawals = {
 const narrowClaimsMax = 4;
 
 /**
- * Depends only on the log. No vote may rest on the effect of such a command, so it is never evaluated on a draft. A part
- * without a range may have cast a certain vote, which it cannot take back.
+ * Depends only on the log. No vote may rest on the effect of such a command, so it is never evaluated on a draft. The parts
+ * of a transaction without any range cast certain votes, which they cannot take back.
  */
 export function mayBeWithdrawn(parked: Parked): boolean {
   const { waitsFor, isShared, outcome, participants, claims } = parked;
   if (waitsFor.size === 0 || isShared || outcome === "commit" || outcome === "abort") return false;
   if (participants.length === 0 && claims.length > narrowClaimsMax) return true;
-  return claims.some(({ to }) => to !== null) && !isReadLock(parked);
+  return hasRange(claims) && !isReadLock(parked);
 }
 
 /** The commands behind `withdrawn` have waited through it for earlier ones. This makes them wait for those directly. */

@@ -39,6 +39,8 @@
  *   add with bounds 24: from (length u16 · text) · to (length u16 · text)
  *
  * Level 5 adds the operations on jobs, kinds 25 to 27: see job_command.ts. Kind 28 is a dead letter, with the fields of 5.
+ *
+ * From level 6, a part ends with the byte 1 if another group's part has a range: see parking/withdrawal.ts.
  */
 import type { GroupId, Micros } from "../../../core/ids.ts";
 import { formatPosition, type Position } from "../../../core/position.ts";
@@ -125,6 +127,9 @@ export type Operation =
     }
   );
 
+/** `hasRangeElsewhere`: these are one group's part, and another part has a range. */
+export type Operations = readonly Operation[] & { readonly hasRangeElsewhere?: true };
+
 /** By their numbers, from 1. */
 const kinds = [
   "check",
@@ -157,9 +162,10 @@ export function groupsOf(operations: readonly Operation[]): GroupId[] {
   return groups.length > 1 ? groups.sort((a, b) => a - b) : groups;
 }
 
-export function encodeTxn(operations: readonly Operation[]): Uint8Array {
+export function encodeTxn(operations: readonly Operation[], hasRangeElsewhere = false): Uint8Array {
   const writer = new Writer(
-    headerBytes + 2 + operations.reduce((sum, one) => sum + sizeOf(one) + extensionBytes(one), 0),
+    headerBytes + (hasRangeElsewhere ? 3 : 2) +
+      operations.reduce((sum, one) => sum + sizeOf(one) + extensionBytes(one), 0),
   );
   writer.at = headerBytes;
   writer.u16(operations.length);
@@ -172,6 +178,7 @@ export function encodeTxn(operations: readonly Operation[]): Uint8Array {
     if ("suffix" in operation) writer.u16(operation.suffix!.length).binary(operation.suffix!);
     if ("bounds" in operation) writeBounds(writer, operation.bounds!);
   }
+  if (hasRangeElsewhere) writer.u8(1);
   return writer.out;
 }
 
@@ -310,7 +317,7 @@ export function readNumber(reader: Reader): number {
 }
 
 /** Null if the command is malformed. Given the command's position, each add becomes a put of its final key. */
-export function readTxn(reader: Reader, position?: Position): readonly Operation[] | null {
+export function readTxn(reader: Reader, position?: Position): Operations | null {
   const count = reader.u16();
   const operations: Operation[] = [];
   for (let i = 0; i < count && reader.ok; i++) {
@@ -334,7 +341,11 @@ export function readTxn(reader: Reader, position?: Position): readonly Operation
       : extended(reader, code, operation, position);
     operations.push(code === boundedAddCode ? { ...whole, bounds: readBounds(reader) } as Operation : whole);
   }
-  return reader.done && count > 0 ? operations : null;
+  if (count === 0) return null;
+  if (reader.done) return operations;
+  return reader.u8() === 1 && reader.done
+    ? Object.assign(operations, { hasRangeElsewhere: true } as const)
+    : null;
 }
 
 function extended(

@@ -224,9 +224,12 @@ export class TxnMachine implements Machine {
     const isSmall = reader.left <= memoBytesMax;
     const operations = readTxn(reader, position);
     const own = operations?.filter(({ group }) => group === this.#home) ?? [];
+    const claims = claimsOf(own);
     const part = {
       own,
-      claims: claimsOf(own),
+      claims: operations?.hasRangeElsewhere
+        ? claims.map((claim) => ({ ...claim, holdsRange: true }))
+        : claims,
       bytesMax: readLimitOf(operations ?? []),
       isValid: operations !== null,
     };

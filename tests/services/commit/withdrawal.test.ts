@@ -41,6 +41,12 @@ const wide: Readonly<Record<string, (node: Services) => Promise<unknown>>> = {
     ["held", "kept", "other", "x", "y"].reduce((all, key) => all.put(`a/${key}`, "new"), txn()).commit(),
   "a transaction that deletes ranges in two groups": ({ txn }) =>
     txn().deleteRange({ prefix: "a/" }).deleteRange({ prefix: "c/" }).commit(),
+  "a transaction that deletes a range, and waits in another group": ({ txn }) =>
+    txn().put("a/held", "").deleteRange({ prefix: "c/" }).commit(),
+  "a transaction that reads a range, and waits in another group": ({ txn }) =>
+    txn().list("c/").put("a/held", "").put("a/kept", "new").commit(),
+  "a keyed transaction that deletes a range, and waits in another group": ({ txn }) =>
+    txn().put("a/held", "").deleteRange({ prefix: "c/" }).commit({ idempotencyKey: "once" }),
 };
 
 for (const [name, send] of Object.entries(wide)) {
@@ -101,6 +107,22 @@ slow.test("no vote rests on the effect of a command that may be withdrawn", asyn
   const [blocked, many] = parking.all;
   parking.decide(blocked!, false, true);
   expect([blocked!.isSpeculated, many!.isSpeculated]).toEqual([true, false]);
+});
+
+slow.test("a transaction waits for the head of its queues only if it has a range, and level 6", async () => {
+  const { cluster } = await withLostRegion();
+  await using _ = cluster;
+  const { txn, context } = cluster.at(1);
+  const plain = () => txn().put("a/held", "").put("c/1", "");
+  void outcomeOf(plain().commit());
+  void outcomeOf(plain().list("c/x").commit());
+  await cluster.sleep(200);
+  context.upgraded.supports = (level) => level < 6;
+  void outcomeOf(plain().list("c/y").commit());
+  await cluster.sleep(200);
+  const { parking, applied } = context.replicas.kv(1).replica;
+  const kinds = [...parking.all].slice(1).map((parked) => voteStatusOf(parking, applied, parked, 3).kind);
+  expect(kinds).toEqual(["yes", "waiting", "yes"]);
 });
 
 test("a withdrawal is held back during an upgrade", () => {
