@@ -11,7 +11,7 @@ import { mark } from "../../core/mark.ts";
 import { groupById, hasGroup } from "../../core/topology.ts";
 import { multicastService, parkingService, stamp } from "../machines/command.ts";
 import { encodeResolve } from "../machines/parking/command.ts";
-import { isReadLock, type Parked } from "../machines/parking/parked.ts";
+import { isMisrouted, isReadLock, type Parked } from "../machines/parking/parked.ts";
 import type { MultiGroupId } from "../machines/parking/parking.ts";
 import type { Orderer } from "../replica/orderer.ts";
 import type { Replica } from "../replica/replica.ts";
@@ -30,6 +30,8 @@ const overdueMs = 250;
 const stepInMs = 500;
 /** After this time a group gives up an undecided read lock, and executes the writes behind it. */
 const readLockMs = 2 * stepInMs;
+/** After this time a group aborts a part on moved data. The move waits for it, and all moving data waits for the move. */
+const misroutedMs = stepInMs;
 /** The core resends a proposal by itself. In a congested group, further copies from every replica would sustain the queue. */
 const repeatMs = 8 * stepInMs;
 
@@ -149,6 +151,7 @@ export class Resolver {
       if (parked === undefined) continue;
       if (parked.outcome === null && parked.decision === null) this.#decide(replica!, parked, entry);
       if (this.#speaksFor(group)) this.#exchange.announceVote(group, parked);
+      if (isMisrouted(parked)) this.#giveUp(replica!, parked);
       if (isReady(parked)) this.#markReady(entry, parked.isVoid);
       else isUndecided ||= parked.outcome === null;
     }
@@ -173,6 +176,16 @@ export class Resolver {
     MARK: mark?.("commit: a replica finds the decision");
     replica.parking.decide(parked, decision, statuses.some(isAbsent));
     if (this.#speaksFor(replica.home)) this.#plan(replica, parked);
+  }
+
+  /** Not left to a tick, so that a queue of such parts advances with each entry of the log. */
+  #giveUp(replica: Replica, parked: Parked): void {
+    const { nowMs } = this.#ledger;
+    if (parked.outcome !== null || parked.decision !== null || this.#local.isLeaderless(replica.home)) return;
+    if (nowMs - (this.#watches.get(parked)?.sinceMs ?? nowMs) < misroutedMs) return;
+    if (nowMs - (this.#proposedMs.get(parked) ?? -Infinity) < repeatMs) return;
+    MARK: mark?.("commit: a part on moved data is given up");
+    this.#plan(replica, parked);
   }
 
   /** For a predecessor that this node does not have to decide. */
@@ -226,8 +239,8 @@ export class Resolver {
 
   #plan(replica: Replica, parked: Parked): void {
     assert(
-      parked.decision !== null || isReadLock(parked),
-      "Cannot propose a decision: only a read lock may be given up without all commit votes",
+      parked.decision !== null || isReadLock(parked) || isMisrouted(parked),
+      "Cannot propose a decision: only a read lock or a part on moved data may be given up without all commit votes",
     );
     if (!this.#proposals.get(replica)?.push(parked)) this.#proposals.set(replica, [parked]);
   }
@@ -238,9 +251,15 @@ export class Resolver {
       const { home } = replica;
       if (!hasGroup(orderer.topology, home) || replica.withheld !== null) continue;
       if (!groupById(orderer.topology, home).proposers.includes(orderer.self)) continue;
-      const all = planned.map(({ position, origin, decision, isVoid }) => (
-        { position, origin, commits: decision ?? false, isVoid: isVoid || decision === null }
-      ));
+      const all = planned.map((parked) => {
+        const { position, origin, decision, isVoid } = parked;
+        return {
+          position,
+          origin,
+          commits: decision ?? false,
+          isVoid: isVoid || decision === null && isReadLock(parked),
+        };
+      });
       // Most decisions are logged before the first tick, and need no record.
       for (const parked of planned) {
         if (this.#watches.has(parked)) this.#proposedMs.set(parked, this.#ledger.nowMs);

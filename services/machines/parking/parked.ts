@@ -132,6 +132,15 @@ export function isReadLock({ service, participants, claims }: Parked): boolean {
   return service === kvService && participants.length > 0 && !claims.some(({ writes }) => writes);
 }
 
+/**
+ * Whether this group's vote is no because the data has moved. Its group may then abort the part alone: it cannot commit, has
+ * read nothing, and at the head it has no predecessors here.
+ */
+export function isMisrouted({ waitsFor, vote }: Parked): boolean {
+  return waitsFor.size === 0 && vote?.isYes === false && "kind" in vote.result &&
+    vote.result.kind === "moved";
+}
+
 /** A waiter that is told `blocked` stays until it removes itself. Waiters serve requests, whose errors must not stop the node. */
 export function wake(
   { waiters }: Parked,

@@ -5,9 +5,11 @@ import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { levelOf } from "../../../services/call/command_levels.ts";
 import { blockedMs } from "../../../services/commit/stalls.ts";
 import { voteStatusOf } from "../../../services/commit/votes.ts";
-import { parkingService } from "../../../services/machines/command.ts";
+import { kvService, parkingService } from "../../../services/machines/command.ts";
 import { encodeResolve } from "../../../services/machines/parking/command.ts";
+import { opHandOver } from "../../../services/machines/kv/moves.ts";
 import type { Services } from "../../../services/services.ts";
+import { before } from "../../edge/cluster/lagging.ts";
 import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
 import { reaching } from "../../harness/marks.ts";
 import { startRegional } from "../../harness/regional_cluster.ts";
@@ -145,6 +147,37 @@ slow.test("below command level 6, a wide command stays parked, and calls behind 
   expect([...context.replicas.kv(1).replica.parking.all].length).toBe(2);
   expect(await outcomeOf(kv.put("a/other", ""))).toBe("no-quorum none");
 });
+
+slow.test(
+  "transactions that follow a hand-over do not stall the move",
+  reaching(["commit: a part on moved data is given up"], async () => {
+    const names = ["n1", "n2", "n3"];
+    const groups = [{ to: "b" }, { from: "b", to: "c" }, { from: "c" }].map((range, index) => (
+      { name: "abc"[index]!, acceptors: index === 1 ? ["n2"] : names, learners: names, keys: [range] }
+    ));
+    const topology = withMeta(parseTopology({ nodes: names.map((name) => ({ name })), groups }));
+    await using cluster = await Cluster.start(topology, { delayMs: () => 20 });
+    await cluster.sleep(4_000);
+    const { kv, txn } = cluster.at(1);
+    const write = (value: string) => txn().put("a/held", value).put("b", value).commit();
+    await write("old");
+    const held = before(cluster, kvService, opHandOver);
+    await cluster.node("n1").admin.moveKeys("c", { prefix: "a/" });
+    const handOver = await held;
+    const heal = cluster.isolate([2]);
+    // Their timestamps are in the future, so the hand-over precedes them.
+    for (let i = 0; i < 8; i++) void outcomeOf(write("new"));
+    handOver();
+    await cluster.sleep(3_000);
+    expect(await outcomeOf(kv.put("a/other", "", { timeoutMs: 500 }))).toBe("done");
+    heal();
+    await cluster.sleep(4_000);
+    const { entries } = await kv.scan();
+    const [a, b] = ["a/held", "b"].map((key) => entries.find((entry) => entry.key === key)!.text());
+    expect(a).toBe(b!);
+    expect(cluster.at(2).digest()).toEqual(cluster.at(1).digest());
+  }),
+);
 
 for (const afterMs of [0, 500, 1_200]) {
   slow.test(`a range deletion ${afterMs} ms into an outage blocks no other key of a healthy region`, async () => {
