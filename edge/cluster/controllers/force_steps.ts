@@ -30,6 +30,7 @@ import {
   departuresAfter,
   type HandOver,
   handOversOf,
+  reopeningsOf,
   type Sources,
 } from "../recovery/hand_overs.ts";
 import { announcementOf } from "../recovery/losses.ts";
@@ -53,8 +54,11 @@ export interface ForceOptions {
   readonly log: (sentence: string) => void;
 }
 
-/** The hand-overs that each group needs. */
-export type Prepared = ReadonlyMap<GroupId, readonly HandOver[]>;
+/** What each group needs as the source of moves, and as their target. */
+export type Prepared = ReadonlyMap<
+  GroupId,
+  { readonly handOvers: readonly HandOver[]; readonly reopenings: readonly Uint8Array[] }
+>;
 
 export interface ForceRequest {
   readonly groups: readonly GroupId[];
@@ -86,7 +90,10 @@ export class ForceSteps {
     try {
       const sources = { ...await this.#sources(request), departures };
       return new Map(
-        await Promise.all(groups.map(async (id) => [id, await handOversOf(context, id, sources)] as const)),
+        await Promise.all(groups.map(async (id) => {
+          const handOvers = await handOversOf(context, id, sources);
+          return [id, { handOvers, reopenings: reopeningsOf(context, id, sources) }] as const;
+        })),
       );
     } catch (error) {
       if (!(error instanceof CarillonError) || ["cancelled", "closed"].includes(error.code)) throw error;
@@ -97,7 +104,8 @@ export class ForceSteps {
 
   async force(group: GroupId, prepared: Prepared): Promise<void> {
     const { context, view, force } = this.#options;
-    const handOvers = commandsOf(prepared.get(group) ?? []);
+    const { handOvers: needed = [], reopenings = [] } = prepared.get(group) ?? {};
+    const handOvers = [...commandsOf(needed), ...reopenings];
     const announcement = await announcementOf(context, group, view);
     // The announcement advances etcd's counter only while the group owns it.
     force(group, announcement ? [announcement, ...handOvers] : handOvers);
@@ -108,7 +116,7 @@ export class ForceSteps {
     const { context, log } = this.#options;
     const name = (id: GroupId): string => groupName(context.orderer.topology, id);
     const all = await Promise.all(
-      groups.flatMap((group) => prepared.get(group) ?? []).map(async (handOver) => {
+      groups.flatMap((group) => prepared.get(group)?.handOvers ?? []).map(async (handOver) => {
         const isDone = await complete(context, handOver, { timeoutMs: waitMs }).catch((error: unknown) =>
           error instanceof CarillonError ? false : Promise.reject(error)
         );

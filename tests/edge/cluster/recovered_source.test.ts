@@ -22,6 +22,7 @@ import {
   sin,
   startLagging,
   stopCopies,
+  stored,
 } from "./lagging.ts";
 
 /** Begins the write between the two steps of the recovery. */
@@ -110,6 +111,36 @@ slow.test("no read sees the entries that the source has handed over again", asyn
     expect((await Promise.all(reads)).map((entry) => entry?.text())).toEqual(reads.map(() => "new"));
   });
 });
+
+slow.test.each(["fra", "syd"])(
+  "a watch cannot follow a repeated hand-over that an old mover trusts (to %s)",
+  async (target) => {
+    await using cluster = await startLagging();
+    const { kv, admin } = cluster.node("fra");
+    await kv.put("sin/t/a", "", { ttlMs: 20_000 });
+    const own = before(cluster, kvService, keys.opOwn);
+    await stopCopies(cluster);
+    await admin.moveKeys(target, { prefix: "sin/t/" });
+    (await own)("lost");
+    await loseSin(cluster);
+    const { upgraded, replicas } = cluster.at("iad").context;
+    upgraded.reached = (level) => level <= 4;
+    // The mover of 0.3.0 asks only whether the source has handed over.
+    const { moves } = replicas.kv(sin).machine;
+    moves.sourceOf = (move) => moves.hasHandedOver(move) ? sin : null;
+    await cluster.node("iad").admin.forceRecovery(["sin"]);
+    Reflect.deleteProperty(upgraded, "reached");
+    const { position: after } = await until("the group serves", () => kv.read("sin/stays").catch(() => null));
+    // The source deletes it without a change in its history.
+    expect(stored(cluster, sin)).toContain("sin/t/a");
+    await until("the key expires", () => !stored(cluster, sin).includes("sin/t/a"), 30_000);
+    await admin.finishRecovery(["sin"]);
+    await movesEnded(cluster);
+    expect(await kv.get("sin/t/a")).toBeNull();
+    const watch = kv.watch({ prefix: "sin/t/" }, { after })[Symbol.asyncIterator]();
+    expect(await watch.next().then(({ value }) => value.kind, ({ code }) => code)).toBe("compacted");
+  },
+);
 
 /** Only the target has the end of this move. */
 async function missHandOver(cluster: Cluster, beforeMove: () => void = () => {}): Promise<void> {
