@@ -165,8 +165,8 @@ export class ReaderRoom implements StreamRoom {
   reader: Reader | null = null;
   /** What it waits for. */
   wanted = 0;
+  readonly growth: number;
   readonly #readers: Readers;
-  readonly #growth: number;
   #reserved = 0;
   /** Counted on top of a new reservation, until the first piece shows what its encoding takes. */
   #margin = 0;
@@ -179,7 +179,7 @@ export class ReaderRoom implements StreamRoom {
 
   constructor(readers: Readers, growth: number) {
     this.#readers = readers;
-    this.#growth = growth;
+    this.growth = growth;
   }
 
   get isShort(): boolean {
@@ -255,7 +255,7 @@ export class ReaderRoom implements StreamRoom {
   }
 
   marginOf(bytes: number): number {
-    return this.#growth * Math.min(bytes, encodedBytesMax);
+    return this.growth * Math.min(bytes, encodedBytesMax);
   }
 
   /** It has its turn. */
@@ -264,6 +264,14 @@ export class ReaderRoom implements StreamRoom {
     [this.#wait, this.wanted] = [null, 0];
     this.#setReserved(Math.max(bytes, this.#reserved));
     wait.resolve();
+  }
+
+  /** Gives up its reservation and its turn. A source that waits asks again. */
+  cancel(): void {
+    this.#readers.setWaiting(this, false);
+    this.#wait?.resolve();
+    [this.#wait, this.wanted] = [null, 0];
+    this.#setReserved(0);
   }
 
   /** Stops counting the items that it holds. */

@@ -104,6 +104,7 @@ export class Changes {
   readonly #keys = new Map<GroupId, readonly OwnedKeys[]>();
   #feed: Feed<WatchEvent> | null = null;
   #hasMoved = false;
+  #isStopped = false;
   #cancelHistoryCheck = (): void => {};
   #cancelPoll = (): void => {};
   #cancelLagPoll = (): void => {};
@@ -123,6 +124,7 @@ export class Changes {
     const [context, merger] = [this.#context, this.#merger];
     const { keys, owned, after, until, isCurrent = false, sources } = this.#watched;
     this.#feed = feed;
+    feed.isDrained = () => this.#isDrained;
     feed.guard(() => {
       if (feed.hasEnded) return;
       context.restoreGate.check(owned.keys(), watching);
@@ -200,11 +202,18 @@ export class Changes {
   }
 
   stop(): void {
+    this.#isStopped = true;
     this.#context.remaps.delete(this.#checkOwners);
     this.#cancelHistoryCheck();
     this.#cancelPoll();
     this.#cancelLagPoll();
     this.#merger.stop();
+  }
+
+  get #isDrained(): boolean {
+    const { owned, after } = this.#watched;
+    return !this.#isStopped && !this.#hasMoved && this.#local.length === owned.size && this.#merger.isIdle &&
+      this.#local.every((local) => comparePositions(local.passed, after) >= 0 && !local.hasRenewals);
   }
 
   #takeRenewal(): Renewal | null {

@@ -18,9 +18,13 @@ interface Pending<T> {
   readonly reject: (error: unknown) => void;
 }
 
+const never = (): boolean => false;
+
 export class Feed<T> implements AsyncIterableIterator<T, undefined>, Endable {
   /** Undefined unless the stream is sent to a client or a peer. */
   readonly room: StreamRoom | undefined;
+  /** Whether it is known to have emitted all that this node has applied. Only watches tell. */
+  isDrained: () => boolean = never;
   #source: FeedSource<T>;
   readonly #feeds: Set<Endable>;
   readonly #signal: AbortSignal | undefined;

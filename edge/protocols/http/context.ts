@@ -14,6 +14,7 @@ import { isGuarded } from "./public_paths.ts";
 import type { Reply } from "./reply.ts";
 import { type DeclaredRoute, RouteCall } from "./route.ts";
 import { SharedItems } from "./streams/shared_items.ts";
+import { SharedReaders } from "./streams/shared_readers.ts";
 import { TimeSlices } from "./streams/time_slices.ts";
 import { TokenRefusals } from "./token_refusals.ts";
 
@@ -88,7 +89,8 @@ export class ServerContext {
   readonly limits: HttpLimits;
   readonly responses: LargeResponses;
   readonly slices: TimeSlices;
-  readonly changes: SharedItems;
+  readonly largeItems: SharedItems;
+  readonly sharedReaders: SharedReaders;
   readonly refusals: TokenRefusals;
   readonly hono: Hono<AppEnv> = new Hono<AppEnv>({ getPath: routedPath });
   /** /openapi.json, by whether the node has tokens, which can change. */
@@ -108,7 +110,8 @@ export class ServerContext {
     this.refusals = new TokenRefusals(access.clock, () => this.access.isDraining(), options.refusalBytes);
     this.responses = options.responses ?? new LargeResponses(access.clock);
     this.slices = options.slices ?? new TimeSlices(access.clock);
-    this.changes = new SharedItems(access.clock, access.admission.readers);
+    this.largeItems = new SharedItems(access.clock, access.admission.readers);
+    this.sharedReaders = new SharedReaders(access.admission.readers, this.slices);
   }
 
   /** `route`: the method and the path, such as `GET /v1/kv/{key}`. */

@@ -12,10 +12,15 @@ import { persistently } from "../../call/persistently.ts";
 
 const longPoll = { consistency: "session", waitMs: 30_000, bytes: 256 << 10 } as const;
 
+export interface ResumedTailOptions extends TailOptions {
+  /** For a reader that has read up to `from`: a position that covers its last record. It then needs no quorum. */
+  readonly resumesAfter?: Version;
+}
+
 export function tail(
   context: Context,
   log: Pick<Log, "name" | "read">,
-  { from = "tail-0", generation: wanted, signal: given }: TailOptions = {},
+  { from = "tail-0", generation: wanted, signal: given, resumesAfter }: ResumedTailOptions = {},
 ): Feed<LogRecord> {
   parseFrom(from);
   const stop = new AbortController();
@@ -88,6 +93,10 @@ export function tail(
     given,
   );
   // A tail needs a quorum to begin, and then waits through outages.
-  waitFor(log.read({ ...tailPage, from, generation: wanted, signal }).then(accept));
+  const first = { ...tailPage, from, generation: wanted, signal };
+  const resume = (): Promise<LogPage> => log.read({ ...first, consistency: "session", after: resumesAfter! });
+  waitFor(
+    (resumesAfter === undefined ? log.read(first) : persistently(context, signal, resume)).then(accept),
+  );
   return feed;
 }

@@ -1,17 +1,20 @@
 /** Reads of a log: one record, a page, a stream up to the tail, or a stream that follows the tail. */
 import type { GenerationOptions, LogPage, LogReadOptions, LogRecord } from "../../../../services/api.ts";
+import type { ResumedTailOptions } from "../../../../services/dispatch/gather/tail.ts";
 import { pastTail } from "../../../../services/log/offsets.ts";
 import { readWithin, roomOf, valueBytesOf } from "../../../../services/call/stream_room.ts";
+import { Feed } from "../../../../services/stream/feed.ts";
 import { recordData } from "../../../formats/documents.ts";
 import { badRequest } from "../../../formats/problems.ts";
 import { joined } from "../../../util/text.ts";
-import { lastEventId, streamItem } from "../negotiate.ts";
+import { lastEventId, streamItem, streamItems } from "../negotiate.ts";
 import { type Mutable, partOf, wholeNumber } from "../params.ts";
 import type { Reply } from "../reply.ts";
 import type { RouteCall } from "../route.ts";
 import { isEventSource } from "../streams/event_source.ts";
-import { encodedPieces, followedBy } from "../streams/pieces.ts";
-import { firstPage, follows, streamFor, streamReply, wholeBytesMax } from "../streams/streams.ts";
+import { followedBy } from "../streams/pieces.ts";
+import type { Followed, Source } from "../streams/shared_readers.ts";
+import { firstPage, follows, sourceName, streamFor, streamReply, wholeBytesMax } from "../streams/streams.ts";
 import { readCondition } from "./conditions.ts";
 import { pageOptions, pageReply } from "./pages.ts";
 import { valueHeaders } from "./value_headers.ts";
@@ -23,6 +26,12 @@ const streamPageRecords = 500;
  * without a pause, and waits in memory for a slow client.
  */
 const streamPageBytes = 64 << 10;
+
+/** The next offset of a stream, and a position that covers the record before it. */
+interface LogPlace {
+  readonly from: number;
+  readonly position: string;
+}
 
 const utf8 = new TextEncoder();
 
@@ -148,10 +157,11 @@ async function streamLog(
   let left = limit;
   let from = next;
   let page: LogPage | null = first;
+  let live: Followed<LogPlace> | undefined;
   return streamReply({
     ...streamFor(server, request),
     format,
-    resume: () => ({ from: resumeFrom, generation }),
+    resume: () => ({ from: live?.at?.from ?? resumeFrom, generation }),
     headers: {
       "carillon-tail": String(tail),
       "carillon-next": String(begin),
@@ -160,16 +170,45 @@ async function streamLog(
     position: after,
     initialId: () => initialId,
     room,
-    open: (signal) =>
+    open: (signal, outlet) =>
       followedBy(
         stored(signal),
-        () =>
-          left <= 0 || !isEndless
-            ? null
-            : encodedPieces(log.tail({ from, generation, signal }), (record) => encoded([record]), () =>
-              left <= 0),
+        () => left <= 0 || !isEndless ? null : live = server.sharedReaders.follow(signal, outlet, tailSource),
       ),
   });
+
+  function tailSource(
+    signal: AbortSignal,
+    at: LogPlace = { from, position: after },
+  ): Source<LogRecord, LogPlace> {
+    const resumesAfter = at.position > after ? at.position : after;
+    const resumed: ResumedTailOptions = { from: at.from, generation, signal, resumesAfter };
+    const records = log.tail(resumed);
+    const iterator = records[Symbol.asyncIterator]();
+    const isShared = limit === Infinity && records instanceof Feed;
+    return {
+      name: isShared ? sourceName(call, "tail", log.name, generation, echoesIds, hasPositions) : null,
+      next: () => iterator.next(),
+      stop: () => void iterator.return?.().catch(() => {}),
+      poll: () => records instanceof Feed ? records.poll() : null,
+      encode(record) {
+        left--;
+        at = { from: record.offset + 1, position: record.position };
+        return pieceOf([record]);
+      },
+      get at() {
+        return at;
+      },
+      isPastAt: false,
+      // After a rollback, an offset alone may name another record. Up to `after`, the echoed ids are this stream's own.
+      get place() {
+        return at.position > after ? at.position + String(at.from).padStart(16, "0") : null;
+      },
+      get isDone() {
+        return left <= 0;
+      },
+    };
+  }
 
   async function* stored(signal: AbortSignal): AsyncGenerator<Uint8Array> {
     while (page !== null) {
@@ -200,15 +239,20 @@ async function streamLog(
     const shown = records.slice(0, left);
     left -= shown.length;
     resumeFrom = (shown.at(-1)?.offset ?? resumeFrom - 1) + 1;
+    return pieceOf(shown);
+  }
+
+  function pieceOf(shown: readonly LogRecord[]): Uint8Array {
     const [record] = shown;
     if (shown.length !== 1 || record!.bytes().byteLength <= wholeBytesMax) return itemsOf(shown);
     const { offset, position, appendedAtMs } = record!;
     const id = echoesIds && echoedId(offset, position);
     const name = `record ${id} ${offset} ${position} ${appendedAtMs} ${generation} ${log.name}`;
-    return server.changes.large(name, format, () => itemsOf(shown));
+    return server.largeItems.get(name, format, () => itemsOf(shown));
   }
 
   function itemsOf(shown: readonly LogRecord[]): Uint8Array {
+    if (format !== "sse") return streamItems(format, shown.map((record) => recordData(format, record)));
     return joined(shown.flatMap((record) => {
       const item = streamItem(format, recordData(format, record), "record", String(record.offset));
       // An id without data dispatches no event, so the page still sees the offset as the record's `lastEventId`.

@@ -53,6 +53,7 @@ export const messageRoutes: Routes = {
     serve(call) {
       call.authorize(call.given.groups);
       return orderedStream<DeliveryEvent>(call, {
+        name: call.given.groups,
         open: (options) => call.service.deliveries(call.given.groups, options),
         encode: eventData,
         counts: ({ kind }) => kind === "message",

@@ -6,7 +6,6 @@ import { kvOperations } from "../../../../services/operations/kv.ts";
 import { Feed } from "../../../../services/stream/feed.ts";
 import { type Stalled, StallRelay } from "../../../../services/stream/stalls.ts";
 import { changeData, keyData } from "../../../formats/documents.ts";
-import { joined } from "../../../util/text.ts";
 import { every, type Timers } from "../../../util/timer.ts";
 import * as parameter from "../api/parameters.ts";
 import { lastEventId, streamItem } from "../negotiate.ts";
@@ -15,13 +14,11 @@ import type { Reply } from "../reply.ts";
 import { route, type RouteCall, type Routes } from "../route.ts";
 import { traced } from "../sessions.ts";
 import { isEventSource } from "../streams/event_source.ts";
-import { encodedPieces } from "../streams/pieces.ts";
-import { resumedAfter, streamFor, streamReply, wholeBytesMax } from "../streams/streams.ts";
+import type { Followed, Source } from "../streams/shared_readers.ts";
+import { resumedAfter, sourceName, streamFor, streamReply, wholeBytesMax } from "../streams/streams.ts";
 
 /** Each report of progress needs a quorum. */
 const progressMsMin = 100;
-/** The smallest queue of a stream (readers.ts), so a slow client holds little more than that. */
-const pieceBytesMax = 4 << 10;
 /**
  * The id of an EventSource until it has all existing entries. It is a position before any command, so a node of an earlier
  * release either replays every change or reports `compacted`.
@@ -76,53 +73,11 @@ type WatchEvent = Change | Renewal;
 
 /** Endless, unless `limit` specifies the number of changes. */
 function watch(call: RouteCall<WatchRange & WatchQuery>): Promise<Reply> {
-  const { server, request, format, service: { kv } } = call;
-  const { limit = Infinity, progress: progressMs = null, stalls: reportsStalls, renewals, ...range } =
-    call.given;
-  const stalls = reportsStalls && new StallRelay();
+  const { server, request, format } = call;
+  const { limit: _limit, progress: _progress, stalls: _stalls, renewals: _renewals, ...range } = call.given;
   const resumed = resumedAfter(call, checkedMoment);
   const after = resumed === loadingId ? undefined : resumed;
-  // The initial entries arrive in no order. A client that resumed after one of them would miss others, so it gets no
-  // position to resume from until it has caught up.
-  let isResumable = after !== undefined;
-  let last = after;
-  let left = limit;
-  let isDone = false;
-  const encode = (change: WatchEvent): Uint8Array => {
-    if (change.kind === "renew") return streamItem(format, changeData(format, change), change.kind, null);
-    if (change.kind === "caught-up") isResumable = true;
-    else left--;
-    // A client that resumed after the first of several changes at one position would miss the others.
-    const isLast = change.kind === "caught-up" || change.more === undefined;
-    const id = isResumable && isLast ? positionOf(change) : null;
-    last = id ?? last;
-    isDone = left <= 0 && isLast;
-    const item = (): Uint8Array => streamItem(format, changeData(format, change), change.kind, id);
-    if (change.kind === "put" && isLast && change.entry.bytes().byteLength > wholeBytesMax) {
-      const { version, expiresAtMs, keyBytes } = change.entry;
-      return server.changes.large(
-        `key ${id} ${version} ${expiresAtMs} ${binaryString(keyBytes)}`,
-        format,
-        item,
-      );
-    }
-    // An item with an id has the key's last change at that position, whichever range is watched. Renewals change its expiry time.
-    if (server.changes.users < 2 || renewals || id === null || change.kind === "caught-up") return item();
-    const { keyBytes } = change.kind === "put" ? change.entry : change;
-    return server.changes.get(`${id} ${binaryString(keyBytes)}`, format, item);
-  };
-  // A piece costs more than a small change does, so it has all changes that are ready.
-  const pieceOf = (first: WatchEvent, changes: Watch<WatchEvent>): Uint8Array => {
-    const items = [encode(first)];
-    let bytes = items[0]!.byteLength;
-    while (changes instanceof Feed && !isDone && bytes < pieceBytesMax) {
-      const change: WatchEvent | null = changes.poll();
-      if (change === null) break;
-      items.push(encode(change));
-      bytes += items.at(-1)!.byteLength;
-    }
-    return items.length === 1 ? items[0]! : joined(items);
-  };
+  let live: Followed<string | undefined> | undefined;
   call.authorize(range);
   // A browser reconnects without telling its page, which would keep the entries that have been deleted meanwhile.
   if (lastEventId(request, format) === loadingId) {
@@ -136,33 +91,113 @@ function watch(call: RouteCall<WatchRange & WatchQuery>): Promise<Reply> {
     ...streamFor(server, request),
     format,
     initialId: () => after === undefined && isEventSource(request) ? loadingId : null,
-    resume: () => last === undefined ? undefined : { after: last },
-    open(signal) {
-      const options = {
-        signal,
-        ...after !== undefined && { after },
-        ...stalls && { onStalled: stalls.onStalled },
-        ...renewals && { renewals },
-      };
-      const changes: Watch<WatchEvent> = kv.watch(range, traced(request, options));
-      const stop = progressMs === null
-        ? null
-        : every(server.access.clock, progressMs, () => changes.requestProgress());
-      server.changes.users++;
-      return encodedPieces<WatchEvent | Stalled>(
-        stalls?.between(changes) ?? changes,
-        (event) =>
-          event.kind === "stalled"
-            ? streamItem(format, stalledData(event), event.kind, null)
-            : pieceOf(event, changes),
-        () => isDone,
-        () => {
-          stop?.();
-          server.changes.users--;
-        },
-      );
+    resume() {
+      const last = live?.at ?? after;
+      return last === undefined ? undefined : { after: last };
     },
+    open: (signal, outlet) =>
+      live = server.sharedReaders.follow<WatchEvent | Stalled, string | undefined>(
+        signal,
+        outlet,
+        (signal, at) => new WatchSource(call, range, signal, at ?? after),
+      ),
   });
+}
+
+class WatchSource implements Source<WatchEvent | Stalled, string | undefined> {
+  readonly name: string | null;
+  /**
+   * The initial entries arrive in no order. A client that resumed after one of them would miss others, so there is no
+   * position to resume from until it has caught up.
+   */
+  at: string | undefined;
+  isPastAt = false;
+  isDone = false;
+  readonly #call: RouteCall<WatchQuery>;
+  readonly #feed: Feed<WatchEvent> | null;
+  readonly #events: AsyncIterator<WatchEvent | Stalled>;
+  readonly #stopProgress: (() => void) | null;
+  /** An event has been asked for, and not yet encoded. */
+  #isAsked = false;
+  #left: number;
+  #hasCaughtUp = false;
+
+  constructor(
+    call: RouteCall<WatchQuery>,
+    range: WatchRange,
+    signal: AbortSignal,
+    after: string | undefined,
+  ) {
+    const { limit = Infinity, progress, stalls: reportsStalls, renewals } = call.given;
+    const stalls = reportsStalls && new StallRelay();
+    const options = {
+      signal,
+      ...after !== undefined && { after },
+      ...stalls && { onStalled: stalls.onStalled },
+      ...renewals && { renewals },
+    };
+    const changes: Watch<WatchEvent> = call.service.kv.watch(range, traced(call.request, options));
+    this.#events = (stalls?.between(changes) ?? changes)[Symbol.asyncIterator]();
+    this.#stopProgress = progress === undefined
+      ? null
+      : every(call.server.access.clock, progress, () => changes.requestProgress());
+    this.at = after;
+    this.#call = call;
+    this.#feed = changes instanceof Feed ? changes : null;
+    this.#left = limit;
+    // A restore ends only the watches that have resumed.
+    this.name = limit === Infinity && progress === undefined && this.#feed !== null
+      ? sourceName(call, "watch", range, reportsStalls, renewals, after === undefined)
+      : null;
+  }
+
+  get place(): string | null {
+    // Renewals have no order, so the same position does not tell which of them have been sent.
+    if (this.#call.given.renewals && !this.#isDrained) return null;
+    return this.#hasCaughtUp && !this.isPastAt ? this.at! : null;
+  }
+
+  next(): Promise<IteratorResult<WatchEvent | Stalled>> {
+    this.#isAsked = true;
+    return this.#events.next();
+  }
+
+  poll(last: WatchEvent | Stalled): WatchEvent | null {
+    // The relay has asked for the next event already.
+    return last.kind === "stalled" ? null : this.#feed?.poll() ?? null;
+  }
+
+  encode(change: WatchEvent | Stalled): Uint8Array {
+    const { server, format } = this.#call;
+    if (change.kind === "stalled") return streamItem(format, stalledData(change), change.kind, null);
+    this.#isAsked = false;
+    if (change.kind === "renew") return streamItem(format, changeData(format, change), change.kind, null);
+    if (change.kind === "caught-up") this.#hasCaughtUp = true;
+    else this.#left--;
+    // A client that resumed after the first of several changes at one position would miss the others.
+    const isLast = change.kind === "caught-up" || change.more === undefined;
+    const id = isLast && (this.at !== undefined || this.#hasCaughtUp) ? positionOf(change) : null;
+    this.at = id ?? this.at;
+    this.isPastAt = id === null;
+    this.isDone = this.#left <= 0 && isLast;
+    const item = (): Uint8Array => streamItem(format, changeData(format, change), change.kind, id);
+    if (change.kind !== "put" || !isLast || change.entry.bytes().byteLength <= wholeBytesMax) return item();
+    const { version, expiresAtMs, keyBytes } = change.entry;
+    return server.largeItems.get(
+      `key ${id} ${version} ${expiresAtMs} ${binaryString(keyBytes)}`,
+      format,
+      item,
+    );
+  }
+
+  stop(): void {
+    this.#stopProgress?.();
+    this.#events.return?.().catch(() => {});
+  }
+
+  get #isDrained(): boolean {
+    return this.#feed !== null && this.#feed.isDrained() && (!this.#isAsked || this.#feed.hasPendingRead);
+  }
 }
 
 function stalledData({ key, keyBytes, ...stalled }: Stalled): Record<string, unknown> {

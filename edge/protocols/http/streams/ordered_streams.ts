@@ -4,18 +4,21 @@
 import type { DeliveryEvent } from "../../../../services/api.ts";
 import { Arrived } from "../../../../services/multicast/deliveries.ts";
 import type { CommandEvent } from "../../../../services/stream/commands.ts";
+import { Feed } from "../../../../services/stream/feed.ts";
 import type { MergedOptions } from "../../../../services/stream/merged.ts";
 import { type Format, streamItem } from "../negotiate.ts";
 import { checkedPosition } from "../params.ts";
 import type { Reply } from "../reply.ts";
 import type { RouteCall } from "../route.ts";
 import { traced } from "../sessions.ts";
-import { encodedPieces } from "./pieces.ts";
-import { resumedAfter, streamFor, streamReply, wholeBytesMax } from "./streams.ts";
+import type { Followed, Source } from "./shared_readers.ts";
+import { resumedAfter, sourceName, streamFor, streamReply, wholeBytesMax } from "./streams.ts";
 
 type Ordered = DeliveryEvent | CommandEvent;
 
-interface Source<E extends Ordered> {
+interface Events<E extends Ordered> {
+  /** What the events depend on, if streams may share them. */
+  readonly name?: readonly string[];
   readonly open: (options: MergedOptions) => AsyncIterable<E>;
   readonly encode: (format: Format, event: E) => Record<string, unknown>;
   /** Whether the event counts towards `limit`. */
@@ -25,7 +28,7 @@ interface Source<E extends Ordered> {
 /** Endless, unless `limit` specifies the number of events. */
 export function orderedStream<E extends Ordered>(
   call: RouteCall<{ readonly limit?: number }>,
-  { open, encode, counts }: Source<E>,
+  { name, open, encode, counts }: Events<E>,
 ): Promise<Reply> {
   const { server, request, format, given: { limit = Infinity } } = call;
   const after = resumedAfter(call, (id, name) => id === "start" || checkedPosition(id, name));
@@ -42,9 +45,43 @@ export function orderedStream<E extends Ordered>(
   const itemOf = (event: E, id: string | null): Uint8Array => {
     const item = (): Uint8Array => streamItem(format, encode(format, event), event.kind, id);
     return event instanceof Arrived && event.byteLength > wholeBytesMax
-      ? server.changes.large(`message ${id} ${event.groups}`, format, item)
+      ? server.largeItems.get(`message ${id} ${event.groups}`, format, item)
       : item();
   };
+  const sourceOf = (signal: AbortSignal, resumed: string | undefined): Source<E, string | undefined> => {
+    const from = resumed ?? after;
+    const events = open(traced(request, from === undefined ? { signal, onBegin } : { after: from, signal }));
+    const iterator = events[Symbol.asyncIterator]();
+    const isShared = name !== undefined && limit === Infinity && events instanceof Feed;
+    let [at, left, hasCaughtUp] = [resumed, limit, false];
+    return {
+      name: isShared ? sourceName(call, "deliveries", name) : null,
+      next: () => iterator.next(),
+      stop: () => void iterator.return?.().catch(() => {}),
+      poll: () => events instanceof Feed ? events.poll() : null,
+      encode(event) {
+        hasCaughtUp ||= event.kind === "caught-up";
+        // Only a stream that had caught up can have fallen behind, and it reports that once.
+        if (event.kind === "caught-up" && resumed !== undefined) return null;
+        const id = idOf(event);
+        at = id ?? at;
+        if (counts(event)) left--;
+        return itemOf(event, id);
+      },
+      get at() {
+        return at;
+      },
+      isPastAt: false,
+      // Before that, it depends on where a stream began whether it may cross a loss of history.
+      get place() {
+        return hasCaughtUp ? at! : null;
+      },
+      get isDone() {
+        return left <= 0;
+      },
+    };
+  };
+  let live: Followed<string | undefined> | undefined;
   return streamReply({
     ...streamFor(server, request),
     format,
@@ -54,17 +91,12 @@ export function orderedStream<E extends Ordered>(
     },
     // The oldest event may be gone by the time the client resumes.
     initialId: () => after === "start" ? after : begun ?? null,
-    resume: () => last === undefined ? undefined : { after: last },
-    open(signal) {
-      let left = limit;
-      const events = open(traced(request, after === undefined ? { signal, onBegin } : { after, signal }));
-      return encodedPieces(events, (event) => {
-        const id = idOf(event);
-        last = id ?? last;
-        if (counts(event)) left--;
-        return itemOf(event, id);
-      }, () => left <= 0);
+    resume() {
+      const position = live?.at ?? last;
+      return position === undefined ? undefined : { after: position };
     },
+    open: (signal, outlet) =>
+      live = server.sharedReaders.follow<E, string | undefined>(signal, outlet, sourceOf),
   });
 }
 

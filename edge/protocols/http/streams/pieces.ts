@@ -1,45 +1,8 @@
-/**
- * The pieces of endless streams. These are no generators, because V8 keeps the last item of a suspended generator alive. Every
- * stream would then hold a copy of a large value that its room does not count.
- */
+/** Joins the stored part of a stream to its endless part. This is no generator, because V8 would keep its last piece alive. */
 
 type Result = IteratorResult<Uint8Array>;
 
 const done: Result = { done: true, value: undefined };
-
-/** Encodes items until `isDone`. `onEnd` is called once, however the stream ends. */
-export function encodedPieces<T>(
-  items: AsyncIterable<T>,
-  encode: (item: T) => Uint8Array,
-  isDone: () => boolean,
-  onEnd: () => void = () => {},
-): AsyncIterableIterator<Uint8Array> {
-  const iterator = items[Symbol.asyncIterator]();
-  let hasEnded = false;
-  const end = async (): Promise<Result> => {
-    if (hasEnded) return done;
-    hasEnded = true;
-    onEnd();
-    await iterator.return?.();
-    return done;
-  };
-  return {
-    async next(): Promise<Result> {
-      if (hasEnded || isDone()) return await end();
-      try {
-        const result = await iterator.next();
-        return result.done ? await end() : { done: false, value: encode(result.value) };
-      } catch (error) {
-        await end();
-        throw error;
-      }
-    },
-    return: end,
-    [Symbol.asyncIterator]() {
-      return this;
-    },
-  };
-}
 
 /** The pieces of `first`, and then those of `rest`, if it returns any. */
 export function followedBy(

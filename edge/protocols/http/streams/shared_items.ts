@@ -1,21 +1,13 @@
-/** Finds the encoding of a recent item by its name, because each HTTP stream reads its own copy of the item. */
+/** Finds the encoding of a large item by its name, for streams that read it at different times or with different filters. */
 import type { Readers } from "../../../access/readers.ts";
 import type { Timers } from "../../../util/timer.ts";
-import { SharedEvent } from "../../shared_event.ts";
-import { wholeBytesMax } from "./streams.ts";
 
 /** The streams that keep up get an item within this time. */
 const keptMs = 250;
 const keptBytesMax = 8 << 20;
-/** What an item costs in memory, besides its bytes and its name. */
-const itemBytes = 256;
 
 export class SharedItems {
-  /** The number of streams that use this. */
-  users = 0;
   readonly #clock: Timers;
-  readonly #events = new Map<string, SharedEvent>();
-  #bytes = 0;
   readonly #readers: Readers;
   readonly #large = new Map<string, Uint8Array>();
   /** Added to those since they were last pruned. */
@@ -28,10 +20,10 @@ export class SharedItems {
   }
 
   /**
-   * Like `get`, for a value of more than `wholeBytesMax`. It is also kept while a stream holds it, so that clients that stall
-   * at one item take the room of one.
+   * For a value of more than `wholeBytesMax`. `name` and `format` must determine the item. It is kept while a stream holds
+   * it, so that clients that stall at one item take the room of one.
    */
-  large(name: string, format: string, encode: () => Uint8Array): Uint8Array {
+  get(name: string, format: string, encode: () => Uint8Array): Uint8Array {
     const key = `${format} ${name}`;
     let item = this.#large.get(key);
     if (item !== undefined) return item;
@@ -40,33 +32,6 @@ export class SharedItems {
     this.#largeBytes += item.length;
     this.#pruneLater();
     return item;
-  }
-
-  /**
-   * `name` and `format` must determine the item. Returns a copy of a small one, because the reader of a stream may transfer it. Streams copy
-   * a large one as they send it.
-   */
-  get(name: string, format: string, encode: () => Uint8Array): Uint8Array {
-    const event = this.#events.get(name) ?? this.#add(name);
-    if (event === null) return encode();
-    const item = event.encoded(format, () => this.#kept(encode()));
-    return item.length > wholeBytesMax ? item : item.slice();
-  }
-
-  /** Null if too much is kept already. An event that is kept may still get its other formats. */
-  #add(name: string): SharedEvent | null {
-    if (this.#bytes > keptBytesMax) return null;
-    if (this.#bytes === 0) this.#clock.after(keptMs, () => this.#clear());
-    this.#bytes += name.length;
-    const event = new SharedEvent();
-    this.#events.set(name, event);
-    return event;
-  }
-
-  /** Copied, because the item may be part of a larger buffer. */
-  #kept(item: Uint8Array): Uint8Array {
-    this.#bytes += item.length + itemBytes;
-    return new Uint8Array(item);
   }
 
   #prune(): void {
@@ -82,10 +47,5 @@ export class SharedItems {
       this.#prune();
       this.#pruneLater();
     });
-  }
-
-  #clear(): void {
-    this.#events.clear();
-    this.#bytes = 0;
   }
 }

@@ -9,6 +9,7 @@ import type { Admitted } from "../../../access/admission.ts";
 import type { ReaderRoom, Readers } from "../../../access/readers.ts";
 import { pathOf } from "../../../formats/path.ts";
 import { asCarillonError, badRequest, problemDocument } from "../../../formats/problems.ts";
+import { restoreHeader } from "../../../requests/send.ts";
 import { every, sleep, type Timers } from "../../../util/timer.ts";
 import type { ServerContext } from "../context.ts";
 import { type Format, heartbeatOf, lastEventId, mediaTypeOf, streamItem } from "../negotiate.ts";
@@ -37,6 +38,12 @@ interface Framing {
   readonly heartbeat: Uint8Array | null;
 }
 
+/** A way into a stream's queue that needs no promise, for a source whose `next` is pending. */
+export interface Outlet {
+  /** Queues a copy. Returns false if the piece has to be the result of `next` instead. */
+  push(piece: Uint8Array): boolean;
+}
+
 /** What all streams of a node share. */
 export interface StreamPacing {
   readonly clock: Timers;
@@ -56,7 +63,7 @@ export interface StreamOptions extends StreamPacing {
   /** From `firstPage`. */
   readonly room?: ReaderRoom | null;
   /** Produces the pieces. The signal is aborted when the stream ends, for any reason, and identifies its room. */
-  readonly open: (signal: AbortSignal) => AsyncIterable<Uint8Array>;
+  readonly open: (signal: AbortSignal, outlet: Outlet) => AsyncIterable<Uint8Array>;
   /**
    * The query parameters with which a new request continues after the last item that was sent; undefined
    * if it has to begin again.
@@ -117,6 +124,15 @@ export function streamFor(
     onError: (error) => server.options.report?.(error, `${request.method} ${pathOf(request.url)}`),
     ...(session === undefined ? {} : { onRevoked: (revoked) => session.onRevoked(revoked) }),
   };
+}
+
+/**
+ * The name of a source that streams may share. Every stream is authorized for all of its source, so no right filters the events. But
+ * a restore reads data that is closed to others, and another node may check a token that this one does not.
+ */
+export function sourceName({ request, format }: RouteCall, ...what: readonly unknown[]): string {
+  const token = sessionOf(request)?.trail.uncheckedToken;
+  return JSON.stringify([format, request.headers.has(restoreHeader), token, what]);
 }
 
 /** The id after which a stream begins, if any. `check` throws for an invalid one, and is told where it was given. */
@@ -197,13 +213,14 @@ export async function streamReply(options: StreamOptions): Promise<Reply> {
   const ending = new AbortController();
   setRoom(ending.signal, room);
   let pieces: Pieces;
+  const outlet: Outlet = { push: () => false };
   // The body takes it out, so that the reply does not keep the first piece.
   const first: Promise<IteratorResult<Uint8Array>>[] = [];
   let cancelTimer!: () => void;
   const waited = new Promise<void>((resolve) => cancelTimer = clock.after(firstItemMs, resolve));
   let late = false;
   try {
-    pieces = options.open(ending.signal)[Symbol.asyncIterator]();
+    pieces = options.open(ending.signal, outlet)[Symbol.asyncIterator]();
     first.push(pieces.next());
     const quiet = (options.opened?.then(() => waited) ?? waited)
       .then(() => options.trail?.opening?.then(() => sleep(clock, firstItemMs)));
@@ -223,7 +240,7 @@ export async function streamReply(options: StreamOptions): Promise<Reply> {
     status: 200,
     headers,
     ...positionOf(options),
-    body: (ended) => bodyOf(options, room, pieces, first, ending, opening, ended),
+    body: (ended) => bodyOf(options, room, pieces, outlet, first, ending, opening, ended),
   };
 }
 
@@ -244,6 +261,7 @@ function bodyOf(
   options: StreamOptions,
   room: ReaderRoom,
   pieces: Pieces,
+  outlet: Outlet,
   first: Promise<IteratorResult<Uint8Array>>[],
   ending: AbortController,
   opening: Uint8Array | null,
@@ -264,6 +282,8 @@ function bodyOf(
   let release = (): void => {};
   /** The size of the last chunk. While the client stalls, the runtime's buffer has about as much. */
   let chunkBytes = 0;
+  /** Whether `pull` waits for the source. */
+  let isPulling = false;
   /** The reason for which the stream ends after `unsent`. */
   let failure: CarillonError | null = null;
 
@@ -322,6 +342,15 @@ function bodyOf(
     count(spent);
   }
 
+  /** A piece that fills the queue has to end the pending `pull`, whose next call shows that the client reads. */
+  function push(piece: Uint8Array): boolean {
+    const bytes = piece.byteLength;
+    if (!isPulling || bytes > wholeBytesMax || bytes >= (controller.desiredSize ?? 0)) return false;
+    quiet = false;
+    add(new Uint8Array(piece), bytes);
+    return true;
+  }
+
   function addChunkOf(piece: Uint8Array): void {
     const bytes = Math.max(wholeBytesMax, readers.share);
     unsent = piece.byteLength > bytes ? piece.subarray(bytes) : null;
@@ -356,6 +385,7 @@ function bodyOf(
   return new ReadableStream<Uint8Array>({
     start(given): void {
       controller = given;
+      outlet.push = push;
       if (opening !== null) controller.enqueue(opening);
       stopBeat = every(clock, heartbeatMs, () => {
         if (heartbeat !== null && quiet && unsent === null && (controller.desiredSize ?? 0) > 0) {
@@ -377,7 +407,9 @@ function bodyOf(
           addChunkOf(unsent);
           return slices.end();
         }
+        isPulling = true;
         const { done, value } = await (first.pop() ?? pieces.next());
+        isPulling = false;
         quiet = false;
         slices.end();
         if (done) return close();

@@ -21,7 +21,7 @@ export class TimeSlices {
   /** To be called before a stream produces its next piece: null if it may do so immediately, else a promise to wait for. */
   next(): Promise<void> | null {
     if (this.#began === null) this.#begin();
-    else if (this.#waiting.length > 0 || !this.#hasTime()) {
+    else if (this.#waiting.length > 0 || !this.hasTime) {
       return new Promise((resolve) => this.#waiting.push(resolve));
     }
     return null;
@@ -29,11 +29,17 @@ export class TimeSlices {
 
   /** To be called after each piece: lets the next stream continue if there is time left. */
   end(): void {
-    if (this.#waiting.length > 0 && this.#hasTime()) this.#waiting.shift()!();
+    if (this.#waiting.length > 0 && this.hasTime) this.#waiting.shift()!();
   }
 
-  #hasTime(): boolean {
-    return this.#clock.mono() - this.#began! < sliceMs;
+  /** Counts work that the runtime does later in this tick. */
+  charge(ms: number): void {
+    if (this.#began !== null) this.#began -= ms;
+  }
+
+  /** Whether a stream that has its turn may continue. */
+  get hasTime(): boolean {
+    return this.#began !== null && this.#clock.mono() - this.#began < sliceMs;
   }
 
   #begin(): void {
