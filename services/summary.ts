@@ -132,6 +132,8 @@ const keys = byOp({ ...kv, ...moves }, {
   opRemember: move,
   opRememberScoped: move,
   opAdoptPage: move,
+  opFence: move,
+  opUnfence: move,
   opAdopt: (reader) => {
     reader.skip(1);
     const from = reader.binary(reader.u16());

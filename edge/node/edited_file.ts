@@ -1,6 +1,6 @@
 /**
  * Judges an edit of the configuration file that gives keys to other groups (docs/design/placement.md#edited-files). The node serves
- * none of these keys until their former owners have confirmed that they store none, and the peers that are up have the same file.
+ * none of these keys until the peers that are up have the same file, and the former owners store none and refuse them.
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
@@ -19,19 +19,21 @@ import type { CallOptions, Kv } from "../../services/api.ts";
 import { sleep } from "../../services/call/activities.ts";
 import type { Context } from "../../services/call/context.ts";
 import { factsCall } from "../../services/call/facts.ts";
+import { partitionsOf } from "../../services/call/partitions.ts";
 import { peerCall } from "../../services/call/peers/operations.ts";
 import { catalogGroup } from "../../services/log/catalog_calls.ts";
 import { counterKey, etcdKeys } from "../../services/machines/kv/etcd_layout.ts";
 import { rangeClaim } from "../../services/machines/parking/claims.ts";
-import { Hash } from "../../services/memory/hash.ts";
 import { occupiedCall } from "../../services/move/keys/holdings.ts";
 import { rangeText } from "../cluster/changes/keys.ts";
 import { withLeaseHolders } from "../cluster/changes/regions/leases.ts";
 import { documentKey } from "../cluster/document/document.ts";
 import { type FormerRoles, joinedRoles } from "../cluster/document/former_roles.ts";
 import {
+  digestOf,
   layoutOf,
   meanwhile,
+  misrouted,
   type Owner,
   ownershipOf,
   type Reassigned,
@@ -47,6 +49,7 @@ import {
   postponeUnaccepted,
   splitsEtcd,
 } from "../cluster/rules/edits.ts";
+import { type Fence, fencesAfter, logFences, unfenced } from "../cluster/store/fences.ts";
 import { layoutKey, readLayout, writeLayout } from "../cluster/store/shared_layout.ts";
 import { nameOf } from "../health/status.ts";
 import type { Clock } from "../runtime.ts";
@@ -111,7 +114,7 @@ export function leftoversAt({ replicas }: Context): Leftovers {
 
 /** Call after a linearizable read of the configuration group. */
 export async function checkMayStoreFile({ replicas }: Context, options: CallOptions): Promise<void> {
-  if (await nodes.get(replicas)?.differsFromAccepted(options)) postponeUnaccepted();
+  await nodes.get(replicas)?.checkMayStore(options);
 }
 
 export class EditedFile {
@@ -133,7 +136,7 @@ export class EditedFile {
   constructor(options: EditedFileOptions) {
     this.#options = options;
     this.#owners = layoutOf(options.file).groups.map(({ id, name, keys }) => ({ id, name, keys }));
-    this.ownership = new Hash().text(ownershipOf(this.#owners)).digest();
+    this.ownership = digestOf(this.#owners);
     this.#report = options.agent.unmet.reporter();
     this.#startedAt = options.clock.now().mono;
     this.#former = options.membership?.formerRoles ?? {};
@@ -153,10 +156,17 @@ export class EditedFile {
     });
   }
 
-  /** A node that is empty or was cut off may not have noticed that yet. */
-  async differsFromAccepted(options: CallOptions): Promise<boolean> {
+  /** A node that is empty or was cut off may not have noticed an edit yet. */
+  async checkMayStore(options: CallOptions): Promise<void> {
     const shared = this.#kv && await readLayout(this.#kv, { ...options, consistency: "local" });
-    return reassigned(shared?.groups ?? [], this.#owners).some(({ target }) => target !== undefined);
+    const fences = shared?.fences ?? [];
+    const isRefused = fencesAfter(fences, [], this.#owners).some((fence) => !fences.includes(fence));
+    if (isRefused || misrouted(shared?.groups ?? [], this.#owners).length > 0) postponeUnaccepted();
+    // No node would do that later, and a group would go on refusing keys that have returned to it.
+    const returning = fences.filter(({ back }) => back.length > 0);
+    if (await this.#hasPending(returning)) {
+      await logFences(this.#options.services.context, returning, options);
+    }
   }
 
   /** Judges an edit in the restart that upgrades a standalone node, which must be ready. Throws the refusal. */
@@ -179,7 +189,10 @@ export class EditedFile {
     const { signal } = this.#closing;
     const onFailure = failureLog(log, `Cannot ${what()}`);
     const version = (): string =>
-      JSON.stringify(services.movingMachines.kvs.get(metaId)?.machine.versionOf(layoutKey));
+      JSON.stringify([
+        services.movingMachines.kvs.get(metaId)?.machine.versionOf(layoutKey),
+        services.commandLevel(),
+      ]);
     for (let ms = retryMs; !signal.aborted; ms = Math.min(1.2 * ms, retryMsMax)) {
       const seen = version();
       const isDone = await this.#round({ timeoutMs, signal }).catch((error: Error) => {
@@ -198,7 +211,7 @@ export class EditedFile {
 
   /** Returns false if it has to be repeated. */
   async #round(options: CallOptions): Promise<boolean> {
-    const { topology, file, membership } = this.#options;
+    const { topology, file, membership, services: { context } } = this.#options;
     const left = this.#left ??= await this.#findLeft();
     const kv = this.#kv;
     if (kv !== null && !this.#hasCoordinator(metaId)) {
@@ -211,13 +224,18 @@ export class EditedFile {
     const isOverridden = this.#isOverridden || Boolean(await kv?.get(documentKey, options));
     const isAccepted = shared?.isChecked && ownershipOf(shared.groups) === ownershipOf(this.#owners);
     const own = isAccepted ? undefined : membership?.edit?.before;
+    // A node that serves the ranges already, as it may below command level 6, does not stop for their fences.
+    const isWaiting = topology.edit !== undefined || partitionsOf(topology).untilKnown !== null;
+    const awaited = isWaiting && await this.#hasPending(shared?.fences) ? shared!.fences! : [];
     const ranges = isOverridden ? [] : [
       ...reassigned(own?.groups ?? [], this.#owners),
       // The peers may have given an owner to keys that had none, which hides nothing from this node.
-      ...reassigned(shared?.groups ?? [], this.#owners).filter(({ target }) => target !== undefined),
+      ...misrouted(shared?.groups ?? [], this.#owners),
+      ...unfenced(awaited, this.#owners),
     ];
     if (!isOverridden && shared) await this.#checkFirstGroup(shared.groups);
-    const isHarmless = ranges.length === 0 || await this.#judge(own ?? shared!, ranges, options);
+    const isHarmless = ranges.length === 0 ||
+      await this.#judge(membership?.edit?.before ?? shared!, ranges, options);
     const isNewest = !isOverridden && isHarmless &&
       (ranges.length > 0 || reassigned(shared?.groups ?? [], this.#owners).length === 0 &&
           (shared?.groups ?? []).every(({ id, keys }) => keys.length === 0 || hasGroup(file, id)));
@@ -225,16 +243,38 @@ export class EditedFile {
       ? this.#owners
       : shared?.groups ?? [];
     const isChecked = isNewest && ranges.length > 0 || shared?.isChecked === true;
-    if (kv !== null && !await writeLayout(kv, { groups, isChecked, formerRoles }, shared, options)) {
-      return false;
-    }
+    const fences = isNewest ? fencesAfter(shared?.fences ?? [], ranges, this.#owners) : shared?.fences;
+    const layout = { groups, isChecked, formerRoles, fences };
+    if (kv !== null && !await writeLayout(kv, layout, shared, options)) return false;
     this.#isShared = true;
     if (!isHarmless || isOverridden && topology.edit !== undefined) return false;
+    if (kv !== null && isNewest && await this.#hasPending(fences)) {
+      MARK: mark?.("edited file: recorded, but not fenced");
+      if (await logFences(context, fences!, options)) await this.#noteLogged(kv, fences!, options);
+      else if (topology.edit !== undefined) return false;
+    }
     this.#mayRefuse = false;
     this.#report([]);
     if (topology.edit !== undefined) await this.#accept();
     await this.#dropLeft(left, options);
     return true;
+  }
+
+  /** Whether some fences can be logged, and may not have been. */
+  async #hasPending(fences: readonly Fence[] = []): Promise<boolean> {
+    const { upgraded } = this.#options.services.context;
+    return fences.some(({ isPending }) => isPending) && await upgraded.isRecorded(6);
+  }
+
+  /** If another node writes first, the next round repeats this. */
+  async #noteLogged(kv: Kv, logged: readonly Fence[], options: CallOptions): Promise<void> {
+    const shared = (await readLayout(kv, options))!;
+    const fences = shared.fences?.map((fence) =>
+      logged.some(({ group, number }) => group === fence.group && number === fence.number)
+        ? { ...fence, isPending: false }
+        : fence
+    );
+    await writeLayout(kv, { ...shared, fences }, shared, options);
   }
 
   /** Whether the edit may take effect now. */
@@ -279,6 +319,8 @@ export class EditedFile {
     const etcdOwner = splitsEtcd(before, this.#owners);
     const hidden: Reassigned[] = [];
     for (const source of new Set(ranges.map(({ source }) => source))) {
+      // The learners of a removed group judge that at their start.
+      if (!hasGroup(this.#options.file, source)) continue;
       const own = ranges.filter((range) => range.source === source);
       const counter = source === etcdOwner ? [{ from: counterKey, to: `${counterKey}\0` }] : [];
       const stores = await this.#stores(source, [...own, ...counter].map(binaryRange), options);

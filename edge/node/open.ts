@@ -24,6 +24,7 @@ import { prepareBackups } from "./backups.ts";
 import type { ClusterAgent } from "./cluster_agent.ts";
 import { EditedFile } from "./edited_file.ts";
 import { loadEtcdPort } from "./etcd_port.ts";
+import { FirstRoutes } from "./first_routes.ts";
 import { checkMayFound } from "./founding.ts";
 import { OwnIdentity } from "./identity.ts";
 import { LocalNode } from "./node.ts";
@@ -161,9 +162,12 @@ export async function openNode(
     if (own !== null) own.joins.onEvent = (event) => local.tell(event);
     node.cluster.reportTo((event) => local.tell(event));
     more.onAssembled?.(local);
+    const { services, access } = local.components;
+    if (node.standing !== "trusted" && topology.nodes.length > 1 && services.cluster !== null) {
+      new FirstRoutes(services.context, services.cluster);
+    }
     await local.begin();
     if (crashed.error !== null) throw crashed.error;
-    const { services, access } = local.components;
     const commands = (): number => services.replicas.reduce((sum, { commands }) => sum + commands, 0);
     const untilReadyAlone = (): Promise<void> => readyAlone((ms) => local.ready(ms), commands, log);
     let isOpen = false;

@@ -4,6 +4,7 @@ import type { GroupId } from "../../core/ids.ts";
 import { differenceOf, firstIndex, withDifference } from "../../core/key_ranges.ts";
 import { errorFrom } from "../../core/reasons.ts";
 import type { KeyRange, Topology } from "../../core/topology.ts";
+import type { CallOptions } from "../api.ts";
 import { overlap } from "../machines/keys.ts";
 import { rangeFrom } from "../machines/sorted_ranges.ts";
 import { binaryText, textBinary } from "../memory/text.ts";
@@ -22,6 +23,8 @@ export interface MovingTopology extends Topology {
 }
 
 export class Partitions {
+  /** Null unless the node began empty, and has yet to learn whether these are the cluster's ranges. */
+  untilKnown: ((what: () => string, options: CallOptions | undefined) => Promise<void>) | null = null;
   readonly #topology: MovingTopology;
   /** The groups from which `#known` was built. The array is replaced when the topology changes. */
   #groups: Topology["groups"];
@@ -42,6 +45,11 @@ export class Partitions {
       this.#groups = groups;
     }
     return this.#known;
+  }
+
+  /** Begins a call that routes keys. */
+  whenKnown<T>(what: () => string, options: CallOptions | undefined, run: () => Promise<T>): Promise<T> {
+    return this.untilKnown === null ? run() : this.untilKnown(what, options).then(run);
   }
 
   /** Throws `no-partition`, naming the key. */

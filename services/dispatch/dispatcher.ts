@@ -4,11 +4,12 @@ import type { GroupId } from "../../core/ids.ts";
 import { latest, parsePosition, start } from "../../core/position.ts";
 import type { CallOptions, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
+import { type Partitions, partitionsOf } from "../call/partitions.ts";
 import { followingRedirects, isRedirect } from "../call/peers/redirects.ts";
 import { checkStrict, passedByAll } from "../call/strict.ts";
 import { tightened } from "../call/strict_read.ts";
 import { type Invoker, type Operation, optionsIn, runOn } from "../operations/operation.ts";
-import { forward } from "./forward.ts";
+import { forward, routesKeys } from "./forward.ts";
 import { locate } from "./locate.ts";
 import { type Call, describe, localObject, type Subject } from "./subject.ts";
 
@@ -17,14 +18,23 @@ export class Dispatcher implements Invoker {
   readonly #context: Context;
   readonly #subject: Subject;
   readonly #here: object;
+  readonly #partitions: Partitions;
 
   constructor(context: Context, subject: Subject) {
     this.#context = context;
     this.#subject = subject;
     this.#here = localObject(context, subject);
+    this.#partitions = partitionsOf(context.orderer.topology);
   }
 
   invoke<Args extends unknown[], Result>(operation: Operation<Args, Result>, args: Args): Result {
+    if (this.#partitions.untilKnown === null || !routesKeys(operation)) return this.#invoke(operation, args);
+    const what = (): string => describe({ subject: this.#subject, operation, args });
+    return this.#partitions.untilKnown(what, optionsIn(operation, args))
+      .then(() => this.#invoke(operation, args)) as Result;
+  }
+
+  #invoke<Args extends unknown[], Result>(operation: Operation<Args, Result>, args: Args): Result {
     const options = optionsIn<CallOptions>(operation, args);
     if (options?.strict !== true) return this.#dispatch(operation, args);
     if (operation.effect === "read") args[operation.parameters.length] = tightened(options);

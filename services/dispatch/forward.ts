@@ -79,6 +79,12 @@ export function forward(context: Context, call: Call, groups: readonly GroupId[]
   }
 }
 
+/** A new log goes to the group that has the key of its name. */
+export function routesKeys(operation: Operation): boolean {
+  const { scope } = operation;
+  return scope === "key" || scope === "prefix" || scope === "steps" || operation === logOperations.create;
+}
+
 function returnsPage({ operation: { scope, options }, args }: Call): boolean {
   // The calls that can wait for records are those that return them.
   return scope === "steps" ? reads(args[0] as Step[]) : scope === "catalog" || "waitMs" in options;
@@ -117,7 +123,12 @@ const methodCall = peerCall(
     const operation = operationNamed(subject, method);
     // The arguments have been decoded or built for this call alone.
     Object.assign(args.at(-1)!, options);
-    return runOn(localObject(context, subject), operation, args) as Promise<unknown>;
+    const { untilKnown } = partitionsOf(context.orderer.topology);
+    if (untilKnown === null || !routesKeys(operation)) {
+      return runOn(localObject(context, subject), operation, args) as Promise<unknown>;
+    }
+    return untilKnown(() => describe({ subject, operation, args }), options)
+      .then(() => runOn(localObject(context, subject), operation, args));
   },
 );
 
@@ -149,8 +160,14 @@ const multicastCall = writeCall("multicast", sendMessage);
 
 const txnCall = writeCall(
   "txn",
-  (context, { steps, action }: { steps: readonly Step[]; action: string }, options) =>
-    new Transaction(context, partitionsOf(context.orderer.topology), () => action).run(steps, options),
+  (context, { steps, action }: { steps: readonly Step[]; action: string }, options) => {
+    const [partitions, what] = [partitionsOf(context.orderer.topology), (): string => action];
+    return partitions.whenKnown(
+      what,
+      options,
+      () => new Transaction(context, partitions, what).run(steps, options),
+    );
+  },
 );
 
 /** `passed`: the options besides the timeout and the signal, which every peer call has. */

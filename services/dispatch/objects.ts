@@ -94,7 +94,12 @@ class DispatchedKv extends InvokedKv {
 
   override deleteRange(range: api.DeletedRange, options?: api.DeleteRangeOptions): Promise<api.RangeDeleted> {
     const gathered: Pick<api.Kv, "deleteRange"> = {
-      deleteRange: (range, options) => deleteRange(this.#context, this.#partitions, range, options),
+      deleteRange: (range, options) =>
+        this.#partitions.whenKnown(
+          () => "delete these keys",
+          options,
+          () => deleteRange(this.#context, this.#partitions, range, options),
+        ),
     };
     return runOn(gathered, kvOperations.deleteRange, [range, options]);
   }
@@ -102,12 +107,22 @@ class DispatchedKv extends InvokedKv {
   override revert(...args: Parameters<api.Kv["revert"]>): Promise<api.Reverted> {
     const context = this.#context;
     const newTxn = (): api.Txn => new InvokedTxn(dispatcherOf(context, "logs"), context);
-    const gathered: Pick<api.Kv, "revert"> = { revert: (...args) => revert(context, newTxn, ...args) };
+    const gathered: Pick<api.Kv, "revert"> = {
+      revert: (...args) =>
+        this.#partitions.whenKnown(
+          () => "revert these keys",
+          args[2],
+          () => revert(context, newTxn, ...args),
+        ),
+    };
     return runOn(gathered, kvOperations.revert, args);
   }
 
   override purge(...args: Parameters<api.PurgingKv["purge"]>): Promise<api.Purged> {
-    const gathered: Pick<api.PurgingKv, "purge"> = { purge: (...args) => purge(this.#context, ...args) };
+    const gathered: Pick<api.PurgingKv, "purge"> = {
+      purge: (...args) =>
+        this.#partitions.whenKnown(() => "purge these keys", args[1], () => purge(this.#context, ...args)),
+    };
     return runOn(gathered, kvOperations.purge, args);
   }
 
@@ -123,6 +138,7 @@ class DispatchedKv extends InvokedKv {
 
   async #scan(options?: api.ScanOptions): Promise<api.Page> {
     const scan = parseScan(options, this.#context.limits);
+    if (this.#partitions.untilKnown) await this.#partitions.untilKnown(() => "scan", options);
     const { entries, cursor, position } = await gatherPage(
       this.#context,
       this.#partitions,
@@ -148,6 +164,7 @@ class DispatchedKv extends InvokedKv {
 
   override async count(options?: api.CountOptions): Promise<api.Counted> {
     const range = parseBounds(options ?? {}, this.#context.limits);
+    if (this.#partitions.untilKnown) await this.#partitions.untilKnown(() => "count keys", options);
     const counted = await asOf(
       this.#context,
       options,

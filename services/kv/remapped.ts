@@ -21,5 +21,5 @@ export async function remapped(
   },
 ): Promise<void> {
   const isBack = (): boolean => context.replicas.kvs.get(group)?.machine.moves.hasLeft(key) === false;
-  await polled(context, what, options, () => partitions.groupOf(key) !== group || isBack(), isDone);
+  await polled(context, what, options, () => partitions.around(key)?.group !== group || isBack(), isDone);
 }

@@ -2,6 +2,7 @@
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { withoutRange } from "../../../core/key_ranges.ts";
 import type { KeyRange, Topology } from "../../../core/topology.ts";
+import { Hash } from "../../../services/memory/hash.ts";
 import type { RegionalTopology } from "./policy.ts";
 import { allWithin } from "./ranges.ts";
 
@@ -49,6 +50,17 @@ export function reassigned(before: readonly Owner[], after: readonly Owner[]): R
     );
     return [...taken, ...without(lost, taken).map((range) => ({ ...range, source }))];
   });
+}
+
+/** The keys that `owners` give to another group than `accepted` does. Their source may be a group that `owners` lack. */
+export function misrouted(accepted: readonly Owner[], owners: readonly Owner[]): Reassigned[] {
+  const lacking = accepted.filter(({ id }) => owners.every((owner) => owner.id !== id));
+  return reassigned(accepted, [...owners, ...lacking.map((owner) => ({ ...owner, keys: [] }))])
+    .filter(({ target }) => target !== undefined);
+}
+
+export function digestOf(groups: readonly Owner[]): string {
+  return new Hash().text(ownershipOf(groups)).digest();
 }
 
 /** Equal for files that give each key to the same group. */

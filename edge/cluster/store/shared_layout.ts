@@ -6,6 +6,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { CallOptions, Kv, ReadOptions, Version } from "../../../services/api.ts";
 import type { FormerRoles } from "../document/former_roles.ts";
 import type { Owner } from "../document/layout.ts";
+import type { Fence } from "./fences.ts";
 
 export const layoutKey = "file-layout";
 const format = 1;
@@ -16,6 +17,7 @@ export interface SharedLayout {
   /** They are those of an accepted edit, and not just of the first node that has started. */
   readonly isChecked: boolean;
   readonly formerRoles: FormerRoles;
+  readonly fences?: readonly Fence[] | undefined;
 }
 
 type Read = SharedLayout & { readonly version: Version };
@@ -23,10 +25,10 @@ type Read = SharedLayout & { readonly version: Version };
 export async function readLayout(kv: Kv, options: ReadOptions): Promise<Read | null> {
   const entry = await kv.get(layoutKey, options);
   if (entry === null) return null;
-  const { format: found, groups, isChecked, formerRoles } = entry.json() as SharedLayout & {
+  const { format: found, groups, isChecked, formerRoles, fences } = entry.json() as SharedLayout & {
     format: unknown;
   };
-  if (found === format) return { groups, isChecked, formerRoles, version: entry.version };
+  if (found === format) return { groups, isChecked, formerRoles, fences, version: entry.version };
   throw new CarillonError(
     "config",
     `Cannot read the cluster's key ranges: they are of format ${found}, and this version reads format ${format}; upgrade this node`,
@@ -52,6 +54,6 @@ export async function writeLayout(
   }
 }
 
-function textOf({ groups, isChecked, formerRoles }: SharedLayout): string {
-  return JSON.stringify({ format, groups, isChecked, formerRoles });
+function textOf({ groups, isChecked, formerRoles, fences }: SharedLayout): string {
+  return JSON.stringify({ format, groups, isChecked, formerRoles, ...fences?.length && { fences } });
 }

@@ -198,10 +198,12 @@ export async function linearizablePosition(
   ranges: readonly KeyRange[],
   { candidate, ...options }: CallOptions & { readonly candidate?: Version } = {},
 ): Promise<Version | null> {
+  const what = (): string => "read these keys";
+  const { untilKnown } = partitionsOf(context.orderer.topology);
+  if (untilKnown !== null) await untilKnown(what, options);
   const [group, other] = new Set(partsOf(context, ranges).map(({ group }) => group));
   if (group === undefined) return null;
   if (!await context.upgraded.supports(3, options)) return null;
-  const what = (): string => "read these keys";
   if (other === undefined && candidate !== undefined) {
     const asked = { group, ranges, at: parseAfter(candidate) };
     if (!await context.peers.call(needsCheckCall, [group], asked, { what, options, avoidsLag: true })) {

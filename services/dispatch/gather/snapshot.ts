@@ -4,6 +4,7 @@ import { groupName } from "../../../core/topology.ts";
 import type { CallOptions, Version } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
 import { parseAfter } from "../../call/parse.ts";
+import { partitionsOf } from "../../call/partitions.ts";
 import { checkStrict, passedByAll } from "../../call/strict.ts";
 import { rangesIn } from "../../kv/shares.ts";
 import type { KeyRange } from "../../machines/keys.ts";
@@ -33,6 +34,8 @@ export async function takeSnapshot(
   options: CallOptions = {},
 ): Promise<TakenSnapshot> {
   const { topology } = context.orderer;
+  const { untilKnown } = partitionsOf(topology);
+  if (untilKnown !== null) await untilKnown(what, options);
   const groups = new Set(partsOf(context, ranges).map(({ group }) => group));
   if (groups.size > 1 && topology.order.merge !== "ts") {
     throw needsTimestamps([...groups].map((id) => groupName(topology, id)));

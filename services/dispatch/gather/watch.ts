@@ -67,7 +67,7 @@ export function watch(
   for (const { group } of parts) if (isReadHere(context, group)) context.replicas.kv(group);
   const watcher = new Watcher(context, partitions, keys, parts, options);
   if (after === null) watcher.beginNow();
-  else watcher.follow(after, false);
+  else watcher.resume(after);
   // Only the overload of `Kv.watch` with `renewals` gets these.
   return Object.assign(watcher.feed, { requestProgress: () => watcher.requestProgress() }) as Watch;
 }
@@ -128,6 +128,15 @@ class Watcher {
     const trail = this.#trail;
     const opening: Promise<unknown> = begun.then(() => trail.opening === opening ? null : trail.opening);
     trail.opening = opening;
+  }
+
+  resume(position: Position): void {
+    if (this.#partitions.untilKnown === null) return this.follow(position, false);
+    this.#untilRouted().then(() => {
+      this.#parts = this.#currentParts();
+      this.follow(position, false);
+      this.feed.wake();
+    }).catch(this.#fail);
   }
 
   follow(position: Position, isCurrent: boolean, former: FormerOwners | null = null): void {
@@ -192,7 +201,14 @@ class Watcher {
     return this.#isOfOneGroup ? began : boundary(this.#context, began);
   }
 
+  async #untilRouted(): Promise<void> {
+    const { signal } = this.#stop;
+    const wait = async (): Promise<void> => await this.#partitions.untilKnown?.(what, { signal });
+    await persistently(this.#context, signal, wait, ({ code }) => code === "timeout");
+  }
+
   async #begin(): Promise<void> {
+    if (this.#partitions.untilKnown !== null) await this.#untilRouted();
     const context = this.#context;
     const { signal } = this.#stop;
     const confirm = (): Promise<Position> => {

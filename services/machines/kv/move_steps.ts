@@ -21,12 +21,14 @@ import {
   opCancel,
   opClear,
   opDiscard,
+  opFence,
   opHandOver,
   opOpen,
   opOwn,
   opReclaim,
   opRemember,
   opRememberScoped,
+  opUnfence,
   opYield,
 } from "./moves.ts";
 import type { KvResult } from "./outcome.ts";
@@ -89,6 +91,7 @@ export class MoveSteps {
 
   #apply(op: number, move: Move, position: Position, reader: Reader, entries: Entries): KvResult {
     const moves = this.#moves;
+    if (op === opFence || op === opUnfence) return this.#setFence(move, op === opFence, entries);
     let source: GroupId | undefined;
     if (op >= opOpen && op <= opCancel) {
       const settled = reader.u32();
@@ -135,6 +138,15 @@ export class MoveSteps {
       default:
         return badRequest;
     }
+  }
+
+  /** A range with entries stays, since they would be hidden. */
+  #setFence(edit: Move, isAway: boolean, entries: Entries): KvResult {
+    if (this.#moves.isEditOver(edit)) return { kind: "overtaken", isDone: true };
+    if (isAway && entries.keys(edit, 1).length > 0) return { kind: "moving", more: true };
+    const result = this.#moves.setFence(edit, isAway);
+    this.#history.wake(edit);
+    return result;
   }
 
   #takeOwnership({ from, to }: Move, position: Position, source: GroupId | null): void {

@@ -18,6 +18,9 @@
  * From command level 3, `open` and `hand over` name the source, so that watches can follow the keys. Entries then expire only
  * in the group that owns them, since a watch must see that as a change.
  *
+ * An edit of the configuration files moves no entries. From command level 6, the former owner of an empty range gives it up with `fence`,
+ * and takes it back with `unfence`. Their numbers count edits, and not moves.
+ *
  * Below command level 2, `begin` and `yield` stand for `open` and `hand over`. They allow one move at a time, and no cancel.
  */
 import type { GroupId, Micros } from "../../../core/ids.ts";
@@ -44,6 +47,9 @@ export const opCancel = 18;
 export const opRememberScoped = 22;
 /** `adopt` for many entries. Command level 4. */
 export const opAdoptPage = 24;
+/** Command level 6. */
+export const opFence = 26;
+export const opUnfence = 27;
 export type MoveOp = OpsOf<typeof import("./moves.ts")>;
 
 /** Bounds the deletions of one `clear`, so that it does not block other commands. */
@@ -68,7 +74,7 @@ export interface Copy {
 }
 
 export type MoveResult =
-  /** The step was applied. `more`: there is more to clear or to reclaim. `isVacant`: `open` has found no entries. */
+  /** The step was applied. `more`: there is more to clear or to reclaim, or `fence` has found entries. `isVacant`: `open` has found no entries. */
   | { readonly kind: "moving"; readonly more: boolean; readonly isVacant?: true }
   /** Another attempt has begun, or the move has been completed or cancelled. */
   | { readonly kind: "overtaken"; readonly isDone: boolean }
@@ -166,6 +172,8 @@ interface State {
   readonly incoming?: readonly (Move & MovedRange)[] | undefined;
   /** Moves above `done` that were completed or cancelled here. Absent if there are none. */
   readonly finished?: readonly Omit<Move, "attempt">[] | undefined;
+  /** The number of the last `fence` or `unfence`. Absent if there was none. */
+  readonly edit?: number | undefined;
 }
 
 const nothing: State = { coming: null, away: [], attempt: 0, done: 0 };
@@ -178,6 +186,7 @@ export class Moves {
   #away = new MovedRanges<MovedRange>();
   #attempt = 0;
   #done = 0;
+  #edit: number | undefined;
   #incoming = new MovedRanges<Move & MovedRange>();
   #finished = new MovedRanges<Omit<Move, "attempt">>();
   #isEmpty = true;
@@ -295,13 +304,22 @@ export class Moves {
     return this.#changed();
   }
 
+  /** Whether a `fence` or `unfence` is delayed. Moves begin only once the files no longer apply. */
+  isEditOver({ number }: Move): boolean {
+    return number < (this.#edit ?? 0) || this.last > 0;
+  }
+
+  setFence({ from, to, number }: Move, isAway: boolean): MoveResult {
+    this.#edit = number;
+    this.#takeBack({ from, to });
+    if (isAway) this.#away.add({ from, to });
+    return this.#changed();
+  }
+
   own(move: Move): MoveResult {
     const overtaken = this.check(move);
     if (overtaken !== null) return overtaken;
-    for (const one of this.#away.overlapping(move)) {
-      this.#away.remove(one);
-      for (const left of without(one.range, move)) this.#away.add(left, one.order);
-    }
+    this.#takeBack(move);
     if (this.hasCopies(move)) {
       this.dropCopies(move);
       this.finish(move);
@@ -381,6 +399,7 @@ export class Moves {
         done: this.#done,
         incoming: unlessEmpty(this.#incoming.list()),
         finished: unlessEmpty(this.#finished.list()),
+        edit: this.#edit,
       } satisfies State,
     ));
   }
@@ -391,11 +410,19 @@ export class Moves {
     this.#away = new MovedRanges(state.away);
     this.#attempt = state.attempt;
     this.#done = state.done;
+    this.#edit = state.edit;
     this.#incoming = new MovedRanges(state.incoming);
     this.#finished = new MovedRanges(state.finished);
     this.#isEmpty = bytes === null;
     this.#written = null;
     this.revision++;
+  }
+
+  #takeBack(range: KeyRange): void {
+    for (const one of this.#away.overlapping(range)) {
+      this.#away.remove(one);
+      for (const left of without(one.range, range)) this.#away.add(left, one.order);
+    }
   }
 
   #changed(): MoveResult {

@@ -30,14 +30,11 @@ test(
   }),
 );
 
-test(
-  "a wiped node proposes no value to the group that its key has left",
-  expectedFailure("wiped-node-routes-by-file", inJournal, async () => {
-    await using cluster = await start(3);
-    const words = ["keys", "move", "sin", "--prefix", "fra/42/"];
-    expect(await cluster.carillon("fra1", words)).toMatchObject({ code: 0 });
-    await cluster.restart(["fra2"], wipe);
-    await (await cluster.client("fra2")).kv.put("fra/42/key", secret);
-    expect(kindsWith(cluster, secret, "fra1", "fra2", "fra3").join()).toBe("");
-  }),
-);
+test("a wiped node proposes no value to the group that its key has left", async () => {
+  await using cluster = await start(3);
+  const words = ["keys", "move", "sin", "--prefix", "fra/42/"];
+  expect(await cluster.carillon("fra1", words)).toMatchObject({ code: 0 });
+  await cluster.restart(["fra2"], wipe);
+  await (await cluster.client("fra2")).kv.put("fra/42/key", secret);
+  expect(kindsWith(cluster, secret, "fra1", "fra2", "fra3").join()).toBe("");
+});
