@@ -383,7 +383,7 @@ export class World {
   }
 
   start(machine: Machine): void {
-    if (this.members.isAbsent(machine.id)) return;
+    if (this.members.isAbsent(machine.id) || this.editor.isOff(machine.id)) return;
     if (this.disaster?.isOff(machine.id) || this.wipes?.isGone(machine.id)) return;
     const incarnation = machine.begin();
     this.counts.starts++;

@@ -21,6 +21,8 @@ export const editedFiles: Feature = {
       nodes.map(({ id }) => id),
       prng.chance(0.7) ? 1 : prng.between(1, nodes.length),
     );
-    return { edit: { at: prng.range(0, 0.5) * safetyMs, hasty, addsGroup: prng.chance(0.5) } };
+    const [at, addsGroup] = [prng.range(0, 0.5) * safetyMs, prng.chance(0.5)];
+    const late = prng.chance(0.7) ? prng.sample(nodes.map(({ id }) => id), nodes.length) : [];
+    return { edit: { at, hasty, addsGroup, late } };
   },
 };
