@@ -27,7 +27,7 @@ const unavailableMs: Millis = 1_750;
 /** A longer round trip was a stall, and does not extend the time for which a response is trusted. */
 const rttMsMax: Millis = 1_000;
 /** A round trip that exceeds the last one by more than this may have been a stall. */
-const stallMs: Millis = 500;
+export const stallMs: Millis = 500;
 const marginMin: Micros = 500;
 const marginMax: Micros = 50_000;
 

@@ -29,7 +29,7 @@ import type { Requests } from "../replica/requests.ts";
 import { freesSpace } from "../summary.ts";
 import type { Tally } from "./tally.ts";
 import { periodOf, waitMsFor } from "./cadence.ts";
-import { type Contact, Contacts, type ContactsOptions, earliestAt, probeMs } from "./contacts.ts";
+import { type Contact, Contacts, type ContactsOptions, earliestAt, probeMs, stallMs } from "./contacts.ts";
 import { anyIncarnation } from "./courier.ts";
 import { fenceOf } from "./fence.ts";
 import { errorOf, positionOf, type Response } from "./notes.ts";
@@ -112,7 +112,7 @@ const flightMs: Millis = 1_000;
 /** Added to the round trip, for a group's own work, before it is queried. */
 const orderingMs: Millis = 150;
 const queryMsMax: Millis = 1_000;
-/** The slowest transfer of results that does not cause another query. */
+/** The slowest transfer that does not count as a stall, or cause another query. */
 const bytesPerMs = 500;
 const extraMin: Micros = 1_000;
 const extraMax: Micros = 900_000;
@@ -255,9 +255,11 @@ export class Proposer {
     }
     // Lateness beyond the round trip is a jump of the group's clock, which its last response already shows.
     const roundTrip = (this.#now() - batch.sentMs) * 1_000;
-    command.extra = Math.ceil(
-      Math.min(Math.max(2 * extra, extra + Math.min(late, roundTrip), extraMin), extraMax),
-    );
+    const delay = Math.min(late, roundTrip);
+    // A retry that aimed that far ahead would repeat a stall that is over. So it counts only from the second miss on.
+    const isStall = extra === 0 &&
+      delay / 1_000 > stallMs + command.parts.get(group)!.byteLength / bytesPerMs;
+    command.extra = Math.ceil(Math.min(Math.max(2 * extra, isStall ? 0 : extra + delay, extraMin), extraMax));
     this.#queueAgain(command);
   }
 

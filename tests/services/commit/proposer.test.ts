@@ -147,6 +147,25 @@ test("no replica is queried about a direct attempt, which is repeated once after
   expect(node.attempts.map((attempt) => attempt.at > at)).toEqual([false, true]);
 });
 
+test.each([
+  ["a short delay", 1, 200, [200, 400]],
+  ["a stall", 1, 700, [1, 701]],
+  ["the transfer of a large part", 200_000, 700, [700, 900]],
+])("how far ahead the retries aim after %s", (_, bytes, lateMs, aheadMs) => {
+  const node = setUp();
+  node.propose([1, 2], bytes);
+  node.tick();
+  const miss = (): number => {
+    node.nowMs += lateMs;
+    node.earliest += 1_000_000;
+    node.miss({ group: 2, at: node.attempts.at(-1)!.at, count: 1, late: lateMs * 1_000 });
+    node.tick();
+    return (node.attempts.at(-1)!.at - node.earliest) / 1_000;
+  };
+  // The group's margin adds a little.
+  expect([miss(), miss()].map((ms, at) => ms >= aheadMs[at]! && ms < aheadMs[at]! + 3)).toEqual([true, true]);
+});
+
 test("a route sends less while timestamps are missed, holds up no other, and recovers", () => {
   const node = setUp();
   const send = (count: number, groups = [1, 2]) =>
