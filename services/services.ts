@@ -300,6 +300,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
   upgraded.onLevel((level) => level >= 4 && replicas.storeMessages());
   upgraded.onLevel((level) => level >= 5 && replicas.storeSpans());
   upgraded.onLevel((level) => level >= 5 && replicas.storeMetadata());
+  upgraded.onLevel((level) => level >= 6 && replicas.storeEvictions());
   replicas.withdrawals = withdrawalsOf(context);
   const restoreGate = new RestoreGate();
   restoreGate.adopt(orderer.topology, replicas.all);

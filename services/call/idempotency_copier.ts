@@ -106,9 +106,13 @@ export class IdempotencyCopier {
     const { replica: { idempotency, applied } } = this.#context.replicas.kv(this.#source);
     // The target has dropped what has expired by its timestamps, and this node has seen those.
     const expired = this.#context.orderer.session.latest() - ageMicrosMax;
-    const rememberedMs = idempotency.rememberedMs(oldest <= expired ? Math.min(expired, applied.major) : -1);
+    const droppedUpTo = oldest <= expired ? Math.min(expired, applied.major) : -1;
+    const rememberedMs = idempotency.rememberedMs(droppedUpTo);
     const hasLost = from === start ? rememberedMs < Infinity : idempotency.ofHome.evictedUpTo >= from.major;
-    if (hasLost || oldest < Infinity) await this.#send([arrivalRecord(rememberedMs)]);
+    // Only the first pass reads the adopted records, where a resend outlasts the group's own table.
+    const missedUpTo = hasLost && from !== start ? idempotency.ofHome.evictedUpTo : -1;
+    const resendsLostUpTo = Math.max(idempotency.resendsEvictedUpTo(this.#source), droppedUpTo, missedUpTo);
+    if (hasLost || oldest < Infinity) await this.#send([arrivalRecord(rememberedMs, resendsLostUpTo)]);
   }
 
   async *#records(from: Position): AsyncGenerator<readonly KeyedRecord[]> {

@@ -14,6 +14,7 @@ import { KeyInUse } from "../machines/parking/errors.ts";
 import { keyedBit, stamp, withKey } from "../machines/command.ts";
 import type { BadRequest, Reply } from "../machines/machine.ts";
 import { timerOf } from "../phases.ts";
+import { asFirstAttempt, firstSince, lacksBound } from "./first_attempt.ts";
 import { fewClaims } from "./growth.ts";
 import { refuseGrowth } from "./new_keys.ts";
 import { inTurn } from "./parked_turn.ts";
@@ -98,6 +99,8 @@ function dispatch<T extends Ordered>(context: Context, command: Command, parts: 
   const { options } = command;
   const replies = options?.idempotencyKey === undefined
     ? send<T>(context, command, parts)
+    : lacksBound(context, options)
+    ? asFirstAttempt(context, options!, (options) => sendOnce<T>(context, { ...command, options }, parts))
     : sendOnce<T>(context, command, parts);
   return options?.strict === true ? strictly(context, command, replies) : replies;
 }
@@ -129,12 +132,15 @@ async function sendOnce<T>(context: Context, command: Command, parts: number): P
       const freed = keyFreed(context, command, key);
       if (freed !== null) await freed;
       refuseBlocked(context, command.groups ?? [group], service, bytes, what);
+      const bound = token === undefined
+        ? { since: firstSince(context, command, key), isFirst: true }
+        : { since };
       try {
         return await send(context, {
           ...command,
           service: service + keyedBit,
-          bytes: withKey(bytes, service, key, identity, since),
-          partOf: partOf && ((group) => withKey(partOf(group), service, key, identity, since)),
+          bytes: withKey(bytes, service, key, identity, bound),
+          partOf: partOf && ((group) => withKey(partOf(group), service, key, identity, bound)),
         }, parts);
       } catch (error) {
         if (resendsOf(options)?.resolves(error)) continue;

@@ -14,7 +14,7 @@ import { QueueMachine } from "../machines/queue/machine.ts";
 import type { RowsView } from "../machines/queue/rows.ts";
 import { positionBytes } from "../memory/bytes.ts";
 import { Hash } from "../memory/hash.ts";
-import { adoptedKind, machineKind, type Section } from "../machines/checkpoint.ts";
+import { adoptedKind, evictionsKind, machineKind, resentKind, type Section } from "../machines/checkpoint.ts";
 import type { Replica } from "../replica/replica.ts";
 import { AdoptedRecords } from "../machines/idempotency/adopted.ts";
 import type { CapturedKeys } from "../machines/idempotency/store.ts";
@@ -41,6 +41,8 @@ const machineNames = [
   "retentions",
   "log moves",
 ];
+/** The hash of the keys covers etcd's revision. Resends were hashed in their group's table, and each replica dates its own evictions. */
+const unhashedKinds = [revisionsKind, resentKind, evictionsKind];
 /** Work between two pauses, in units of one stored checksum. That is about a millisecond. */
 const workPerStep = 50_000;
 const pieceBytes = 32 << 10;
@@ -66,8 +68,7 @@ export class StateHasher {
     this.#pause = pause;
     this.#files = new FilesView(replica.files);
     this.#parts = [
-      // The hash of the keys covers etcd's revision.
-      ...replica.sections.filter(({ kind }) => kind !== revisionsKind).map((section) =>
+      ...replica.sections.filter(({ kind }) => !unhashedKinds.includes(kind)).map((section) =>
         this.#capture(section)
       ),
       { name: "keys", hash: () => this.#ofKeys() },

@@ -5,7 +5,8 @@
  *   version u8 · sections · 0 u8
  *   section: kind u8 · group or service number u16 · items, then an end mark
  *   kinds:   1: idempotency table, 2: machine, 3: data files, 4: adopted idempotency records, if there are any,
- *            5: the history of the machine before it, 6: gaps and borrowed positions, 7: retained messages
+ *            5: the history of the machine before it, 6: gaps and borrowed positions, 7: retained messages,
+ *            and from command level 6, 8: a group's applied resends, if there are any, 9: evicted idempotency records
  *
  * The sections and their order depend on the replica's groups and machines, so a replica rejects the checkpoint of a
  * different one. Version 4 (0.2.0 and 0.3.0) has whole sections instead of metadata items.
@@ -15,7 +16,7 @@ import type { Position } from "../../core/position.ts";
 import { Reader, type Writer } from "../memory/bytes.ts";
 import type { DataFile, Room, StoredItems } from "./store/data_file.ts";
 import type { DataFiles } from "./store/data_files.ts";
-import { firstTag, recordsTag } from "./store/metadata.ts";
+import { firstTag, recordsTag, resentTag } from "./store/metadata.ts";
 import { FilesItems, FilesLoader, isDead, isMarked, type Needed } from "./store/snapshot.ts";
 import { multicastService, parkingService } from "./command.ts";
 import type { State } from "./machine.ts";
@@ -36,6 +37,8 @@ export const adoptedKind = 4;
 const historyKind = 5;
 export const positionsKind = 6;
 export const messagesKind = 7;
+export const resentKind = 8;
+export const evictionsKind = 9;
 
 /** One part of a replica's state. */
 export interface Section {
@@ -85,8 +88,12 @@ export function ownerOf<Part extends Section>(
   { bytes, at }: Reader,
 ): Part | undefined {
   return parts.find(({ state, number }) =>
-    state.tags?.includes(tag) && (tag !== recordsTag || number === (bytes[at]! | bytes[at + 1]! << 8))
+    state.tags?.includes(tag) && (!namesGroup(tag) || number === (bytes[at]! | bytes[at + 1]! << 8))
   );
+}
+
+function namesGroup(tag: number): boolean {
+  return tag === recordsTag || tag === resentTag;
 }
 
 export class CheckpointItems implements Items {
@@ -352,7 +359,7 @@ export class CheckpointLoader implements Loader {
     if (!this.hasMetadata || part?.loader.takeMetadata === undefined) {
       throw corrupt("an item belongs to an unknown section");
     }
-    if (tag !== recordsTag) this.#owners[tag] = part.loader;
+    if (!namesGroup(tag)) this.#owners[tag] = part.loader;
     return part.loader;
   }
 

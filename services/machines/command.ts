@@ -3,10 +3,10 @@
  *
  *   service u8 · request 6 bytes · body
  *   service u8 + 128 · request 6 bytes · fingerprint 16 · key length u8 · key · body
- *   service u8 + 128 · request 6 bytes · fingerprint 16 · 0 u8 · since u53 · key length u8 · key · body
+ *   service u8 + 128 · request 6 bytes · fingerprint 16 · 0 u8 · is first u8 · since u53 · key length u8 · key · body
  *
  * The request number is meaningful only to the proposing process. The second form carries the client's idempotency
- * key and a fingerprint of the request, so that replicas need not compute it. The third is a resend, from command level 6.
+ * key and a fingerprint of the request, so that replicas need not compute it. The third also has a bound, from command level 6.
  */
 import type { Delivery } from "../../core/effects.ts";
 import type { Origin } from "../../core/ids.ts";
@@ -29,15 +29,21 @@ export const headerBytes = 7;
 /** Set in the service number of a command that has an idempotency key. */
 export const keyedBit = 128;
 export const fingerprintBytes = 16;
-const resendBytes = 8;
+/** What the third form adds. */
+export const boundBytes = 9;
+
+export interface Bound {
+  /** No other attempt has been applied before this major of a position. */
+  readonly since?: number | undefined;
+  /** No attempt was sent before this one, so only a resend can have been applied. */
+  readonly isFirst?: boolean;
+}
 
 /** A request with an idempotency key. */
-export interface Keyed {
+export interface Keyed extends Bound {
   readonly key: string;
   /** A different request with the same key has another fingerprint. */
   readonly fingerprint: string;
-  /** Only for a resend: no earlier attempt has been applied before this major of a position. */
-  readonly since?: number;
 }
 
 /** Writes the header into the first bytes of a command, in front of its body. */
@@ -61,10 +67,10 @@ export function withKey(
   service: number,
   key: string,
   identity: Uint8Array = command,
-  since?: number,
+  bound?: Bound,
 ): Uint8Array {
   const fingerprint = new Hash().number(service).bytes(identity.subarray(headerBytes)).digest();
-  return withFingerprint(command, key, fingerprint, since);
+  return withFingerprint(command, key, fingerprint, bound);
 }
 
 /** Like `withKey`, for a request of which only the fingerprint is known. */
@@ -72,14 +78,14 @@ export function withFingerprint(
   command: Uint8Array,
   key: string,
   fingerprint: string,
-  since?: number,
+  { since, isFirst }: Bound = {},
 ): Uint8Array {
   const body = command.subarray(headerBytes);
-  const keyBytes = fingerprintBytes + (since === undefined ? 0 : resendBytes) + 1 + key.length;
+  const keyBytes = fingerprintBytes + (since === undefined ? 0 : boundBytes) + 1 + key.length;
   const writer = new Writer(shortLived(headerBytes + keyBytes + body.byteLength));
   writer.at = headerBytes;
   writer.binary(fingerprint);
-  if (since !== undefined) writer.u8(0).u53(since);
+  if (since !== undefined) writer.u8(0).u8(isFirst ? 1 : 0).u53(since);
   return writer.u8(key.length).binary(key).bytes(body).out;
 }
 
@@ -92,7 +98,7 @@ export function readKey(reader: Reader): Keyed | null {
   const length = reader.u8();
   const keyed = length > 0
     ? { key: reader.binary(length), fingerprint }
-    : { since: reader.u53(), key: reader.binary(reader.u8()), fingerprint };
+    : { isFirst: reader.u8() === 1, since: reader.u53(), key: reader.binary(reader.u8()), fingerprint };
   return reader.ok && keyed.key !== "" ? keyed : null;
 }
 

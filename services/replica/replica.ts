@@ -269,8 +269,9 @@ export class Replica {
         formatPosition(this.#applied)
       }`,
     );
+    this.idempotency.reached(position);
     // Such records prove command level 5, of which this node may not have learned yet.
-    if (this.#machines[kvService]?.adopted?.needsMetadata) this.storesHistory = this.storesMetadata = true;
+    if (this.idempotency.needsMetadata) this.storesHistory = this.storesMetadata = true;
     const messages = this.storesMessages ? this.#messages : [];
     const sections = this.storesHistory ? [...this.sections, this.#known, ...messages] : this.sections;
     const hasMetadata = this.storesHistory && this.storesMetadata;

@@ -122,6 +122,7 @@ export class Replicas {
   #storesScopes = false;
   #storesMessages = false;
   #storesMetadata = false;
+  #storesEvictions = false;
   #storesSpans = false;
   /** The groups that this node served at the last call of `haveLeft`. */
   #served: readonly GroupId[];
@@ -190,6 +191,12 @@ export class Replicas {
   storeMetadata(): void {
     this.#storesMetadata = true;
     for (const replica of this.all) replica.storesMetadata = true;
+  }
+
+  /** The same for evicted idempotency records, and command level 6. */
+  storeEvictions(): void {
+    this.#storesEvictions = true;
+    for (const replica of this.all) replica.idempotency.storeEvictions();
   }
 
   /** Frees space on a full disk. Each group keeps enough for listeners that merely reconnect. */
@@ -476,6 +483,7 @@ export class Replicas {
     replica.storesMetadata = this.#storesMetadata;
     if (this.#storesSpans) replica.storeSpans();
     if (this.#storesScopes) replica.idempotency.storeScopes();
+    if (this.#storesEvictions) replica.idempotency.storeEvictions();
     replica.parking.events = {
       onCommitVote: (command, vote) => this.parkingEvents.onCommitVote(command, vote),
       changed: (command) => this.parkingEvents.changed(command),

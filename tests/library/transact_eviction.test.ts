@@ -99,6 +99,20 @@ slow.test("after a restart of the only node, the position that the client had se
   expect(await client.kv.increment("paid", 1, { idempotencyKey: "once" })).toMatchObject({ value: 1 });
 });
 
+slow.test.each([["evicted nothing", 0], ["evicted old records", 1]])(
+  "a new client's first call succeeds across a restart of a node that has %s",
+  async (_, turns) => {
+    const checkpoints = { everyMs: 500, restMs: 0, lookMs: 100 };
+    await using cluster = await started(1, { ...onDisk, options: () => ({ checkpoints }) });
+    if (turns > 0) await turnOver(cluster.node("n1"));
+    await cluster.sleep(8_000);
+    await cluster.node("n1").kv.put("other", "");
+    await cluster.sleep(2_000);
+    await using client = await losing(cluster, "request", () => cluster.restart(["n1"]));
+    expect(await client.kv.increment("paid", 1, { idempotencyKey: "once" })).toMatchObject({ value: 1 });
+  },
+);
+
 slow.test("a restart does not make a replica forget that it has evicted records", async () => {
   await using cluster = await started(1, onDisk);
   await using client = await losing(cluster, "response", async () => {

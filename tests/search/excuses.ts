@@ -137,9 +137,10 @@ export const excuses = {
     sentence:
       "A marked retry of a write that was never applied can also fail so: if its data has moved meanwhile",
   },
-  "resend-after-restart": {
-    covers: "A resend ends as `unknown` after some node has restarted.",
-    finding: "restart-refuses-first-retry",
+  "resend-after-older-checkpoint": {
+    covers: "A resend ends as `unknown` after a replica has loaded a checkpoint from below command level 6.",
+    page: "reference/limits.md",
+    sentence: "A marked retry of a write that was never applied can also fail so",
   },
   "abandoned-call": {
     covers:

@@ -171,7 +171,7 @@ function runsOf(sent: readonly Waiting[]): CallRun[] {
 
 function isSame(a: CallHead, b: CallHead): boolean {
   return a.name === b.name && a.timeoutMs === b.timeoutMs && a.load === b.load && a.token === b.token &&
-    a.timed === b.timed && a.own === b.own && a.groups?.length === b.groups?.length &&
+    a.timed === b.timed && a.own === b.own && a.began === b.began && a.groups?.length === b.groups?.length &&
     (a.groups?.every((group, at) => group === b.groups![at]) ?? true);
 }
 

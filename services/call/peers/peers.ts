@@ -12,6 +12,7 @@ import { learns, unreachableGroup } from "../../replica/replicas.ts";
 import type { Context } from "../context.ts";
 import { effectsOf, withOutcome } from "../effects.ts";
 import { prolongedOutage } from "../outages.ts";
+import { beganOf } from "../first_attempt.ts";
 import { Resends, resendsOf } from "../resends.ts";
 import { Bundles } from "./bundles.ts";
 import { type Kind, Packed, PeerCodec } from "./codec.ts";
@@ -183,6 +184,7 @@ export class Peers {
       token: trail?.uncheckedToken,
       timed: timer && true,
       own: this.#own === this || undefined,
+      began: beganOf(options),
     };
     const request = this.#mayBundle(calling)
       ? this.#codec.pack(args).detach()

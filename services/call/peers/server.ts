@@ -11,6 +11,7 @@ import { PhaseTimer, withTimer } from "../../phases.ts";
 import { unreachableGroup } from "../../replica/replicas.ts";
 import type { Context } from "../context.ts";
 import { prolongedOutage } from "../outages.ts";
+import { withBegan } from "../first_attempt.ts";
 import { givenResends, withResends } from "../resends.ts";
 import { BundleReplies } from "./bundle_replies.ts";
 import type { Packed, PeerCodec } from "./codec.ts";
@@ -139,7 +140,7 @@ export class PeerServer {
   }
 
   #run(
-    { name, groups, timeoutMs, own, resend }: CallHead,
+    { name, groups, timeoutMs, own, resend, began }: CallHead,
     args: unknown,
     signal: AbortSignal,
     timer?: PhaseTimer,
@@ -147,6 +148,7 @@ export class PeerServer {
     this.#checkServes(groups ?? []);
     const options = withTimer(timeoutMs === undefined ? { signal } : { signal, timeoutMs }, timer);
     if (resend !== undefined) withResends(options, givenResends(resend));
+    else if (began !== undefined) withBegan(options, began);
     return this.#counted(callNamed(name) ?? unknown(name)).run(
       own ? this.#context : this.applications,
       args as never,

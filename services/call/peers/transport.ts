@@ -56,6 +56,8 @@ export interface CallHead {
   readonly own?: true | undefined;
   /** See `Resends.token`. Releases before 0.5.0 omit and ignore it. */
   readonly resend?: string;
+  /** See `beganOf`. From command level 6. */
+  readonly began?: number | undefined;
 }
 
 /** Consecutive calls of a bundle that differ only in their arguments. */

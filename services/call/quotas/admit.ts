@@ -4,7 +4,14 @@ import type { Millis } from "../../../core/ids.ts";
 import { comparePositions, type Position } from "../../../core/position.ts";
 import { metaId } from "../../../core/topology.ts";
 import { prefixEnd } from "../../machines/keys.ts";
-import { fingerprintBytes, headerBytes, keyedBit, kvService, readKey } from "../../machines/command.ts";
+import {
+  boundBytes,
+  fingerprintBytes,
+  headerBytes,
+  keyedBit,
+  kvService,
+  readKey,
+} from "../../machines/command.ts";
 import { ifAtVersion, opPut, opPutFor } from "../../machines/kv/command.ts";
 import type { Reply } from "../../machines/machine.ts";
 import { type Claim, keysOf, logOf, rangeClaim } from "../../machines/parking/claims.ts";
@@ -75,9 +82,10 @@ export function refusalOfQuota(
 function reservePut({ quotas }: Context, { service, group, bytes }: Command): boolean {
   if (service !== kvService && service !== kvService + keyedBit) return false;
   let at = headerBytes;
-  // A resend has another layout.
-  if (service >= keyedBit && bytes[at + fingerprintBytes] === 0) return false;
-  if (service >= keyedBit) at += fingerprintBytes + 1 + bytes[at + fingerprintBytes]!;
+  if (service >= keyedBit) {
+    at += fingerprintBytes + (bytes[at + fingerprintBytes] === 0 ? boundBytes : 0);
+    at += 1 + bytes[at]!;
+  }
   if (bytes[at] !== opPut && bytes[at] !== opPutFor) return false;
   at += bytes[at + 1] === ifAtVersion ? 4 + positionBytes : 4;
   const length = bytes[at - 2]! | bytes[at - 1]! << 8;

@@ -39,12 +39,17 @@ const none: readonly Known[] = [];
 
 /**
  * From command level 6, this record follows those of a move, and the target stores it at its own position. The source has
- * sent all records of the last `rememberedMs`.
+ * sent all records of the last `rememberedMs`, and those of all resends after `resendsLostUpTo`.
  */
-export function arrivalRecord(rememberedMs: Millis): KeyedRecord {
+export function arrivalRecord(rememberedMs: Millis, resendsLostUpTo: number): KeyedRecord {
   // No target takes it for expired.
   const position = { ...start, major: Number.MAX_SAFE_INTEGER };
-  return { key: arrivalKey, fingerprint: "0".repeat(fingerprintBytes), position, outcome: `${rememberedMs}` };
+  return {
+    key: arrivalKey,
+    fingerprint: "0".repeat(fingerprintBytes),
+    position,
+    outcome: `${rememberedMs} ${resendsLostUpTo}`,
+  };
 }
 
 export function isArrival({ key }: Keyed): boolean {
@@ -55,6 +60,11 @@ export class AdoptedRecords implements State {
   readonly tags: readonly number[] = [adoptedTag];
   /** Those that arrived without `storedMark`. */
   readonly older: OlderAdoptedRecords;
+  /**
+   * No evicted record that may be of a resend has a greater major. Replicated. Null until the first resend or arrival, because
+   * replicas below command level 6 did not count.
+   */
+  resendsEvictedUpTo: number | null = null;
   readonly #countMax: number;
   #files: DataFiles;
   #store: RecordStore;
@@ -87,7 +97,7 @@ export class AdoptedRecords implements State {
   /** The records of this request, if it was applied before its keys moved here. */
   find(keyed: Keyed, position: Position): readonly Known[] {
     if (this.isBlank) return none;
-    this.#evict(position.major - ageMicrosMax);
+    this.#evict(position.major - ageMicrosMax, position);
     if (this.older.size === 0 && this.#store.index.find(keyed.key).length === 0) return none;
     return [
       ...this.older.find(keyed, position).map((record) => ({ ...record, outcome: () => record.outcome })),
@@ -108,6 +118,15 @@ export class AdoptedRecords implements State {
 
   get gaps(): readonly Gap[] {
     return this.#gaps;
+  }
+
+  set gaps(gaps: readonly Gap[]) {
+    this.#gaps = [...gaps];
+  }
+
+  /** Whether a request with this idempotency key may have been a resend. It evicts nothing. */
+  hasKey(key: string): boolean {
+    return this.#store.index.find(key).length > 0;
   }
 
   /** The position of some request with this idempotency key. It evicts nothing, so a read may call it. */
@@ -142,31 +161,42 @@ export class AdoptedRecords implements State {
     if (!isStored) return records.forEach((record) => this.older.keep(record));
     this.#arrivedAt = position.major;
     const [first] = records;
-    if (first === undefined || !isArrival(first)) return this.#add(records, labelOf(records, keys));
-    this.#addGap(Number(first.outcome));
+    if (first === undefined || !isArrival(first)) return this.#add(records, labelOf(records, keys), position);
+    const [rememberedMs = 0, resendsLostUpTo = -1] = first.outcome.split(" ").map(Number);
+    this.#addGap(rememberedMs);
+    this.#countEvictions(Math.min(resendsLostUpTo, position.major));
     // With its position as the outcome, it equals no earlier one.
     this.keep({ ...first, position, outcome: formatPosition(position) });
   }
 
   /** Stores a record that stays when data leaves. Requires command level 6. */
   keep(record: KeyedRecord): void {
-    this.#add([record], "");
+    this.#countEvictions(-1);
+    this.#add([record], "", record.position);
   }
 
-  #add(records: readonly KeyedRecord[], label: string): void {
+  #countEvictions(upTo: number): void {
+    const { index } = this.#store;
+    // The first move may have overfilled the store before its arrival record.
+    const before = this.resendsEvictedUpTo ?? (index.size >= this.#countMax ? index.major(index.oldest) : -1);
+    this.resendsEvictedUpTo = Math.max(before, upTo);
+  }
+
+  #add(records: readonly KeyedRecord[], label: string, now: Position): void {
     let { major } = this.#store.runs.at(-1)?.id ?? start;
     for (const record of records) {
       if (this.has(record)) continue;
       const key = { ...record, checksum: checksumOf(record) };
       this.#files.announce(this.#store.add(key, record, { ...start, major: ++major }, label));
-      this.#evict(0);
+      this.#evict(0, now);
     }
   }
 
-  #evict(majorMin: number): void {
-    const { size } = this.#store.index;
-    this.#store.evict(this.#countMax, majorMin);
-    if (this.#store.index.size < size) this.#addGap(0);
+  #evict(majorMin: number, now: Position): void {
+    const major = this.#store.evict(this.#countMax, majorMin);
+    if (major < 0) return;
+    this.#addGap(0);
+    if (this.resendsEvictedUpTo !== null) this.#countEvictions(Math.min(major, now.major));
   }
 
   /** Positions of other groups prove nothing about this group's order, so a gap is placed at the last arrival. */
@@ -205,6 +235,7 @@ export class AdoptedRecords implements State {
     const stored = new StoreLoader(store, () => {
       older.finish();
       [this.#files, this.#store] = [files, store];
+      this.resendsEvictedUpTo = null;
       this.#arrivedAt = this.horizon;
       this.#gaps = [{ major: this.#arrivedAt, olderMs: 0 }];
     });
@@ -223,6 +254,7 @@ export class AdoptedRecords implements State {
 
   clear(_position: Position, files: DataFiles): void {
     this.older.clear();
+    this.resendsEvictedUpTo = null;
     [this.#files, this.#store] = [files, storeIn(files)];
   }
 

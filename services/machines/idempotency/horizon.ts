@@ -1,8 +1,8 @@
 /**
  * The refusal of a resend whose record may have been evicted, and the evidence with which its sender may overcome that
- * (docs/design/services.md#evicted-records). The evidence is not replicated: each replica has its own clock and restarts.
+ * (docs/design/services.md#evicted-records). The evidence is not replicated: each replica has its own clock.
  */
-import type { CarillonError } from "../../../core/errors.ts";
+import { CarillonError } from "../../../core/errors.ts";
 import type { Millis } from "../../../core/ids.ts";
 import { formatPosition, parsePosition, type Position } from "../../../core/position.ts";
 import { errorFrom } from "../../../core/reasons.ts";
@@ -32,8 +32,20 @@ export class Progress {
   sample(major: number): void {
     if (major <= this.major) return;
     this.major = major;
-    if (this.#samples.length === samplesMax) this.#samples = this.#samples.filter((_, at) => at % 2 === 1);
+    if (this.#samples.length >= samplesMax) this.#samples = this.#samples.filter((_, at) => at % 2 === 1);
     this.#samples.push({ major, atMs: this.#mono() });
+  }
+
+  /** For a checkpoint: how long ago each major had been reached. The time until it is loaded does not count. */
+  get samples(): readonly Gap[] {
+    const now = this.#mono();
+    return this.#samples.map(({ major, atMs }) => ({ major, olderMs: Math.max(0, Math.floor(now - atMs)) }));
+  }
+
+  set samples(samples: readonly Gap[]) {
+    const now = this.#mono();
+    this.#samples = samples.map(({ major, olderMs }) => ({ major, atMs: now - olderMs }));
+    this.major = samples.at(-1)?.major ?? -1;
   }
 
   /** A lower bound on the age of every missing record. Infinity without a gap. */
@@ -60,6 +72,20 @@ export function mayBeEvicted(key: string, position: Position, rememberedMs: Mill
       ...rememberedMs < Infinity && { rememberedMs },
     },
   });
+}
+
+/** The record of a resend may have been evicted since this first attempt was bounded. `isKnown`: its node had seen that resend. */
+export function mayBeResent(isKnown: boolean): CarillonError {
+  return errorFrom("compacted", {
+    action: "apply this delayed write",
+    text: "its group no longer has all idempotency records from the time when it was sent",
+    remark: "; nothing was done now, but a retry of it may have been applied, so read the data to find out",
+  }, { outcome: "unknown", facts: isKnown ? {} : { delayed: true } });
+}
+
+/** Whether a first attempt was refused, and may continue as a resend. */
+export function isDelayed(error: unknown): boolean {
+  return error instanceof CarillonError && error.facts["delayed"] === true;
 }
 
 /** The position in the fact `checked`; null unless it is about this idempotency key. */

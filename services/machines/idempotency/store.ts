@@ -41,8 +41,6 @@ const itemBytes = 80;
 
 export class RecordStore {
   readonly index: RecordIndex = new RecordIndex();
-  /** The greatest major that `evict` has removed since the store was created or loaded. */
-  evictedUpTo = -1;
   readonly #files: DataFiles;
   readonly #tag: number;
   readonly #group: number;
@@ -107,15 +105,17 @@ export class RecordStore {
     return run;
   }
 
-  /** Evicts the oldest records, until at most `countMax` are left and none is before `majorMin`. */
-  evict(countMax: number, majorMin: number): void {
+  /** Evicts the oldest records, until at most `countMax` are left and none is before `majorMin`. Returns the last one's major, or −1. */
+  evict(countMax: number, majorMin: number): number {
     const { index } = this;
+    let major = -1;
     while (index.size > countMax || index.size > 0 && index.major(index.oldest) < majorMin) {
       const run = this.#runOf(index.oldest);
-      this.evictedUpTo = Math.max(this.evictedUpTo, index.major(index.oldest));
+      major = index.major(index.oldest);
       index.removeOldest();
       if (--run.live === 0) this.#free(run);
     }
+    return major;
   }
 
   drop(runs: readonly Run[]): void {

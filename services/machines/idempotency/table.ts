@@ -11,6 +11,7 @@ import type { GroupId } from "../../../core/ids.ts";
 import { comparePositions, type Order, type Position, start } from "../../../core/position.ts";
 import type { Reader } from "../../memory/bytes.ts";
 import { Hash } from "../../memory/hash.ts";
+import type { Keyed } from "../command.ts";
 import type { Loader } from "../restore.ts";
 import { IdempotencyItems, IdempotencyLoader, type IdempotencyRecord, type KeyedRecord } from "./record.ts";
 import { bounded, type DataFilter } from "./scope.ts";
@@ -43,19 +44,25 @@ export function idempotencyLimits(
 export class IdempotencyTable {
   /** Whether snapshots include the scopes, which 0.2.0 cannot read. Replicas may differ in which scopes they know. */
   storesScopes = false;
-  readonly tags: readonly number[] = [recordsTag];
+  /** Like `horizon`, but exact unless a checkpoint has omitted it. Not replicated. */
+  evictedUpTo = -1;
+  readonly tags: readonly [number];
   readonly #limits: IdempotencyLimits;
   readonly #group: GroupId;
   #files: DataFiles;
   #store: RecordStore;
-  /** The horizon of the checkpoint from which it was restored. */
-  #restoredHorizon = -1;
 
-  constructor(limits: IdempotencyLimits, group: GroupId = 0, files: DataFiles = new DataFiles()) {
+  constructor(
+    limits: IdempotencyLimits,
+    group: GroupId = 0,
+    files: DataFiles = new DataFiles(),
+    tag: number = recordsTag,
+  ) {
+    this.tags = [tag];
     this.#limits = limits;
     this.#group = group;
     this.#files = files;
-    this.#store = new RecordStore(files, { tag: recordsTag, group, holdsItems: true });
+    this.#store = new RecordStore(files, { tag, group, holdsItems: true });
   }
 
   get size(): number {
@@ -71,7 +78,7 @@ export class IdempotencyTable {
    * The record of another tenant counts only if it has the `fingerprint`, or if none is given.
    */
   find(key: string, position: Position, fingerprint?: string): Known | undefined {
-    this.#store.evict(Infinity, position.major - this.#limits.ageMax);
+    this.#evict(Infinity, position.major - this.#limits.ageMax);
     const { index } = this.#store;
     const ids = index.find(key);
     if (ids.length === 0) return undefined;
@@ -114,9 +121,26 @@ export class IdempotencyTable {
     return Math.max(now.major - ageMax, oldestSafe === undefined ? -1 : index.major(oldestSafe));
   }
 
-  /** Like `horizon`, but exact for the evictions that this replica has made itself. Not replicated. */
-  get evictedUpTo(): number {
-    return Math.max(this.#restoredHorizon, this.#store.evictedUpTo);
+  /** The `evictedUpTo` of a checkpoint that omits it. */
+  protected assumedEvicted(position: Position): number {
+    return Math.max(-1, this.horizon(position));
+  }
+
+  #evict(countMax: number, majorMin: number): void {
+    this.evictedUpTo = Math.max(this.evictedUpTo, this.#store.evict(countMax, majorMin));
+  }
+
+  /** Like `find`, but only for the record of this very request. */
+  findEqual({ key, fingerprint }: Keyed, position: Position): Known | undefined {
+    this.#evict(Infinity, position.major - this.#limits.ageMax);
+    const { index } = this.#store;
+    const id = index.find(key).find((id) => index.fingerprint(id) === fingerprint);
+    return id === undefined ? undefined : this.#store.known(id);
+  }
+
+  /** Whether some request has this idempotency key. It evicts nothing. */
+  has(key: string): boolean {
+    return this.#store.index.find(key).length > 0;
   }
 
   /** See `RecordStore.from`. */
@@ -126,7 +150,7 @@ export class IdempotencyTable {
 
   /** Stores a key that `find` did not find. Positions ascend, except those of commands that were parked. */
   keep(key: string, record: IdempotencyRecord): void {
-    this.#store.evict(this.#limits.countMax - 1, 0);
+    this.#evict(this.#limits.countMax - 1, 0);
     this.#files.announce(add(this.#store, key, record));
   }
 
@@ -143,12 +167,12 @@ export class IdempotencyTable {
 
   /** Loads a snapshot taken at `position`. */
   restore(position: Position, files: DataFiles, hasMetadata = false): Loader {
-    const store = new RecordStore(files, { tag: recordsTag, group: this.#group, holdsItems: !hasMetadata });
+    const store = new RecordStore(files, { tag: this.tags[0], group: this.#group, holdsItems: !hasMetadata });
     const { index } = store;
     let [last, hasScopes] = [start, hasMetadata];
     const finish = (): void => {
       [this.#files, this.#store] = [files, store];
-      this.#restoredHorizon = this.horizon(position);
+      this.evictedUpTo = this.assumedEvicted(position);
       // After a restart, the node learns the cluster's level only a moment later.
       this.storesScopes ||= hasScopes;
     };

@@ -9,11 +9,13 @@ import { comparePositions, type Position } from "../../../core/position.ts";
 import { binaryBytes, Reader } from "../../memory/bytes.ts";
 import { Hash } from "../../memory/hash.ts";
 import type { AdoptedRecords } from "./adopted.ts";
-import { adoptedKind, idempotencyKind, type Section } from "../checkpoint.ts";
-import type { Keyed } from "../command.ts";
+import { adoptedKind, evictionsKind, idempotencyKind, resentKind, type Section } from "../checkpoint.ts";
+import type { Bound, Keyed } from "../command.ts";
 import type { Machine, Reply } from "../machine.ts";
 import type { DataFiles } from "../store/data_files.ts";
-import { type Gap, mayBeEvicted, Progress } from "./horizon.ts";
+import { type Evictions, EvictionsSection } from "./evictions.ts";
+import { type Gap, mayBeEvicted, mayBeResent, Progress } from "./horizon.ts";
+import { ResentTable } from "./resent.ts";
 import type { Known } from "./store.ts";
 import type { IdempotencyRecord, KeyedRecord } from "./record.ts";
 import { bounded, type DataFilter } from "./scope.ts";
@@ -37,11 +39,14 @@ export class IdempotencyTables {
   scopeOf: (command: CommandBody) => string | undefined = () => undefined;
   readonly #home: GroupId;
   readonly #own: ReadonlyMap<GroupId, IdempotencyTable>;
+  /** For each group whose resends are not among the adopted records. */
+  readonly #resent: ReadonlyMap<GroupId, ResentTable>;
   readonly #adopted: AdoptedRecords | undefined;
   readonly #losses: Machine["losses"];
   readonly #limits: IdempotencyLimits;
   readonly #progress: Progress;
   #unsampled = 0;
+  #storesEvictions = false;
 
   constructor(
     home: GroupId,
@@ -54,6 +59,8 @@ export class IdempotencyTables {
     this.#home = home;
     this.#own = new Map(groups.map((group) => [group, new IdempotencyTable(limits, group, files)]));
     this.#adopted = kv?.adopted;
+    const apart = groups.filter((group) => group !== home || this.#adopted === undefined);
+    this.#resent = new Map(apart.map((group) => [group, new ResentTable(limits, group, files)]));
     this.#losses = kv?.losses;
     this.#limits = limits;
     this.#progress = new Progress(mono);
@@ -64,6 +71,54 @@ export class IdempotencyTables {
     for (const table of this.#own.values()) table.storesScopes = true;
   }
 
+  /** The same for what has been evicted, and command level 6. */
+  storeEvictions(): void {
+    this.#storesEvictions = true;
+  }
+
+  get storesEvictions(): boolean {
+    return this.#storesEvictions || this.#provesLevel6;
+  }
+
+  /** A resend or an arrival does, although this node may not have learned of that level yet. */
+  get #provesLevel6(): boolean {
+    return (this.#adopted?.resendsEvictedUpTo ?? null) !== null ||
+      [...this.#resent.values()].some(({ size, evictedUpTo }) => size > 0 || evictedUpTo >= 0);
+  }
+
+  get evictions(): Evictions {
+    return {
+      tables: Array.from(this.#own, ([group, { evictedUpTo: own }]) => ({
+        group,
+        own,
+        resends: this.#resent.get(group)?.evictedUpTo ?? -1,
+      })),
+      adoptedResends: this.#adopted?.resendsEvictedUpTo ?? null,
+      gaps: this.#adopted?.gaps ?? [],
+      samples: this.#progress.samples,
+    };
+  }
+
+  /** Replaces what the tables have assumed when they were restored. */
+  set evictions({ tables, adoptedResends, gaps, samples }: Evictions) {
+    for (const { group, own, resends } of tables) {
+      const [table, resent] = [this.#own.get(group), this.#resent.get(group)];
+      if (table !== undefined) table.evictedUpTo = own;
+      if (resent !== undefined) resent.evictedUpTo = resends;
+    }
+    if (this.#adopted !== undefined) {
+      this.#adopted.resendsEvictedUpTo = adoptedResends;
+      this.#adopted.gaps = gaps;
+    }
+    this.#progress.samples = samples;
+    this.#storesEvictions = true;
+  }
+
+  /** Whether only a checkpoint with metadata items can hold the records. */
+  get needsMetadata(): boolean {
+    return this.#adopted?.needsMetadata === true || this.#provesLevel6;
+  }
+
   /** The number of idempotency keys, excluding adopted ones. */
   get size(): number {
     return [...this.#own.values()].reduce((sum, { size }) => sum + size, 0);
@@ -71,14 +126,19 @@ export class IdempotencyTables {
 
   /** Excludes the adopted records. */
   get heldBytes(): number {
-    return [...this.#own.values()].reduce((sum, { heldBytes }) => sum + heldBytes, 0);
+    return [...this.#own.values(), ...this.#resent.values()].reduce(
+      (sum, { heldBytes }) => sum + heldBytes,
+      0,
+    );
   }
 
   get sections(): Section[] {
-    const own = Array.from(this.#own, ([number, state]) => ({ kind: idempotencyKind, number, state }));
-    return this.#adopted === undefined
-      ? own
-      : [...own, { kind: adoptedKind, number: 0, state: this.#adopted }];
+    return [
+      ...Array.from(this.#own, ([number, state]) => ({ kind: idempotencyKind, number, state })),
+      ...this.#adopted === undefined ? [] : [{ kind: adoptedKind, number: 0, state: this.#adopted }],
+      ...Array.from(this.#resent, ([number, state]) => ({ kind: resentKind, number, state })),
+      { kind: evictionsKind, number: 0, state: new EvictionsSection(this) },
+    ];
   }
 
   /** The table of the replica's home group. */
@@ -91,9 +151,15 @@ export class IdempotencyTables {
     return this.#own.get(group) ?? this.ofHome;
   }
 
+  #groupOf({ group }: Position): GroupId {
+    return this.#own.has(group) ? group : this.#home;
+  }
+
   /** The records of a request whose command is at `position`: none, or one for each part. */
   find(keyed: Keyed, position: Position): readonly Known[] {
-    const own = this.for(position).find(keyed.key, position, keyed.fingerprint);
+    const inTable = this.for(position).find(keyed.key, position, keyed.fingerprint);
+    const resent = this.#resent.get(this.#groupOf(position))?.findEqual(keyed, position);
+    const own = resent ?? inTable;
     const adopted = this.#adopted?.find(keyed, position) ?? [];
     // The same idempotency key may have identified a different request in this group.
     const isOther = own?.fingerprint !== keyed.fingerprint && adopted.length > 0;
@@ -101,15 +167,28 @@ export class IdempotencyTables {
   }
 
   /** Stores the record of a request that `find` did not find. */
-  keep({ key, since }: Keyed, record: IdempotencyRecord): void {
+  keep({ key, since, isFirst }: Keyed, record: IdempotencyRecord): void {
     const { position, outcome, scope } = record;
     const table = this.for(position);
     table.keep(key, record);
-    if (since !== undefined && outcome !== "" && table === this.ofHome) {
-      this.#adopted?.keep({ ...record, key, scope: scope && bounded(scope) });
+    // All replicas of a spanning group must keep the same, also those without a part of the command.
+    if (since !== undefined && !isFirst && (outcome !== "" || table !== this.ofHome)) {
+      const resent = this.#resent.get(this.#groupOf(position));
+      if (resent !== undefined) resent.keep(key, record);
+      else this.#adopted!.keep({ ...record, key, scope: scope && bounded(scope) });
     }
     const isDue = ++this.#unsampled * samplesPerTable >= this.#limits.countMax;
     if (isDue || position.major - this.#progress.major > sampleMicros) this.reached(position);
+  }
+
+  /** Whether the group may have applied a resend with this idempotency key. It evicts nothing. */
+  hasResent(key: string, group: GroupId): boolean {
+    return this.#resent.get(group)?.has(key) ?? this.#adopted?.hasKey(key) ?? false;
+  }
+
+  /** No evicted record of the group's resends has a greater major; −1 if there is none. Replicated. */
+  resendsEvictedUpTo(group: GroupId): number {
+    return this.#resent.get(group)?.evictedUpTo ?? this.#adopted?.resendsEvictedUpTo ?? -1;
   }
 
   /** Notes the time. The replica must have received all commands up to the position. */
@@ -120,14 +199,19 @@ export class IdempotencyTables {
   }
 
   /**
-   * For a request that has no record at `position`: the error if it is a resend whose record may have been evicted.
+   * For a request that has no record at `position`: the error if that of another attempt may have been evicted.
    * For the log's current command, all replicas agree on whether there is one.
    */
   refusal(
-    { key, since }: { key: string; since?: number | undefined },
+    { key, since, isFirst }: Bound & { readonly key: string },
     position: Position,
   ): CarillonError | null {
     if (since === undefined) return null;
+    if (isFirst) {
+      if (since > this.resendsEvictedUpTo(this.#groupOf(position))) return null;
+      MARK: mark?.("idempotency: a first attempt is older than an evicted resend");
+      return mayBeResent(since === 0);
+    }
     const table = this.for(position);
     // The other replicas of a spanning group have other adopted records.
     const isHome = table === this.ofHome;
@@ -158,7 +242,7 @@ export class IdempotencyTables {
 
   /** The records of commands from `position` on, from all tables. See `IdempotencyTable.from`. */
   async *from(position: Position, data?: DataFilter): AsyncGenerator<readonly KeyedRecord[]> {
-    for (const table of this.#own.values()) yield* table.from(position, data);
+    for (const table of [...this.#own.values(), ...this.#resent.values()]) yield* table.from(position, data);
   }
 
   /** A hash of the idempotency keys and their results, excluding adopted ones. */

@@ -10,6 +10,7 @@ export const firstTag = 64;
 
 export const recordsTag = 64;
 export const adoptedTag = 65;
+export const resentTag = 66;
 
 export const deadlinesTag = 72;
 

@@ -40,7 +40,7 @@ test("when timestamps leap, the expired records keep their true age", () => {
   expect([judged(tables, 10, 30), judged(tables, 10, 5_000)]).toEqual(["applies", 70]);
 });
 
-test("a replica that has loaded a checkpoint cannot date what was evicted before it", () => {
+test("a replica cannot date what was evicted before a checkpoint from below level 6", () => {
   const [source, target] = [1, 2].map(() => new IdempotencyTables(1, [1], limits, undefined));
   keep(source!, 10, 20, 30, 40);
   const items = source!.ofHome.snapshot();

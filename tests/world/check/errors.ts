@@ -40,7 +40,7 @@ export interface Failure {
  * `no quorum` and `a fail-over`: see availability.ts. `an outage`: no quorum for some time.
  * `haste`: the caller has waited for less than a call may take.
  * `a recovery`: one of its groups has lost writes, and the cluster has not settled since.
- * `an earlier restart`, `an earlier change`: at any time, since the first attempt of a resend may be of any age.
+ * `an older checkpoint`, `an earlier change`: at any time, since the first attempt of a resend may be of any age.
  */
 type Explanation =
   | Exclude<Cause, "a disturbance">
@@ -50,7 +50,7 @@ type Explanation =
   | "haste"
   | "lost writes"
   | "a recovery"
-  | "an earlier restart"
+  | "an older checkpoint"
   | "an earlier change";
 type Table = Partial<Record<Code, readonly Explanation[]>>;
 
@@ -78,7 +78,7 @@ const excuseOf: Readonly<Record<Explanation, ExcuseName>> = {
   "few parked commands": "parking-full",
   "few idempotency keys": "late-resend",
   "an earlier change": "resend-after-move",
-  "an earlier restart": "resend-after-restart",
+  "an older checkpoint": "resend-after-older-checkpoint",
   "an abandoned call": "abandoned-call",
 };
 
@@ -153,7 +153,7 @@ const unknownYet = /yet: this node is still catching up with the cluster's confi
 const refusedResend = /no longer has all idempotency records/;
 const lostRecords: readonly Explanation[] = [
   "few idempotency keys",
-  "an earlier restart",
+  "an older checkpoint",
   "an earlier change",
   "lost writes",
 ];
@@ -316,8 +316,8 @@ export class Errors {
         return isRecent(explanation) && availability.meetsChange(scope);
       case "a restart":
         return isRecent(explanation, scope.nodes);
-      case "an earlier restart":
-        return causes.lastAt("a restart") > -Infinity;
+      case "an older checkpoint":
+        return this.#world.faults.hasReached("idempotency: a checkpoint omits the evictions");
       case "an earlier change":
         return causes.lastAt("a change") > -Infinity;
       case "a cut to the clients":

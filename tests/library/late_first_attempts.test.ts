@@ -1,0 +1,111 @@
+/** The first attempt of a write is delayed in the cluster, until the record of its resend has been evicted. */
+import { expect, test } from "bun:test";
+import { givenResends, withResends } from "../../services/call/resends.ts";
+import type { Cluster } from "../harness/cluster.ts";
+import { failure } from "../harness/failure.ts";
+import { onMark, reaching } from "../harness/marks.ts";
+import { slow } from "../harness/slow.ts";
+import { onVirtualTime } from "../harness/virtual_time.ts";
+import { started } from "../services/revert/kit.ts";
+
+onVirtualTime();
+
+const idempotencyKeys = 2;
+const small = { serviceLimits: { idempotencyKeys } };
+const checkpoints = { everyMs: 200, restMs: 0, lookMs: 100 };
+const checkpointing = { ...small, durability: "sync", options: () => ({ checkpoints }) } as const;
+const unknown = { code: "compacted", outcome: "unknown" };
+const refused = ["idempotency: a first attempt is older than an evicted resend"];
+const first = { idempotencyKey: "once", timeoutMs: 60_000 };
+const split = [{ name: "a", keys: [{ to: "m" }] }, { name: "z", keys: [{ from: "m" }] }];
+
+type Write = (options: { readonly idempotencyKey: string }) => Promise<unknown>;
+
+let others = 0;
+
+/** Makes a marked resend. The refusal that dates its first attempt is overcome as a client would. */
+async function resend(write: Write, idempotencyKey: string): Promise<void> {
+  await write(withResends({ idempotencyKey }, givenResends("0"))).catch(({ facts }) =>
+    write(withResends({ idempotencyKey }, givenResends(facts.checked)))
+  );
+}
+
+async function evictResends(write: Write): Promise<void> {
+  for (let n = 0; n <= 2 * idempotencyKeys; n++) await resend(write, `${others++}`);
+}
+
+function increments(cluster: Cluster, key: string, node = "n1"): Write {
+  return (options) => cluster.node(node).kv.increment(key, 1, options);
+}
+
+async function text(cluster: Cluster, key: string): Promise<string | undefined> {
+  return (await cluster.node("n1").kv.get(key))?.text();
+}
+
+for (const [merge, isOvertaken] of [["ts", false], ["rr", false], ["ts", true]] as const) {
+  slow.test(
+    `a partitioned node's write is not applied after its resend was evicted: ${merge}, overtaken: ${isOvertaken}`,
+    reaching(refused, async () => {
+      await using cluster = await started(3, small, { order: { merge } });
+      if (isOvertaken) await resend(increments(cluster, "paid"), "once");
+      await cluster.node("n3").kv.get("paid");
+      const heal = cluster.partition(["n3"]);
+      const late = failure(increments(cluster, "paid", "n3")(first));
+      await cluster.sleep(50);
+      if (!isOvertaken) await resend(increments(cluster, "paid"), "once");
+      await evictResends(increments(cluster, "other"));
+      heal();
+      expect(await late).toMatchObject(unknown);
+      expect(await text(cluster, "paid")).toBe("1");
+    }),
+  );
+}
+
+slow.test(
+  "replicas that have restarted from checkpoints refuse it too",
+  reaching(refused, async () => {
+    await using cluster = await started(3, checkpointing);
+    const heal = cluster.partition(["n3"]);
+    const late = increments(cluster, "paid", "n3")(first).catch(() => {});
+    await resend(increments(cluster, "paid"), "once");
+    await evictResends(increments(cluster, "other"));
+    await cluster.sleep(1_000);
+    await cluster.restart(["n1", "n2"]);
+    heal();
+    await late;
+    await cluster.sleep(3_000);
+    expect(cluster.at("n1").context.replicas.kv(1).replica.restoredAt.major).toBeGreaterThan(0);
+    for (const name of cluster.names) expect((await cluster.node(name).kv.get("paid"))?.text()).toBe("1");
+  }),
+);
+
+slow.test("a spanning group keeps the records of resends apart, and refuses what is older", async () => {
+  const groups = [...split, { name: "both", spans: ["a", "z"] }];
+  await using cluster = await started(3, checkpointing, { groups });
+  for (const group of ["a", "z"]) await cluster.node("n1").log(group).create({ group });
+  const appends = (node: string): Write => (options) => cluster.node(node).append(["a", "z"], ["x"], options);
+  const heal = cluster.partition(["n3"]);
+  const late = appends("n3")(first).catch(() => {});
+  await resend(appends("n1"), "once");
+  for (let n = 0; n < 3; n++) await appends("n1")({ idempotencyKey: `ordinary ${n}` });
+  await cluster.sleep(1_000);
+  await cluster.restart(["n1", "n2"]);
+  await appends("n1")(first);
+  expect((await cluster.node("n1").log("a").info()).next).toBe(4);
+  await evictResends(appends("n1"));
+  await reaching(refused, async () => {
+    heal();
+    await late;
+    await cluster.sleep(3_000);
+  })();
+  for (const name of ["a", "z"]) expect((await cluster.node("n3").log(name).info()).next).toBe(9);
+});
+
+test("a first attempt is not refused for the resends that its node has seen", async () => {
+  await using cluster = await started(1, small);
+  await evictResends(increments(cluster, "other"));
+  const marks: string[] = [];
+  const stop = onMark((name) => marks.push(name));
+  await increments(cluster, "paid")(first).finally(stop);
+  expect(marks).not.toContain(refused[0]);
+});
