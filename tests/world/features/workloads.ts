@@ -16,6 +16,10 @@ const kinds: readonly Feature[] = [
   workload("watches", 0.35, [1, 2], { needs: ["registers"] }),
   workload("sinks", 0.08, [2, 3], { ...timed, favours: ["key-moves", "short-history"] }),
   workload("messages", 0.15, [1, 3]),
+  workload("readers", 0.06, [3, 5], {
+    favours: ["key-moves", "log-moves"],
+    excludes: { "its listeners must know every message": ["messages"] },
+  }),
   workload("transfers", 0.3, [3, 6], timed),
   workload("bank", 0.05, [2, 4], { ...appendsInTransactions, favours: ["log-moves", "skew"] }),
   workload("counts", 0.12, [1, 3], timed),

@@ -24,6 +24,7 @@ export const footprints: Readonly<Partial<Record<Kind, Footprint>>> = {
   "routed": { data: "everywhere", oracles: ["client-order"] },
   "watches": { data: "everywhere", oracles: ["watch"] },
   "messages": { data: "everywhere", oracles: ["message-session", "real-time", "message-once", "order"] },
+  "readers": { data: "everywhere", oracles: ["readers"] },
   "transfers": { data: "everywhere", oracles: ["transfers"] },
   "bank": { data: "everywhere", oracles: [] },
   "sequences": { data: "everywhere", oracles: ["same-node-order", "outcomes"] },

@@ -34,6 +34,7 @@ import { Pipelines } from "./pipelines.ts";
 import { Placements } from "./placements.ts";
 import { Queues } from "./queues.ts";
 import { Ranges } from "./ranges.ts";
+import { Readers } from "./readers.ts";
 import { Registers } from "./registers.ts";
 import { RelaxedReads } from "./relaxed_reads.ts";
 import { CatalogUsers } from "./catalog.ts";
@@ -61,6 +62,7 @@ const kinds = {
   "lists": (kit: Kit): Users => new Lists(kit),
   "watches": (kit: Kit): Users => new Watches(kit),
   "messages": (kit: Kit): Users => new Messages(kit),
+  "readers": (kit: Kit): Users => new Readers(kit),
   "transfers": (kit: Kit): Users => new Transfers(kit),
   "bank": (kit: Kit): Users => new Bank(kit),
   "counts": (kit: Kit): Users => new Counts(kit),
