@@ -4,6 +4,8 @@
  */
 import { afterAll, beforeAll, expect } from "bun:test";
 import { connect } from "node:net";
+import { open } from "../../client.ts";
+import { passByFetch, type Send, sendBy } from "../../edge/requests/send.ts";
 import type { RealCluster } from "../harness/real_cluster.ts";
 import { needs } from "../harness/prerequisite.ts";
 import { nginx, Proxy, startCluster } from "./nginx.ts";
@@ -92,6 +94,25 @@ behindNginx("the proxy does not buffer streams", async () => {
     expect(new TextDecoder().decode(value)).toContain(`"text":"${accept}"`);
     await reader.cancel();
   }
+});
+
+behindNginx("the library tails a log as CBOR, without a delay", async () => {
+  await inside("/v1/logs/orders", { method: "PUT" });
+  const types: (string | null)[] = [];
+  const send: Send = async (url, outgoing) => {
+    const answer = await sendBy(passByFetch())(url, outgoing);
+    types.push(answer.header("content-type"));
+    return answer;
+  };
+  await using direct = await open(cluster.nodes[0]!.url);
+  await using client = await open(proxy.url, { send });
+  const { first: from } = await direct.log("orders").append("0");
+  for await (const record of client.log("orders").tail({ from })) {
+    expect(record.text()).toBe(String(record.offset - from));
+    if (record.text() === "3") break;
+    await direct.log("orders").append(String(record.offset - from + 1));
+  }
+  expect(types).toEqual(["application/cbor-seq"]);
 });
 
 behindNginx("no spelling of a path gets past the path rule", async () => {

@@ -3,6 +3,7 @@ import { expect } from "bun:test";
 import { connect } from "../../../edge/client.ts";
 import { newHttpClient } from "../../../edge/requests/http_client.ts";
 import type { Send } from "../../../edge/requests/send.ts";
+import type { Change, DeliveryEvent, LogRecord } from "../../../services/api.ts";
 import { needsRelease, OlderRelease } from "../../harness/older_release.ts";
 import { RealCluster } from "../../harness/real_cluster.ts";
 
@@ -76,3 +77,56 @@ needsRelease("3731bca9")("a node of 3731bca9 gets in batches only the calls that
   await client.transact(async (tx) => tx.put("m", typeof (await tx.get("login"))!.expiresAtMs));
   expect((await client.kv.get("m"))!.text()).toBe("number");
 }, 120_000);
+
+for (const commit of ["d04397d", "c2bd5cb", "3731bca9", "a419f3e2", "1c42a026", "337f80f8"]) {
+  needsRelease(commit)(`streams of ${commit} are read as CBOR once they can resume`, async () => {
+    await using older = await OlderRelease.of(commit);
+    await using cluster = await RealCluster.start({ nodes: 1, command: older.command });
+    const http = await newHttpClient(() => false);
+    const types: string[] = [];
+    let cutAfterBytes = 0;
+    const send: Send = async (url, outgoing) => {
+      const answer = await http.send(url, outgoing);
+      if (!/records\?|watch|deliveries/.test(url)) return answer;
+      types.push(answer.header("content-type")!);
+      if (types.at(-1) !== "application/cbor-seq") return answer;
+      async function* chunks(): AsyncGenerator<Uint8Array> {
+        let left = cutAfterBytes = cutAfterBytes % 400 + 170;
+        for await (const chunk of answer.chunks()) {
+          yield chunk.subarray(0, left);
+          if ((left -= chunk.length) <= 0) return;
+        }
+      }
+      return { ...answer, chunks };
+    };
+    await using client = connect(cluster.nodes[0]!.url, { send, onClose: http.close });
+    const log = client.log("l");
+    await log.create();
+    const values = Array.from({ length: 5 }, (_, n) => new Uint8Array(60).fill(0xf6 + n));
+    const { version: after } = await client.kv.put("before", "");
+    await log.appendAll(values);
+    for (const [n, value] of values.entries()) {
+      await client.kv.put(`k${n}`, value);
+      await client.multicast(["main"], value);
+    }
+    const bytesOf = async (
+      items: AsyncIterable<LogRecord | Change | DeliveryEvent>,
+    ): Promise<Uint8Array[]> => {
+      const all: Uint8Array[] = [];
+      for await (const item of items) {
+        const valued = "entry" in item ? item.entry : item;
+        if ("bytes" in valued && all.push(valued.bytes()) === values.length) break;
+      }
+      return all;
+    };
+    expect((await log.read({ from: 0 })).records.map((record) => record.bytes())).toEqual(values);
+    expect(await bytesOf(log.tail({ from: 0 }))).toEqual(values);
+    expect(await bytesOf(client.kv.watch({ prefix: "k" }, { after }))).toEqual(values);
+    expect(await bytesOf(client.deliveries(["main"], { after: "start" }))).toEqual(values);
+    expect(types.length).toBeGreaterThan(4);
+    expect([...new Set(types.splice(0))]).toEqual(["application/cbor", "application/cbor-seq"]);
+
+    expect(new Set(await bytesOf(client.kv.watch({ prefix: "k" })))).toEqual(new Set(values));
+    expect(types).toEqual(["text/event-stream"]);
+  }, 120_000);
+}
