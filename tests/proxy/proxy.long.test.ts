@@ -106,7 +106,8 @@ behindNginx("the library tails a log as CBOR, without a delay", async () => {
   };
   await using direct = await open(cluster.nodes[0]!.url);
   await using client = await open(proxy.url, { send });
-  const { first: from } = await direct.log("orders").append("0");
+  const { next: from } = await direct.log("orders").info();
+  await direct.log("orders").append("0");
   for await (const record of client.log("orders").tail({ from })) {
     expect(record.text()).toBe(String(record.offset - from));
     if (record.text() === "3") break;

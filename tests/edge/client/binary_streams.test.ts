@@ -8,6 +8,7 @@ import { failure } from "../../harness/failure.ts";
 import { freePorts } from "../../harness/ports.ts";
 import { startServer } from "../../harness/server.ts";
 import { slow } from "../../harness/slow.ts";
+import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 
 onVirtualTime();
@@ -162,7 +163,7 @@ slow.test("deliveries from now miss nothing that an unannounced proxy has held b
   await using served = await serve({ chunks: buffering(1 << 20) });
   const { node, client, types } = served;
   const heard = take(client.deliveries(["main"]), 1);
-  await new Promise((resolve) => setTimeout(resolve, 1_000));
+  await until("the stream to open", () => types.length > 0);
   const { position } = await node.multicast(["main"], "held");
   expect(await heard).toMatchObject([{ position }]);
   expect(types).toEqual([cbor, text]);

@@ -103,7 +103,8 @@ for (const commit of ["d04397d", "c2bd5cb", "3731bca9", "a419f3e2", "1c42a026", 
     const log = client.log("l");
     await log.create();
     const values = Array.from({ length: 5 }, (_, n) => new Uint8Array(60).fill(0xf6 + n));
-    const { version: after } = await client.kv.put("before", "");
+    await client.kv.put("before", "");
+    const after = (await client.kv.get("before"))!.version;
     await log.appendAll(values);
     for (const [n, value] of values.entries()) {
       await client.kv.put(`k${n}`, value);

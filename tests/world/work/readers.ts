@@ -129,8 +129,8 @@ export class Readers implements Users {
     const write = async (api: Api): Promise<(readonly [place: string, marks: string])[]> => {
       if (subject === "tail") {
         const values = keys.map(() => valueFor({ logs: [log], groups }));
-        const { first } = await api.log(log).appendAll(values, options);
-        return values.map((value, index) => [placeOf(first + index), markOf(value)]);
+        const result = await api.log(log).appendAll(values, options);
+        return result.ok ? values.map((value, index) => [placeOf(result.first + index), markOf(value)]) : [];
       }
       const value = valueFor(subject === "watcher" ? { keys } : { groups });
       if (subject === "listener") {
