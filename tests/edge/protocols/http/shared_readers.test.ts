@@ -219,6 +219,30 @@ slow.test("watches of renewals share a reader, and each gets every renewal", asy
   }
 });
 
+slow.test("a watch that has yet to send a renewal does not merge with one that has sent it", async () => {
+  await using scene = await Scene.start();
+  const { kv } = scene.node;
+  await kv.put("k/t", "t", { ttlMs: 60_000 });
+  const path = `${kinds.watches.path}&renewals`;
+  const [late] = await scene.open(path, 1);
+  late!.stop();
+  await scene.write(kinds.watches, 2, 300_000);
+  const [prompt] = await scene.open(path, 1);
+  await scene.write(kinds.watches, 1, 20_000);
+  await kv.put("other", "x");
+  // It looks for renewals as it begins with v1, and not again until it has sent v2.
+  while (!late!.values.includes("v0")) {
+    late!.resume();
+    late!.stop();
+    await scene.cluster.sleep(5);
+  }
+  await kv.renew("k/t", (await kv.get("k/t"))!.version, 90_000);
+  await scene.cluster.sleep(30);
+  late!.resume();
+  await scene.cluster.sleep(30);
+  expect([late!, prompt!].map(({ items }) => items.at(-1)!.kind)).toEqual(["renew", "renew"]);
+});
+
 slow.test("a trim ends only the tail that is behind it, and a deletion ends all", async () => {
   await using scene = await Scene.start();
   const [stopped, ...others] = await scene.open(kinds.tails.path, 3);
