@@ -125,9 +125,14 @@ export interface Topology {
   readonly restoring?: string;
   /**
    * Keys that an edit of the configuration file gives to other groups. No group owns them until the edit is accepted.
-   * `isAwaited`: the node may yet refuse it, and is not ready. Never stored.
+   * `isAwaited`: the node may yet refuse it, and is not ready. `isUnknown`: it has yet to find out whether there is an edit.
+   * Never stored.
    */
-  readonly edit?: { readonly ranges: readonly KeyRange[]; readonly isAwaited: boolean };
+  readonly edit?: {
+    readonly ranges: readonly KeyRange[];
+    readonly isAwaited: boolean;
+    readonly isUnknown?: true;
+  };
   /** Whether acceptors may change while the cluster runs (default: no). */
   readonly changes?: boolean;
   /**

@@ -32,9 +32,10 @@ export async function relayedStatus(
   node: string,
   timeoutMs: number,
   token?: string,
+  ranges: "few" | "all" = "few",
 ): Promise<ClusterStatus | null> {
   const headers = {
-    ...fewRanges,
+    ...ranges === "few" && fewRanges,
     "carillon-timeout": `${timeoutMs}ms`,
     ...token !== undefined && { authorization: `Bearer ${token}` },
   };

@@ -59,6 +59,7 @@ import type { LastRun, Membership } from "../storage/journal/members.ts";
 import { failureLog } from "../util/failure_log.ts";
 import { hiddenSince } from "./hidden_keys.ts";
 import type { Components } from "./open.ts";
+import { ownersAt } from "./peer_reports.ts";
 
 export interface EditedFileOptions extends Omit<Components, "access"> {
   /** What the node runs with once its edit is accepted. */
@@ -126,6 +127,8 @@ export class EditedFile {
   readonly #closing = new AbortController();
   readonly #startedAt: Millis;
   #former: FormerRoles;
+  /** The ranges of a peer that runs an earlier release, if this node's file takes keys from their groups. */
+  #older: { readonly groups: readonly Owner[] } | undefined;
   #isShared = false;
   #orphans: readonly string[] = [];
   /** The groups of which the directory has checkpoints, although the node has no replica of them. Null until it is listed. */
@@ -171,7 +174,7 @@ export class EditedFile {
 
   /** Judges an edit in the restart that upgrades a standalone node, which must be ready. Throws the refusal. */
   async checkLastRun(lastRun: LastRun): Promise<void> {
-    const { file, services: { context }, membership } = this.#options;
+    const { file, services: { context } } = this.#options;
     if (hiddenSince(lastRun, this.#owners, context).length > 0) {
       await this.#sleep(secondLookMs);
       const hidden = hiddenSince(lastRun, this.#owners, context);
@@ -179,7 +182,38 @@ export class EditedFile {
         throw hidesKeys({ file, before: { groups: this.#owners }, ranges: hidden, hidden });
       }
     }
-    await membership!.accept().catch((error) => {
+    await this.#record();
+  }
+
+  /** Judges an edit in the restart that upgrades a node of a cluster: the peers that have yet to follow show the previous ranges. */
+  async #askOlderPeers(): Promise<void> {
+    const { topology, file, self, membership, clock } = this.#options;
+    const { signal } = this.#closing;
+    const isOver = (): boolean =>
+      signal.aborted || this.#isOverridden || clock.now().mono >= this.#startedAt + awaitedMs;
+    let groups = null as readonly Owner[] | null;
+    const asking = file.nodes.filter(({ id }) => id !== self).map(async ({ id: node }) => {
+      while (groups === null && !isOver()) {
+        const theirs = await this.#fileAt(node, { timeoutMs, signal });
+        if (theirs === null && !this.#isSilent(node)) await this.#sleep(10 * retryMs);
+        else if (typeof theirs === "string" || !theirs?.length) break;
+        else groups ??= theirs;
+      }
+      if (groups === null) throw new Error("It shows no previous ranges");
+    });
+    await Promise.any(asking).catch(() => {});
+    if (signal.aborted || this.#isOverridden) return;
+    const ranges = reassigned(groups ?? [], this.#owners);
+    if (ranges.length > 0) this.#older = { groups: groups! };
+    if (ranges.length > 0 || membership!.edit !== null) {
+      return this.#runWith(this.#holding([...topology.edit!.ranges, ...ranges]));
+    }
+    Reflect.deleteProperty(topology, "edit");
+    await this.#record();
+  }
+
+  async #record(): Promise<void> {
+    await this.#options.membership!.accept().catch((error) => {
       if (!isDiskFull(error)) throw error;
     });
   }
@@ -193,6 +227,7 @@ export class EditedFile {
         services.movingMachines.kvs.get(metaId)?.machine.versionOf(layoutKey),
         services.commandLevel(),
       ]);
+    if (this.#options.membership?.needsPeers) await this.#askOlderPeers().catch(onFailure);
     for (let ms = retryMs; !signal.aborted; ms = Math.min(1.2 * ms, retryMsMax)) {
       const seen = version();
       const isDone = await this.#round({ timeoutMs, signal }).catch((error: Error) => {
@@ -223,19 +258,19 @@ export class EditedFile {
     // A node that was down or is empty has yet to adopt the stored configuration, which overrides its file.
     const isOverridden = this.#isOverridden || Boolean(await kv?.get(documentKey, options));
     const isAccepted = shared?.isChecked && ownershipOf(shared.groups) === ownershipOf(this.#owners);
-    const own = isAccepted ? undefined : membership?.edit?.before;
+    const own = isAccepted ? [] : [this.#older, membership?.edit?.before];
     // A node that serves the ranges already, as it may below command level 6, does not stop for their fences.
     const isWaiting = topology.edit !== undefined || partitionsOf(topology).untilKnown !== null;
     const awaited = isWaiting && await this.#hasPending(shared?.fences) ? shared!.fences! : [];
     const ranges = isOverridden ? [] : [
-      ...reassigned(own?.groups ?? [], this.#owners),
+      ...own.flatMap((before) => reassigned(before?.groups ?? [], this.#owners)),
       // The peers may have given an owner to keys that had none, which hides nothing from this node.
       ...misrouted(shared?.groups ?? [], this.#owners),
       ...unfenced(awaited, this.#owners),
     ];
     if (!isOverridden && shared) await this.#checkFirstGroup(shared.groups);
     const isHarmless = ranges.length === 0 ||
-      await this.#judge(membership?.edit?.before ?? shared!, ranges, options);
+      await this.#judge(this.#older ?? membership?.edit?.before ?? shared!, ranges, options);
     const isNewest = !isOverridden && isHarmless &&
       (ranges.length > 0 || reassigned(shared?.groups ?? [], this.#owners).length === 0 &&
           (shared?.groups ?? []).every(({ id, keys }) => keys.length === 0 || hasGroup(file, id)));
@@ -284,8 +319,7 @@ export class EditedFile {
     options: CallOptions,
   ): Promise<boolean> {
     const { topology, file } = this.#options;
-    const postponed = file.groups.map(({ id }) => id).filter((id) => !hasGroup(topology, id));
-    const held = meanwhile(file, ranges, postponed);
+    const held = this.#holding(ranges);
     if (JSON.stringify(held.edit!.ranges) !== JSON.stringify(topology.edit?.ranges)) this.#runWith(held);
     // First, because such a peer may still write the keys in their former group.
     const outdated = await this.#peerWithOtherFile(options);
@@ -309,6 +343,11 @@ export class EditedFile {
       );
     }
     return found.length === 0 && outdated === undefined;
+  }
+
+  #holding(ranges: readonly KeyRange[]): Topology {
+    const { topology, file } = this.#options;
+    return meanwhile(file, ranges, file.groups.map(({ id }) => id).filter((id) => !hasGroup(topology, id)));
   }
 
   async #hiddenAmong(
@@ -351,19 +390,30 @@ export class EditedFile {
     throw new CarillonError("joining", "a transaction on these keys is undecided");
   }
 
-  /** The name of one. A node that is down checks its file when it returns, and one of an earlier release cannot be asked. */
+  /** The name of one. A node that is down checks its file when it returns. */
   async #peerWithOtherFile(options: CallOptions): Promise<string | undefined> {
-    const { file, self, services: { context }, node: running } = this.#options;
+    const { file, self } = this.#options;
     const peers = file.nodes.filter(({ id }) => id !== self);
-    const agree = await Promise.all(
-      peers.map(({ id: node }) =>
-        context.peers.call(ownershipCall, [], null, { what, node, options }).then(
-          (ownership) => ownership === this.ownership,
-          (error) => this.#mayBeOlder(error) || silentIn(running.wholeView()).includes(node),
-        )
-      ),
-    );
+    const agree = await Promise.all(peers.map(async ({ id: node }) => {
+      const theirs = await this.#fileAt(node, options);
+      if (theirs === null) return this.#isSilent(node);
+      return typeof theirs === "string"
+        ? theirs === this.ownership
+        : reassigned(theirs, this.#owners).length === 0;
+    }));
     return peers.find((_, at) => !agree[at])?.name;
+  }
+
+  /** A digest of the peer's ranges, or null if it does not respond. An earlier release shows the ranges themselves, or none. */
+  #fileAt(node: NodeId, options: CallOptions): Promise<string | readonly Owner[] | null> {
+    const { context } = this.#options.services;
+    return context.peers.call(ownershipCall, [], null, { what, node, options }).catch(async (error) =>
+      this.#mayBeOlder(error) ? await ownersAt(context, node) ?? [] : null
+    );
+  }
+
+  #isSilent(node: NodeId): boolean {
+    return silentIn(this.#options.node.wholeView()).includes(node);
   }
 
   /** Only a node without a record of its own can list another group first, and it would find no logs. */

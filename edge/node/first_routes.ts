@@ -1,6 +1,7 @@
 /**
  * A node that began empty has only its file, which may be outdated or wrong. So its first calls for keys wait until it has what
- * the cluster has stored or accepted (docs/design/placement.md#empty-nodes).
+ * the cluster has stored or accepted (docs/design/placement.md#empty-nodes). So do those of a node that has just been
+ * upgraded, until `EditedFile` has asked its peers.
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { Millis } from "../../core/ids.ts";
@@ -83,6 +84,7 @@ export class FirstRoutes {
   /** If the file differs from the accepted ranges, `EditedFile` will hold the keys in question, or stop the node. */
   async #check(consistency: "local" | "linearizable"): Promise<void> {
     const { orderer, orderer: { topology }, upgraded } = this.#context;
+    if (topology.edit?.isUnknown) return;
     const shared = await readLayout(this.#kv, { ...options, consistency });
     if (!await this.#adopt()) return;
     if ("version" in topology) return this.#open();
@@ -116,6 +118,7 @@ export class FirstRoutes {
     const version = Math.max(0, ...theirs.filter((routes) => typeof routes === "number"));
     if (version > 0) await this.#adopt();
     this.#isAsking = false;
+    if (orderer.topology.edit?.isUnknown) return;
     const own = routesOf(orderer.topology);
     if (typeof own === "number" ? version === 0 || own < version : version > 0 || !theirs.includes(own)) {
       return;

@@ -106,6 +106,12 @@ export async function openNode(
     }, self);
   const file = membership?.file ?? { ...topology };
   replaceTopology(topology, membership?.edit?.meanwhile ?? file);
+  if (membership?.needsPeers) {
+    replaceTopology(topology, {
+      ...topology,
+      edit: { ranges: [], ...topology.edit, isAwaited: true, isUnknown: true },
+    });
+  }
   const traces = identity === null ? null : await tracesOf(options, runtime, topology, self);
   if (options.etcd) await loadEtcdPort();
   const crashed: { node: LocalNode | null; error: Error | null } = { node: null, error: null };
@@ -163,7 +169,8 @@ export async function openNode(
     node.cluster.reportTo((event) => local.tell(event));
     more.onAssembled?.(local);
     const { services, access } = local.components;
-    if (node.standing !== "trusted" && topology.nodes.length > 1 && services.cluster !== null) {
+    const mayBeWrong = node.standing !== "trusted" || membership?.needsPeers;
+    if (mayBeWrong && topology.nodes.length > 1 && services.cluster !== null) {
       new FirstRoutes(services.context, services.cluster);
     }
     await local.begin();

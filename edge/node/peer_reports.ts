@@ -4,7 +4,8 @@ import type { Millis, NodeId } from "../../core/ids.ts";
 import type { ClusterStatus } from "../../services/api.ts";
 import type { Context } from "../../services/call/context.ts";
 import { peerCall } from "../../services/call/peers/operations.ts";
-import { relayedReport, reportOf } from "../admin/node_reports.ts";
+import { relayedReport, relayedStatus, reportOf } from "../admin/node_reports.ts";
+import type { Owner } from "../cluster/document/layout.ts";
 import type { NodeReport } from "../cluster/recovery/evidence.ts";
 import type { ReportSource } from "../cluster/recovery/inquiry.ts";
 import { nameOf } from "../health/status.ts";
@@ -28,6 +29,16 @@ const reportCall = peerCall(
   "recovery.report",
   (context, missing: readonly NodeId[]) => Promise.resolve(sources.get(context)?.about(missing) ?? null),
 );
+
+/** The key ranges that a peer of any release runs with. Null if it does not tell. */
+export async function ownersAt(context: Context, node: NodeId): Promise<Owner[] | null> {
+  const status = await sources.get(context)?.statusOf(node);
+  return status?.groups.filter(({ spans }) => spans.length === 0).map(({ id, name, keys }) => ({
+    id,
+    name,
+    keys,
+  })) ?? null;
+}
 
 export class PeerReports implements ReportSource {
   readonly #context: Context;
@@ -67,6 +78,17 @@ export class PeerReports implements ReportSource {
       isIndirect && now < this.#dialled.get(node)!.since + connectMs
     );
     return { ...this.own(), isTentative };
+  }
+
+  statusOf(node: NodeId): Promise<ClusterStatus | null> {
+    const { api, token } = this.#reporter;
+    return relayedStatus(
+      api.fetch,
+      nameOf(this.#context.orderer.topology.nodes)(node),
+      timeoutMs,
+      token(),
+      "all",
+    );
   }
 
   async of(node: NodeId, missing: readonly NodeId[]): Promise<NodeReport | null> {

@@ -53,6 +53,28 @@ needsRelease(commit)(
 );
 
 needsRelease(commit)(
+  "a node refuses an edit at its upgrade if its peers still run the previous file",
+  async () => {
+    await using older = await OlderRelease.of(commit);
+    await using cluster = await RealCluster.start({ command: older.command, groups });
+    const [first, second] = cluster.nodes as [RealNode, RealNode];
+    await put(second, "user/ada");
+    await stop(first);
+    edit(first, "x", "m");
+    for (let starts = 0; starts < 2; starts++) {
+      first.start(current);
+      expect(await first.exited()).not.toBe(0);
+      expect(first.output).toContain("carillon keys move second --from m --before x");
+    }
+    edit(first, "m", "x");
+    first.start(current);
+    await first.ready();
+    expect(await get(first, "user/ada")).toBe("user/ada");
+  },
+  180_000,
+);
+
+needsRelease(commit)(
   "harmless edits work during a hold, after a rollback, and at the next upgrade",
   async () => {
     await using older = await OlderRelease.of(commit);

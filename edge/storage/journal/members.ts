@@ -78,6 +78,8 @@ export interface Membership {
   /** Null unless the configuration takes keys from a group. The node then starts with `meanwhile` instead. */
   readonly edit: { readonly before: Layout; readonly meanwhile: Topology } | null;
   readonly formerRoles: FormerRoles;
+  /** An earlier release has last run this node, so only its peers can show an edit of the ranges. `save` then records none. */
+  readonly needsPeers: boolean;
   /**
    * After `save`. Null unless an earlier release has last run this node alone, and recorded no key ranges. The keys that it wrote
    * then show which ranges it had.
@@ -145,8 +147,10 @@ export async function checkMembers(
     ...layout && { layout },
     ...Object.keys(formerRoles).length > 0 && { formerRoles },
   });
+  const needsPeers = found !== null && found.layout === undefined && file.nodes.length > 1 &&
+    !layout.groups.every(ownsAll);
   let wanted = edit === null
-    ? recordOf(file, layout)
+    ? recordOf(file, needsPeers ? undefined : layout)
     : recordOf(edit.meanwhile, found!.layout && withOwners(layout, found!.layout));
   /** The record whose names are kept until a replacement is complete. */
   let named = found;
@@ -174,6 +178,7 @@ export async function checkMembers(
     file,
     edit,
     formerRoles,
+    needsPeers,
     lastRun: () => wanted.lastRun ?? null,
     note: (record) => {
       if (found === null) return writersOf(record).forEach((writer) => writers.add(writer));
@@ -253,11 +258,15 @@ function noteRun(runs: Map<GroupId, Run>, record: JournalRecord): void {
 
 /** Omits a group that owns all keys, since it hides none. */
 function lastRunOf(runs: ReadonlyMap<GroupId, Run>, { groups }: Layout): LastRun | null {
-  const entries = groups.flatMap(({ id, keys: [first] }) => {
-    const stamps = runs.get(id)?.stamps;
-    return stamps === undefined || first?.from === "" && first.to === null ? [] : [[id, stamps] as const];
+  const entries = groups.flatMap((group) => {
+    const stamps = runs.get(group.id)?.stamps;
+    return stamps === undefined || ownsAll(group) ? [] : [[group.id, stamps] as const];
   });
   return entries.length === 0 ? null : Object.fromEntries(entries);
+}
+
+function ownsAll({ keys: [first] }: Owner): boolean {
+  return first?.from === "" && first.to === null;
 }
 
 /** The new groups. A running node cannot add one that spans others or is spanned, so then all begin at once. */
@@ -448,11 +457,9 @@ function changed(group: Group, now: Group, { nodes, groups }: Topology): string 
   const retained = now.acceptors.filter(({ id }) => group.acceptors.some((acceptor) => acceptor.id === id));
   if (gone.length > 0 || retained.length < now.acceptors.length) {
     // A group that is named in the configuration file needs its keys there as well.
-    const ownsAll = groups.some(({ id, keys: [range] }) =>
-      id === group.id && range?.from === "" && range.to === null
-    );
+    const hasAll = groups.some((one) => one.id === group.id && ownsAll(one));
     const lines = `acceptors = ${JSON.stringify(retained.map(({ name }) => name))}${
-      ownsAll ? ' and keys = { from = "" }' : ""
+      hasAll ? ' and keys = { from = "" }' : ""
     }`;
     const remedy = gone.length > 0
       ? "restore them; a replacement machine must keep the id of the one it replaces"

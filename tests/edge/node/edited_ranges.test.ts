@@ -196,6 +196,15 @@ slow.test("that restart may move a boundary across empty key space, and records 
   expect(reasonOf(await site.edit(splitAt("x")))?.subject).toBe("second");
 });
 
+slow.test("a cluster that is upgraded as a whole starts while a node is down, and records its ranges", async () => {
+  await using site = await Site.start(3, splitAt("x"));
+  await site.cluster.node("n1").kv.put("user/ada", "Ada");
+  site.cluster.kill("n3");
+  await site.edit(splitAt("x"), ["n1", "n2"], asOlder);
+  expect((await site.cluster.node("n1").kv.get("user/ada"))?.text()).toBe("Ada");
+  expect(readFileSync(`${site.cluster.directory("n1")}/members`, "utf8")).toContain('"layout"');
+});
+
 slow.test("a node that was cut off during an edit does not store its outdated file", async () => {
   await using site = await Site.start(3, splitAt("x"));
   const { cluster } = site;
