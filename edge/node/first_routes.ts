@@ -8,6 +8,7 @@ import type { Millis } from "../../core/ids.ts";
 import { mark } from "../../core/mark.ts";
 import { errorFrom } from "../../core/reasons.ts";
 import { groupName, metaId, type Topology } from "../../core/topology.ts";
+import type { NodeView } from "../../core/view.ts";
 import type { CallOptions, Kv } from "../../services/api.ts";
 import type { Context } from "../../services/call/context.ts";
 import { prolongedOutage } from "../../services/call/outages.ts";
@@ -37,6 +38,7 @@ export class FirstRoutes {
   readonly #context: Context;
   /** The store of the configuration group. */
   readonly #kv: Kv;
+  readonly #view: () => NodeView;
   readonly #startedAt: Millis;
   /** What each waiting request is for, in the order of the calls. */
   readonly #waiting = new Map<number, () => string>();
@@ -45,9 +47,10 @@ export class FirstRoutes {
   #isAsking = false;
 
   /** Call before the node serves. */
-  constructor(context: Context, kv: Kv) {
+  constructor(context: Context, kv: Kv, view: () => NodeView) {
     this.#context = context;
     this.#kv = kv;
+    this.#view = view;
     this.#startedAt = context.mono();
     nodes.set(context.replicas, this);
     partitionsOf(context.orderer.topology).untilKnown = (what, options) =>
@@ -155,7 +158,7 @@ export class FirstRoutes {
   #outage(what: () => string): CarillonError | null {
     const { orderer, mono } = this.#context;
     if (mono() < this.#startedAt + leaderlessMs) return null;
-    const { groups } = orderer.view();
+    const { groups } = this.#view();
     if (groups.some(({ coordinator }) => coordinator !== 0)) return null;
     const id = groups.find(({ group }) => group !== metaId)?.group ?? metaId;
     const toStart = orderer.nodesToStart();

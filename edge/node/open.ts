@@ -171,7 +171,7 @@ export async function openNode(
     const { services, access } = local.components;
     const mayBeWrong = node.standing !== "trusted" || membership?.needsPeers;
     if (mayBeWrong && topology.nodes.length > 1 && services.cluster !== null) {
-      new FirstRoutes(services.context, services.cluster);
+      new FirstRoutes(services.context, services.cluster, node.wholeView);
     }
     await local.begin();
     if (crashed.error !== null) throw crashed.error;
