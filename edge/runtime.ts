@@ -291,6 +291,8 @@ export interface Runtime {
   collectGarbage(): void;
   /** Collects all garbage, and returns the freed memory to the operating system. */
   giveMemoryBack(): void;
+  /** The memory of all arrays, including garbage. Present where it stays resident after they are collected. */
+  readonly arrayBytes?: () => number;
 }
 
 /** Microseconds since 2024-01-01T00:00Z, from milliseconds since 1970. */

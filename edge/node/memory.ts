@@ -80,6 +80,7 @@ export class NodeMemory {
       clock,
       budgetBytes: budget.bytes,
       residentBytes,
+      arrayBytes: runtime.arrayBytes,
       collect: () => runtime.giveMemoryBack(),
       onPressure(isOn): void {
         admission.restrict(isOn);

@@ -25,6 +25,7 @@ export interface MemoryGuardOptions {
   readonly clock: Clock;
   readonly budgetBytes: number;
   readonly residentBytes: () => number;
+  readonly arrayBytes?: (() => number) | undefined;
   /** Collects garbage, and returns freed memory to the system. */
   readonly collect: () => void;
   readonly onPressure: (isOn: boolean) => void;
@@ -36,6 +37,8 @@ export class MemoryGuard {
   readonly #options: MemoryGuardOptions;
   /** The least resident size since the last collection. */
   #least = 0;
+  /** The same for the memory of arrays. */
+  #leastArrays = 0;
   #restsUntil: Millis = -Infinity;
   #cancel: () => void = () => {};
 
@@ -60,12 +63,18 @@ export class MemoryGuard {
   }
 
   #poll(): void {
-    const { clock, budgetBytes, residentBytes, collect, onPressure } = this.#options;
+    const { clock, budgetBytes, residentBytes, arrayBytes, collect, onPressure } = this.#options;
     const now = clock.now().mono;
     let resident = residentBytes();
     const isHigh = (): boolean => resident > pressureAbove * budgetBytes;
-    if (resident >= this.#threshold || isHigh() && now >= this.#restsUntil) {
+    // Where freed arrays stay resident, garbage refills their memory unseen, and each collection would come at a higher level.
+    const arrays = arrayBytes?.() ?? 0;
+    const isRefilled = resident >= collectAbove * budgetBytes &&
+      arrays >= this.#leastArrays + growthMin * budgetBytes;
+    this.#leastArrays = Math.min(this.#leastArrays, arrays);
+    if (resident >= this.#threshold || isRefilled || isHigh() && now >= this.#restsUntil) {
       collect();
+      this.#leastArrays = arrayBytes?.() ?? 0;
       this.#least = resident = residentBytes();
       this.#restsUntil = now + Math.max(restMsMin, restFactor * (clock.now().mono - now));
     }

@@ -11,7 +11,7 @@ import { openFetchStream } from "./fetch_stream.ts";
 import { hasProxy } from "./proxy_variables.ts";
 import type { WholeBodies } from "./serve.ts";
 import { serveHttp } from "./serve_deno.ts";
-import { collectInV8 } from "./v8_gc.ts";
+import { arrayBytesInV8, collectInV8 } from "./v8_gc.ts";
 
 export { clientAddress, connectionOf } from "./client_address.ts";
 export { directly } from "./deno_direct.ts";
@@ -44,6 +44,7 @@ export const runtime: Runtime = {
   // V8 counts the memory of arrays, and collects soon enough by itself.
   collectGarbage: () => {},
   giveMemoryBack: collectInV8,
+  arrayBytes: arrayBytesInV8,
 };
 
 /** Deno trusts the CA in addition to its own. */

@@ -1,5 +1,5 @@
 /** Forces a garbage collection on Node and Deno. */
-import { setFlagsFromString } from "node:v8";
+import { getHeapStatistics, setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 
 let collect: (() => void) | undefined;
@@ -11,4 +11,8 @@ export function collectInV8(): void {
     collect = runInNewContext("globalThis.gc ?? (() => {})") as () => void;
   }
   collect();
+}
+
+export function arrayBytesInV8(): number {
+  return getHeapStatistics().external_memory;
 }

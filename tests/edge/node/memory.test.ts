@@ -127,6 +127,24 @@ test("the guard collects near the budget, and restricts admission only if that d
   expect(await after({ garbage: 8 })).toEqual([5, 32]);
 });
 
+test("where freed arrays stay resident, the guard collects before garbage takes new memory", async () => {
+  const clock = new ManualClock();
+  const memory = { garbage: 0, kept: 0 };
+  new MemoryGuard({
+    clock,
+    budgetBytes: 256 * mebibyte,
+    residentBytes: () => (150 + memory.kept) * mebibyte,
+    arrayBytes: () => (20 + memory.garbage) * mebibyte,
+    collect: () => memory.garbage = 0,
+    onPressure: () => {},
+  }).start();
+  for (let step = 0; step < 200; step++) {
+    memory.kept = Math.max(memory.kept, memory.garbage += 2);
+    await clock.pass(20);
+  }
+  expect(memory.kept).toBe(18);
+});
+
 test("large reads are spread over ticks, in order", async () => {
   const ticks: (() => void)[] = [];
   const gate = new ReadGate(2 * mebibyte, (_, tick) => ticks.push(tick));
