@@ -4,6 +4,7 @@
  */
 import type { Fetch, Runtime } from "../runtime.ts";
 import { attachConnection } from "./client_address.ts";
+import { type DenoServer, type Handlers, serveConnections } from "./deno_connections.ts";
 import { malformed, smugglesPath } from "./sent_path.ts";
 import { type Address, serveWith, within } from "./serve.ts";
 import { type Replaceable, replacing } from "./serve_replacing.ts";
@@ -12,44 +13,59 @@ import { type Replaceable, replacing } from "./serve_replacing.ts";
 const unwantedBytesMax = 4 << 20;
 /** How long that may take. */
 const lingerMs = 500;
+const discardedBytes = 64 << 10;
 
 export const serveHttp: Runtime["serveHttp"] = serveWith(replacing(listen));
 
-function listen({ host, port, tls }: Address, fetch: Fetch): Replaceable {
-  const stop = new AbortController();
-  /** Ends the streams of a retired server, which can no longer be aborted. */
-  const stopStreams = new AbortController();
-  let isRetired = false;
+function listen(address: Address, fetch: Fetch): Replaceable {
   let open = 0;
   let idle = (): void => {};
   const left = (): void => {
     if (--open === 0) idle();
   };
-  const server = Deno.serve({
-    hostname: host,
-    port,
-    ...tls,
-    signal: stop.signal,
-    onListen: () => {},
+  const handlers: Handlers = {
+    onRequest(request, info): Promise<Response> {
+      open++;
+      info.completed.then(left, left);
+      attachConnection(request, info);
+      // Deno creates the signal on first use, and it misses an earlier reset. The body shows whether it is still arriving.
+      if (request.method !== "GET" && !request.headers.has("content-length") && request.body) {
+        void request.signal;
+      }
+      if (smugglesPath(request.headers.get("host"))) return Promise.resolve(malformed());
+      return answered(request, fetch);
+    },
     onError: () => new Response("Cannot answer: internal error\n", { status: 500 }),
-  }, (request, info) => {
-    open++;
-    info.completed.then(left, left);
-    attachConnection(request, info);
-    // Deno creates the signal on first use, and it misses an earlier reset. The body shows whether it is still arriving.
-    if (request.method !== "GET" && !request.headers.has("content-length") && request.body) {
-      void request.signal;
-    }
-    if (smugglesPath(request.headers.get("host"))) return malformed();
-    return answered(request, fetch, tls === undefined ? null : stopStreams.signal);
-  });
+  };
   return {
-    host,
-    port: server.addr.port,
-    // Deno's server cannot do this. It keeps idle connections until their clients close them.
+    host: address.host,
+    ...serveConnections(address, handlers) ?? serveAll(address, handlers),
+    // Deno does not show when it has sent a response. It keeps idle connections until their clients close them.
     closeIdle: () => {},
     // Not with `server.shutdown()`: after that, nothing could end the connections that are still open.
     finish: () => open === 0 ? Promise.resolve() : new Promise((resolve) => idle = resolve),
+  };
+}
+
+/** One `Deno.serve` for all connections, which cannot close that of a stalled client. */
+function serveAll({ host, port, tls }: Address, { onRequest, onError }: Handlers): DenoServer {
+  const stop = new AbortController();
+  /** Ends the streams of a retired server, which can no longer be aborted. */
+  const stopStreams = new AbortController();
+  let isRetired = false;
+  const server = Deno.serve(
+    { hostname: host, port, ...tls, signal: stop.signal, onListen: () => {}, onError },
+    tls === undefined ? onRequest : async (request, info) => {
+      const response = await onRequest(request, info);
+      if (response.status !== 200 || response.headers.has("content-length") || !response.body) {
+        return response;
+      }
+      const { signal } = stopStreams;
+      return new Response(response.body.pipeThrough(new TransformStream(), { signal }), response);
+    },
+  );
+  return {
+    port: server.addr.port,
     retire(): Promise<void> {
       isRetired = true;
       server.unref();
@@ -66,18 +82,23 @@ function listen({ host, port, tls }: Address, fetch: Fetch): Replaceable {
 /**
  * Handles a request. If it is refused before its body has arrived, Deno closes the connection, and the reset
  * discards the response before the client reads it. So the rest of a short body is drained first, with a
- * timeout. `signal` ends a streamed response.
+ * timeout.
  */
-async function answered(request: Request, fetch: Fetch, signal: AbortSignal | null): Promise<Response> {
+async function answered(request: Request, fetch: Fetch): Promise<Response> {
   const response = await fetch(request);
-  if (
-    signal !== null && response.status === 200 && !response.headers.has("content-length") && response.body
-  ) {
-    return new Response(response.body.pipeThrough(new TransformStream(), { signal }), response);
-  }
   if (response.status < 400 || request.bodyUsed) return response;
   const length = Number(request.headers.get("content-length") ?? 0);
   if (length === 0 || length > unwantedBytesMax) return response;
-  await within(lingerMs, request.arrayBuffer().catch(() => {}));
+  await within(lingerMs, discard(request).catch(() => {}));
   return response;
+}
+
+/** The budget does not count a refused body, so it passes through one small buffer. */
+async function discard({ body }: Request): Promise<void> {
+  const reader = body!.getReader({ mode: "byob" });
+  for (let buffer = new ArrayBuffer(discardedBytes);;) {
+    const { done, value } = await reader.read(new Uint8Array(buffer));
+    if (done) return;
+    buffer = value.buffer;
+  }
 }

@@ -28,6 +28,7 @@ import { once } from "./once.ts";
 import { paths } from "./paths.ts";
 import { resets } from "./resets.ts";
 import { services } from "./services.ts";
+import { stalls } from "./stalls.ts";
 import { streams } from "./streams.ts";
 import { tls } from "./tls.ts";
 import { tlsClients } from "./tls_clients.ts";
@@ -43,6 +44,7 @@ export const suites: readonly Suite[] = [
   paths,
   httpClosing,
   httpHeads,
+  stalls,
   streams,
   datagrams,
   noise,
