@@ -30,8 +30,9 @@ async function resend(write: Write, idempotencyKey: string): Promise<void> {
   );
 }
 
+/** Evicts all earlier ones. */
 async function evictResends(write: Write): Promise<void> {
-  for (let n = 0; n <= 2 * idempotencyKeys; n++) await resend(write, `${others++}`);
+  for (let n = 0; n < 2 * idempotencyKeys; n++) await resend(write, `${others++}`);
 }
 
 function increments(cluster: Cluster, key: string, node = "n1"): Write {
@@ -46,7 +47,7 @@ for (const [merge, isOvertaken] of [["ts", false], ["rr", false], ["ts", true]] 
   slow.test(
     `a partitioned node's write is not applied after its resend was evicted: ${merge}, overtaken: ${isOvertaken}`,
     reaching(refused, async () => {
-      await using cluster = await started(3, small, { order: { merge } });
+      await using cluster = await started(3, small, { merge });
       if (isOvertaken) await resend(increments(cluster, "paid"), "once");
       await cluster.node("n3").kv.get("paid");
       const heal = cluster.partition(["n3"]);
@@ -98,11 +99,12 @@ slow.test("a spanning group keeps the records of resends apart, and refuses what
     await late;
     await cluster.sleep(3_000);
   })();
-  for (const name of ["a", "z"]) expect((await cluster.node("n3").log(name).info()).next).toBe(9);
+  for (const name of ["a", "z"]) expect((await cluster.node("n3").log(name).info()).next).toBe(8);
 });
 
 test("a first attempt is not refused for the resends that its node has seen", async () => {
   await using cluster = await started(1, small);
+  await resend(increments(cluster, "other"), "evicted");
   await evictResends(increments(cluster, "other"));
   const marks: string[] = [];
   const stop = onMark((name) => marks.push(name));

@@ -191,7 +191,7 @@ slow.test.each(["request", "response"])(
 );
 
 slow.test.each(["ts", "rr"])("an HTTP caller marks its resends, under the merge %s", async (merge) => {
-  await using cluster = await started(1, small, { order: { merge } });
+  await using cluster = await started(1, small, { merge });
   const append = (key: string, resend?: string): Promise<Response> =>
     fetch(`${cluster.url("n1")}/v1/logs/audit/records`, {
       method: "POST",
