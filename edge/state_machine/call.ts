@@ -3,7 +3,8 @@ import { CarillonError, factsWithoutReason, type Outcome } from "../../core/erro
 import type { Timers } from "../util/timer.ts";
 
 export interface CallTerms {
-  readonly id: string;
+  /** The sender may replace it until the command is stored. */
+  id: string;
   readonly partitions: readonly string[];
   readonly idempotencyKey: string | undefined;
   readonly timeoutMs: number;

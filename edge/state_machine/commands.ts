@@ -8,10 +8,13 @@ import { Condition, type Context, persistently } from "./context.ts";
 import { explainLoss, rolledBack } from "./failures.ts";
 import type { Statement } from "./notes.ts";
 import { exchangeId, type ExchangeRecord, type Parsed, parseRecord } from "./records.ts";
+import { stampOf } from "./twins.ts";
 
 export interface Fetched {
   readonly offset: number;
   readonly timeMs: number | undefined;
+  /** See `stampOf`. Only for a command of several partitions. */
+  readonly stamp?: number | undefined;
   readonly text: string;
   readonly record: Parsed;
 }
@@ -84,7 +87,7 @@ export class CommandReader {
     const hadRoom = this.#hasRoom;
     this.#characters -= fetched.text.length + overhead;
     const { record, offset, timeMs } = fetched;
-    if (record.kind === "value") this.#values.delete(keyOf(record));
+    if (record.kind === "value") { for (const key of keysOf(record)) this.#values.delete(key); }
     if (record.kind !== "command") this.exchangesAhead.delete(offset);
     else if (record.partitions !== undefined) {
       const of = exchangeId(record.id, timeMs);
@@ -99,7 +102,9 @@ export class CommandReader {
    * The first one counts, which is the same at every replica. `onWait` is called whenever it is still missing.
    */
   async valueOf(exchange: ExchangeRecord, signal: AbortSignal, onWait: () => void): Promise<unknown> {
-    const keys = [keyOf(exchange), keyOf({ ...exchange, twin: undefined })];
+    const { twin, stamp } = exchange;
+    const keys = [stamp === undefined ? `~${twin}` : `@${stamp}`, `${twin}`, "undefined"]
+      .map((which) => keyOf(exchange, which));
     await this.search(() => {
       const isFound = keys.some((key) => this.#values.has(key));
       if (!isFound) onWait();
@@ -168,7 +173,10 @@ export class CommandReader {
       const record = parseRecord(text);
       if (offset === this.#searched) this.#index(record, this.#searched++, timeMs);
       if (!isKept) continue;
-      this.#buffer.push({ offset, timeMs, text, record });
+      const stamp = record.kind === "command" && record.partitions !== undefined
+        ? stampOf(stored)
+        : undefined;
+      this.#buffer.push({ offset, timeMs, stamp, text, record });
       this.#buffered++;
       this.#characters += text.length + overhead;
     }
@@ -179,8 +187,8 @@ export class CommandReader {
       if (record.partitions !== undefined) this.#commandsAhead.set(exchangeId(record.id, timeMs), offset);
     } else if (record.kind === "value" || record.kind === "ask") {
       this.exchangesAhead.set(offset, record);
-      if (record.kind === "value" && !this.#values.has(keyOf(record))) {
-        this.#values.set(keyOf(record), { offset, value: record.value });
+      for (const key of record.kind === "value" ? keysOf(record) : []) {
+        if (!this.#values.has(key)) this.#values.set(key, { offset, value: record.value });
       }
     } else if (record.kind === "note" && "key" in record.note && record.note.at < offset) {
       const { note } = record;
@@ -189,6 +197,12 @@ export class CommandReader {
   }
 }
 
-function keyOf({ of, round, from, twin }: ExchangeRecord): string {
-  return `${round} ${twin} ${from} ${of}`;
+/** A value with a stamp is found by its number only for a command without one. */
+function keysOf(value: ExchangeRecord): string[] {
+  const { twin, stamp } = value;
+  return (stamp === undefined ? [`${twin}`] : [`@${stamp}`, `~${twin}`]).map((which) => keyOf(value, which));
+}
+
+function keyOf({ of, round, from }: ExchangeRecord, which: string): string {
+  return `${round} ${which} ${from} ${of}`;
 }

@@ -25,6 +25,8 @@ export interface OpenCommand {
   readonly partitions: readonly string[];
   readonly version: number;
   readonly twins: Twins;
+  /** See `stampOf`. Only if it may have twins. */
+  readonly stamp?: number | undefined;
   /** An operator has accepted that its exchanges may differ from the recorded ones. */
   readonly isAccepted: boolean;
   /** The digest of the values that it has sent, or empty. */
@@ -115,14 +117,14 @@ export class Exchanger {
    * If the sender still waits, this partition
    * has left out the exchange. Saying so is always safe: a real value was stored before the command finished, and so comes first.
    */
-  pass({ kind, of, round, from, twin }: ExchangeRecord, offset: number): void {
+  pass({ kind, of, round, from, twin, stamp }: ExchangeRecord, offset: number): void {
     const isLeftOut = kind === "ask" || round >= (this.#finished.get(of) ?? Infinity);
     if (!isLeftOut || this.#results.has(offset)) return;
     MARK: mark?.("state machine: a partition has left out an exchange");
     // Until the result is recorded, another replica may still finish the command with that exchange.
     this.#results.untilSettled(offset)
       .then(
-        () => this.#tell(from, { kind: "value", of, round, from: this.#context.partition, twin }),
+        () => this.#tell(from, { kind: "value", of, round, from: this.#context.partition, twin, stamp }),
         () => {},
       );
   }
@@ -140,6 +142,7 @@ export class Exchanger {
       round,
       from: partition,
       twin: twinOf(command.twins, command.id, to),
+      stamp: command.stamp,
     });
     const others = command.partitions.filter((name) => name !== partition);
     const missing = new Set(others);
@@ -168,11 +171,13 @@ export class Exchanger {
   }
 
   /** The awaited partition may itself wait in an earlier command, whose exchange this one has left out. Its request is behind the open one. */
-  #passAhead({ id, offset, timeMs, twins }: OpenCommand): void {
+  #passAhead({ id, offset, timeMs, twins, stamp }: OpenCommand): void {
     const open = exchangeId(id, timeMs);
     for (const [at, record] of this.#reader.exchangesAhead) {
       const { of, from, twin = Infinity } = record;
-      const isFinished = of === open
+      const isFinished = stamp !== undefined && record.stamp !== undefined
+        ? record.stamp < stamp
+        : of === open
         ? twin < (twinOf(twins, id, from) ?? 0)
         : !this.#reader.hasCommandAhead(of) || hasTwin(twins, of, from, twin);
       if (!isFinished) continue;
@@ -201,11 +206,14 @@ export class Exchanger {
   async #send(
     to: string,
     text: string,
-    { of, round, from, twin }: ExchangeRecord,
+    { of, round, from, twin, stamp }: ExchangeRecord,
     command: OpenCommand,
   ): Promise<void> {
     const { commands } = logsOf(this.#context.carillon, to);
-    const name = twin === undefined ? of : `${of} ${twin} ${command.offset}`;
+    // A replica of 0.4.0 sends the same value without the stamp, which is another request.
+    const name = twin === undefined
+      ? of
+      : `${of} ${twin} ${command.offset}${stamp === undefined ? "" : ` ${stamp}`}`;
     const idempotencyKey = `exchange ${digestOf(name)} ${round} ${digestOf(from, to)}`;
     // The logs of a region that was given up return with its next replica.
     const policy = { ...policies.stateMachine, also: ["not-found"] } as const;

@@ -246,10 +246,10 @@ export class Execution {
   }
 
   /** Adds the record's result. */
-  #process({ record, offset, timeMs, text }: Fetched): void | Promise<void> {
+  #process({ record, offset, timeMs, stamp, text }: Fetched): void | Promise<void> {
     switch (record.kind) {
       case "command":
-        return this.#onCommand(record, offset, timeMs);
+        return this.#onCommand(record, offset, timeMs, stamp);
       case "note":
         return this.#onNote(record.note, offset).then(() => this.#results.add("{}"));
       case "value":
@@ -270,7 +270,12 @@ export class Execution {
     }
   }
 
-  #onCommand(record: CommandRecord, offset: number, timeMs: number | undefined): void | Promise<void> {
+  #onCommand(
+    record: CommandRecord,
+    offset: number,
+    timeMs: number | undefined,
+    stamp: number | undefined,
+  ): void | Promise<void> {
     const { partition } = this.#context;
     const { id, partitions = this.#alone } = record;
     const { until, force } = this.#start.accepted ?? noAcceptance;
@@ -306,6 +311,7 @@ export class Execution {
       partitions,
       version,
       twins: this.#twins,
+      stamp: isShared && mayHaveTwins(id) ? stamp : undefined,
       isAccepted,
       sent: "",
       rounds: 0,

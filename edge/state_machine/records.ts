@@ -50,6 +50,8 @@ export interface ExchangeRecord {
   readonly from: string;
   /** Which of several commands with this `of` is meant. Absent means any. */
   readonly twin?: number | undefined;
+  /** See `stampOf`. It takes precedence over `twin` if the receiver's command has one too. */
+  readonly stamp?: number | undefined;
   readonly value?: unknown;
 }
 
@@ -111,8 +113,11 @@ export function commandRecord(
   return `{"id":${JSON.stringify(id)}${field("partitions", shared)}${field("command", command)}}`;
 }
 
-export function exchangeRecord({ kind, of, round, from, twin }: ExchangeRecord, value?: string): string {
-  return `${JSON.stringify({ kind, of, round, from, twin }).slice(0, -1)}${field("value", value)}}`;
+export function exchangeRecord(
+  { kind, of, round, from, twin, stamp }: ExchangeRecord,
+  value?: string,
+): string {
+  return `${JSON.stringify({ kind, of, round, from, twin, stamp }).slice(0, -1)}${field("value", value)}}`;
 }
 
 /** Without a version, it is the text that replicas of 0.3.0 compare with theirs. */
@@ -132,7 +137,7 @@ function field(name: string, json: string | undefined): string {
 /** Any client may append to the log, so nothing is assumed. */
 export function parseRecord(text: string): Parsed {
   const fields = parseObject(text);
-  const { v = 1, kind = "command", id, partitions, command, of, round, from, twin, value } = fields;
+  const { v = 1, kind = "command", id, partitions, command, of, round, from, twin, stamp, value } = fields;
   if (typeof v === "number" && v > 2) return { kind: "newer" };
   const note = v === 2 || kind === "value" && of === "" && round === 0 && from === "-"
     ? parseNote(fields)
@@ -148,7 +153,7 @@ export function parseRecord(text: string): Parsed {
   }
   const isExchange = kind === "value" || kind === "ask";
   if (isExchange && typeof of === "string" && typeof round === "number" && isPartitionName(from)) {
-    return { kind, of, round, from, value, ...isNatural(twin) && { twin } };
+    return { kind, of, round, from, value, ...isNatural(twin) && { twin }, ...isNatural(stamp) && { stamp } };
   }
   return { kind: "malformed" };
 }

@@ -3,16 +3,22 @@
  * several is a transaction. Both are strictly serializable, which is what makes calls linearizable.
  */
 import { CarillonError } from "../../core/errors.ts";
-import type { Appended, IdempotentOptions, Log, Txn, Version } from "../../services/api.ts";
+import type { Appended, IdempotentOptions, Log, Txn, TxnResult, Version } from "../../services/api.ts";
 import { Resends, withResends } from "../../services/call/resends.ts";
 import { isTemporary } from "../../services/call/retry.ts";
+import { hasCode } from "../util/errors.ts";
 import { type Platform, randomId, sleep } from "../util/timer.ts";
 import type { Logs } from "./api.ts";
 import type { Call } from "./call.ts";
 import { appendTexts, batchLength } from "./batches.ts";
+import { digestOf } from "./records.ts";
+import { isTimestamp } from "./twins.ts";
 
 /** Where a partition's log has a command. */
 export type OnStored = (call: Call, partition: string, offset: number, position: Version) => void;
+
+/** A record with this id for each of the call's partitions. */
+type Texts = (id: string) => readonly string[];
 
 interface Queued {
   readonly call: Call;
@@ -28,6 +34,8 @@ export class Sender {
   readonly #onStored: OnStored;
   /** The partitions with an append in flight, and the calls that wait for the next. */
   readonly #queues = new Map<string, Queued[]>();
+  /** The cluster is known to give its records times. */
+  #hasTimes = false;
 
   constructor(carillon: Logs, platform: Platform, logOf: (partition: string) => Log, onStored: OnStored) {
     this.#carillon = carillon;
@@ -36,12 +44,11 @@ export class Sender {
     this.#onStored = onStored;
   }
 
-  /** `texts`: a record for each of the call's partitions. */
-  send(call: Call, texts: readonly string[]): void {
-    const { partitions, idempotencyKey } = call.terms;
+  send(call: Call, texts: Texts): void {
+    const { id, partitions, idempotencyKey } = call.terms;
     if (call.isOver) return;
     if (partitions.length > 1) return void this.#transact(call, texts);
-    const [partition, queued] = [partitions[0]!, { call, text: texts[0]! }];
+    const [partition, queued] = [partitions[0]!, { call, text: texts(id)[0]! }];
     // A retry must be the same request, so a call with its own key shares none.
     if (idempotencyKey !== undefined) return void this.#append(partition, [queued]);
     const queue = this.#queues.get(partition);
@@ -68,17 +75,47 @@ export class Sender {
     calls.forEach((call, index) => this.#onStored(call, partition, first + index, position));
   }
 
-  async #transact(call: Call, texts: readonly string[]): Promise<void> {
-    const { partitions } = call.terms;
-    const stored = await this.#once([call], (options) => {
+  async #transact(call: Call, texts: Texts): Promise<void> {
+    const { terms, terms: { id: plainId, partitions, idempotencyKey } } = call;
+    if (idempotencyKey !== undefined && !this.#hasTimes) await this.#makeUnique(call);
+    if (call.isOver) return;
+    const commit = (options: IdempotentOptions): Promise<TxnResult> => {
       const txn: Txn = this.#carillon.txn();
-      partitions.forEach((partition, index) => txn.append(this.#logOf(partition).name, texts[index]!));
+      texts(terms.id).forEach((text, index) => txn.append(this.#logOf(partitions[index]!).name, text));
       return txn.commit(options);
-    });
+    };
+    const stored = await this.#once([call], (options) =>
+      commit(options).catch((error: unknown) => {
+        if (terms.id === plainId || !hasCode(error, "key-reused")) throw error;
+        // The first attempt may have been made by a library before 0.5.0.
+        terms.id = plainId;
+        return commit(options);
+      }));
     if (!stored?.ok) return;
     stored.results.forEach((result, index) => {
       if (result.kind === "append") this.#onStored(call, partitions[index]!, result.offset, stored.position);
     });
+  }
+
+  /**
+   * Without times, nothing else tells equal calls of two credentials apart. The id gets the position of an append that changes nothing.
+   * That has an idempotency key too, so a retry of the call gets the same id.
+   */
+  async #makeUnique(call: Call): Promise<void> {
+    const { id, partitions } = call.terms;
+    const idempotencyKey = `command id ${digestOf(id, ...partitions)}`;
+    const refused = await this.#once(
+      [call],
+      (options) =>
+        this.#logOf(partitions[0]!).append("", {
+          ...options,
+          idempotencyKey,
+          expect: Number.MAX_SAFE_INTEGER,
+        }),
+    );
+    if (refused === null) return;
+    this.#hasTimes = isTimestamp(refused.position);
+    if (!this.#hasTimes) call.terms.id = `${id}.${refused.position}`;
   }
 
   /** Repeats the write while its outcome is unknown and a call still waits. Null if the calls have failed. */

@@ -150,7 +150,7 @@ export class LoggedStateMachine<Command, Result> implements api.StateMachine<Com
       ? `${this.#caller}.${(this.#calls++).toString(36)}`
       : digestOf(parseIdempotencyKey(idempotencyKey), ...commands);
     const call = new Call(this.#platform.clock, { id, partitions, idempotencyKey, timeoutMs, signal });
-    this.#sender.send(call, commands.map((command) => commandRecord(id, partitions, command)));
+    this.#sender.send(call, (id) => commands.map((command) => commandRecord(id, partitions, command)));
     return call.results;
   }
 

@@ -1,13 +1,31 @@
 /**
- * Tells apart commands with one `exchangeId`, which two credentials can create with one idempotency key. Two partitions have their
- * common commands in the same order, so both give each twin the same number.
+ * Tells apart commands with one `exchangeId`, which two credentials can create with one idempotency key. Their positions do that.
+ * Where commands have no times, the sender makes their ids unique instead.
+ *
+ * Libraries before 0.5.0 only number twins, and a restored command has lost its position. Two partitions have their common commands
+ * in the same order, so both give each twin the same number.
  */
+import { parsePosition } from "../../core/position.ts";
+import type { LogRecord, Version } from "../../services/api.ts";
+import { timeOfMajor } from "../../services/machines/log/time.ts";
 
 /** For each other partition, the time of the last common command that may get a twin, and short hashes of those with that time. */
 export type Twins = readonly (readonly [partition: string, timeMs: number, ids: string])[];
 
-/** Bounds a cursor. It matters only where commands have no times. */
+/** Bounds a cursor. Libraries before 0.5.0 count with the same bound. */
 const rememberedMax = 100;
+/** Smaller majors are counted from 0. */
+const timestampMin = 30 * 86_400_000_000;
+
+export function isTimestamp(position: Version): boolean {
+  return parsePosition(position)!.major >= timestampMin;
+}
+
+/** The timestamp of the record's transaction, which is the same in all its logs. A copy has none, since it has kept only its time. */
+export function stampOf({ position, appendedAtMs }: LogRecord): number | undefined {
+  const major = parsePosition(position)?.major;
+  return major !== undefined && timeOfMajor(major) === appendedAtMs ? major : undefined;
+}
 
 /** Only an id that is derived from an idempotency key can recur. */
 export function mayHaveTwins(id: string): boolean {

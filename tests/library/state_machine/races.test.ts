@@ -267,7 +267,7 @@ describe("a call", () => {
     );
     const send = (terms: Partial<CallTerms> = {}) => {
       const call = parts.callOf(terms);
-      sender.send(call, ["command"]);
+      sender.send(call, () => ["command"]);
       return call.results;
     };
     return { ...parts, send };
