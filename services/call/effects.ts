@@ -78,14 +78,11 @@ export function tracked<Options extends object, T>(
 }
 
 /** The caller's object is not changed, since it may be frozen or shared between calls. */
-function copyWith(options: object | undefined, effects: Effects): object {
-  return inheriting(carrying({ ...options }, effects), options);
-}
-
-/** A copy of options lacks the inherited ones, such as the `signal` of an AbortController. */
-export function inheriting<T extends object>(copy: T, options: object | undefined): T {
+export function copyWith(options: object | undefined, effects: Effects | undefined): object {
+  const copy = carrying({ ...options }, effects);
   if (typeof options !== "object" || !options || Object.getPrototypeOf(options) === Object.prototype) {
     return copy;
   }
+  // A copy lacks inherited options, such as the `signal` of an AbortController.
   return new Proxy(copy, { get: (_, name) => Reflect.get(name in copy ? copy : options, name) });
 }

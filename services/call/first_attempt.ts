@@ -8,7 +8,7 @@ import type { IdempotentOptions } from "../api.ts";
 import { isDelayed } from "../machines/idempotency/horizon.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Context } from "./context.ts";
-import { inheriting } from "./effects.ts";
+import { copyWith, effectsOf } from "./effects.ts";
 import { Resends, resendsOf, sentNow, withResends } from "./resends.ts";
 
 const beganKey: unique symbol = Symbol("began");
@@ -49,12 +49,13 @@ export function asFirstAttempt<T>(
 ): Promise<T> {
   const clocks = { mono, unixMs: () => now() / 1_000 };
   const sent = sentNow(clocks);
-  return run(inheriting(withBegan({ ...options }, orderer.session.latest()), options)).catch((error) => {
+  const copy = (): IdempotentOptions => copyWith(options, effectsOf(options));
+  return run(withBegan(copy(), orderer.session.latest())).catch((error) => {
     if (!isDelayed(error)) throw error;
     MARK: mark?.("idempotency: a first attempt continues as a resend");
     const resends = resendsOf(options) ?? new Resends(clocks);
     resends.doubt(sent);
-    return run(inheriting(withResends({ ...options }, resends), options));
+    return run(withResends(copy(), resends));
   });
 }
 
