@@ -2,8 +2,9 @@
 import type { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { latest, parsePosition, start } from "../../core/position.ts";
-import type { CallOptions, Version } from "../api.ts";
+import type { CallOptions, IdempotentOptions, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
+import { asFirstAttempt, lacksBound } from "../call/first_attempt.ts";
 import { type Partitions, partitionsOf } from "../call/partitions.ts";
 import { followingRedirects, isRedirect } from "../call/peers/redirects.ts";
 import { checkStrict, passedByAll } from "../call/strict.ts";
@@ -28,9 +29,16 @@ export class Dispatcher implements Invoker {
   }
 
   invoke<Args extends unknown[], Result>(operation: Operation<Args, Result>, args: Args): Result {
+    const options = optionsIn<IdempotentOptions>(operation, args);
+    // One bound for the whole call, which may be forwarded, or follow its data to another group.
+    if (operation.effect !== "read" && lacksBound(this.#context, options)) {
+      const run = (options: IdempotentOptions): Promise<unknown> =>
+        this.invoke(operation, args.with(operation.parameters.length, options) as Args) as Promise<unknown>;
+      return asFirstAttempt(this.#context, options!, run) as Result;
+    }
     if (this.#partitions.untilKnown === null || !routesKeys(operation)) return this.#invoke(operation, args);
     const what = (): string => describe({ subject: this.#subject, operation, args });
-    return this.#partitions.untilKnown(what, optionsIn(operation, args))
+    return this.#partitions.untilKnown(what, options)
       .then(() => this.#invoke(operation, args)) as Result;
   }
 

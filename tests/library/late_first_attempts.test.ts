@@ -1,10 +1,12 @@
 /** The first attempt of a write is delayed in the cluster, until the record of its resend has been evicted. */
 import { expect, test } from "bun:test";
+import { partitionsOf } from "../../services/call/partitions.ts";
 import { givenResends, withResends } from "../../services/call/resends.ts";
 import type { Cluster } from "../harness/cluster.ts";
 import { failure } from "../harness/failure.ts";
 import { onMark, reaching } from "../harness/marks.ts";
 import { slow } from "../harness/slow.ts";
+import { until } from "../harness/until.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
 import { started } from "../services/revert/kit.ts";
 
@@ -41,6 +43,17 @@ function increments(cluster: Cluster, key: string, node = "n1"): Write {
 
 async function text(cluster: Cluster, key: string): Promise<string | undefined> {
   return (await cluster.node("n1").kv.get(key))?.text();
+}
+
+/** The next peer call of n2 about the key waits for the returned function. */
+function delayCall(cluster: Cluster, key: string): () => void {
+  const { promise, resolve } = Promise.withResolvers<void>();
+  const restore = cluster.interceptPeerCalls("n2", (send) =>
+    async function* (...args) {
+      if (Buffer.from(args[1]).includes(key)) await (restore(), promise);
+      yield* send(...args);
+    });
+  return resolve;
 }
 
 for (const [merge, isOvertaken] of [["ts", false], ["rr", false], ["ts", true]] as const) {
@@ -111,3 +124,40 @@ test("a first attempt is not refused for the resends that its node has seen", as
   await increments(cluster, "paid")(first).finally(stop);
   expect(marks).not.toContain(refused[0]);
 });
+
+// Only n1 has replicas.
+const atOne = split.map((group) => ({ ...group, acceptors: ["n1"], learners: ["n1"] }));
+
+slow.test.each(["stays", "moves first", "moves last"])(
+  "a forwarded write has the bound of its first node, and its key %s",
+  async (key) => {
+    await using cluster = await started(2, small, { groups: atOne });
+    const move = async (): Promise<void> => {
+      await cluster.node("n1").admin.moveKeys("a", { prefix: "paid" });
+      const { orderer } = cluster.at("n1").context;
+      await until("the key has moved", () => partitionsOf(orderer.topology).groupOf("paid") === 1);
+      await text(cluster, "paid");
+    };
+    const send = delayCall(cluster, "paid");
+    const late = failure(increments(cluster, "paid", "n2")(first));
+    await cluster.sleep(50);
+    if (key === "moves first") await move();
+    await resend(increments(cluster, "paid"), "once");
+    await evictResends(increments(cluster, "paid too"));
+    if (key === "moves last") await move();
+    send();
+    expect(await late).toMatchObject(unknown);
+    expect(await text(cluster, "paid")).toBe("1");
+  },
+);
+
+slow.test(
+  "a node that has seen nothing for long continues its refused write as a resend",
+  reaching(["idempotency: a first attempt continues as a resend"], async () => {
+    await using cluster = await started(2, small, { groups: atOne });
+    await resend(increments(cluster, "paid too"), "evicted");
+    await evictResends(increments(cluster, "paid too"));
+    await cluster.sleep(3_000);
+    expect(await increments(cluster, "paid", "n2")(first)).toMatchObject({ value: 1 });
+  }),
+);
