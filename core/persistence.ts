@@ -45,9 +45,10 @@ export class Persistence {
   awaitingSync(record: JournalRecord): GroupId | null {
     // An acceptor that forgets the incarnation which an epoch names cannot vote in it.
     if (record.kind === "life") return noGroup;
-    if (record.kind === "ceiling" || record.kind === "decided") return null;
+    if (record.kind === "ceiling") return null;
     const group = this.#groups.get(record.group);
     if (group === undefined) return null;
+    if (record.kind === "decided") return group.decidedHint.isStartUnsynced ? group.id : null;
     // The old acceptors must not forget that their epoch has ended. They drop their logs once the new ones have voted.
     const changesVoters = (group.log.isClosed || !group.epochs.isSettled) && record.kind !== "promise";
     // A restore would not notice that earlier pages are gone, and a node before 0.5.0 does not ask for their sync.

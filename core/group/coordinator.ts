@@ -23,6 +23,8 @@ export class Coordinator {
   ledAt: Millis = 0;
   #base: Instance = 0;
   #start: Instance = 0;
+  /** The ballot may still be abandoned, so nothing is ordered in it: see `Replicas.allowCommands`. */
+  #awaitsReplica = false;
   #queue: Batch[] = [];
   #queueBytes = 0;
   readonly #schedule: Schedule;
@@ -77,6 +79,7 @@ export class Coordinator {
     this.ledAt = context.now;
     this.#base = base;
     this.#start = start;
+    this.#awaitsReplica = true;
     this.#taken.clear();
     this.#queue = [];
     this.#queueBytes = 0;
@@ -163,10 +166,12 @@ export class Coordinator {
     this.#scheduledAt = Infinity;
     const { log, isFull, context: { now, limits } } = this.#group;
     if (this.ballot === 0) return;
-    if (!isFull) this.#changeEpoch();
+    this.#awaitsReplica &&= !this.#group.replicas.allowCommands(this.ballot, this.#start);
+    const isPaused = isFull || this.#awaitsReplica;
+    if (!isPaused) this.#changeEpoch();
     if (this.#group.readLeases.areInUse && !log.isClosed) this.#changeRoster();
-    this.#schedule.holdClock(!isFull && !log.isClosed);
-    if (isFull || log.isClosed) return;
+    this.#schedule.holdClock(!isPaused && !log.isClosed);
+    if (isPaused || log.isClosed) return;
     while (this.#waitMicros <= 0 && this.#flightEntries < limits.windowEntries) {
       this.#proposeScheduled(0, this.#schedule.nextUpTo);
     }

@@ -28,6 +28,7 @@ import { Rejoining } from "./rejoining.ts";
 import { Rejoins } from "./rejoins.ts";
 import { RepeatedBatches } from "./repeats.ts";
 import { Replay } from "./replay.ts";
+import { Replicas } from "./replicas.ts";
 import { Restart } from "./restart.ts";
 import { Shape } from "./shape.ts";
 import { isValid, isValidBeat, isValidProbe } from "./validate.ts";
@@ -83,6 +84,7 @@ export class Group {
   readonly rejoins: Rejoins = new Rejoins(this);
   readonly history: History;
   readonly forced: Forced = new Forced(this);
+  readonly replicas: Replicas = new Replicas(this);
   readonly lag: Lag = new Lag(this);
   readonly replay: Replay;
   readonly log: Log;
@@ -301,6 +303,7 @@ export class Group {
   onBeat(from: NodeId, beat: Beat): void {
     if (!isValidBeat(from, beat, this.spec, this.#coordinators)) return;
     this.history.onBeat(from, beat);
+    this.replicas.onBeat(from, beat);
     if (this.history.isForeign(from)) return;
     if (this.forced.excludes(beat)) return this.discardStateOf(from);
     this.replay.onBeat(from, beat);
@@ -374,7 +377,8 @@ export class Group {
    * abandoned.
    */
   markDiverged(): void {
-    this.rejoining.forget("gone");
+    // All acceptors may adopt the replicas' history. They then continue without a coordinator, as after a power failure.
+    this.rejoining.forget(this.history.isAdopting ? "truncated" : "gone");
     this.stepAside();
     this.trimmer.forget();
     this.#beats.clear();
@@ -427,7 +431,8 @@ export class Group {
     return {
       ...common,
       logBallot: log.ballot,
-      voted: acceptor.votedBallot === log.ballot ? acceptor.voted : 0,
+      // See `Replicas.allowCommands`.
+      voted: acceptor.votedBallot === log.ballot && !this.decidedHint.isStartUnsynced ? acceptor.voted : 0,
       last: this.log.last,
       decided: log.decided,
       clock: this.state(),
@@ -463,6 +468,7 @@ export class Group {
     this.advance();
     this.election.persisted(upTo);
     this.rejoins.persisted(upTo);
+    this.decidedHint.persisted(upTo);
   }
 
   wake(): void {

@@ -47,10 +47,12 @@ export class History {
   /** The member that last reported that it coordinates, even if it is foreign; 0 for none. */
   #coordinator: NodeId = 0;
   /**
-   * The divergent acceptors form a quorum and the remaining ones do not. This node takes no part in
-   * the group until it has installed one of their checkpoints.
+   * The divergent acceptors form a quorum and the remaining ones do not, or all replicas are divergent. This node
+   * takes no part in the group until it has installed one of their checkpoints.
    */
   isDiverged = false;
+  /** Where this log parts from that of all replicas, while this node rolls back to theirs. */
+  #adoptsFrom: Instance | null = null;
   /** A member shows a log that began after the end of this one, and shares no entry with it. */
   isBegunAgain = false;
   /** The decided entries that this incarnation rolled back last. */
@@ -123,7 +125,7 @@ export class History {
     if (this.#decided.get(from) === 0) this.#divergent.delete(from);
     if (named !== null) {
       this.isBegunAgain ||= this.#beganLater(named);
-      this.#compare(named, (isSame) => isSame ? this.#divergent.delete(from) : this.#differs(from));
+      this.#compare(named, (isSame) => isSame ? this.#divergent.delete(from) : this.#differs(from, named));
     }
     // Once the sender has trimmed its log, probes prove nothing more. The cluster may have removed acceptors since.
     if (this.#divergent.has(from) && this.#deciders() !== this.#group.spec) this.#differs(from);
@@ -159,8 +161,8 @@ export class History {
     return this.#missing.ballot;
   }
 
-  #differs(from: NodeId): void {
-    const { rejoins, forced } = this.#group;
+  #differs(from: NodeId, named?: Named): void {
+    const { rejoins, forced, replicas } = this.#group;
     const spec = this.#deciders();
     this.#divergent.add(from);
     this.#group.discardStateOf(from);
@@ -169,7 +171,26 @@ export class History {
         this.#divergent.has(node) && !rejoins.isOutdated(node) && !forced.contested.has(node)
       ).length;
     // The divergent acceptors must form a quorum, and the remaining ones must not.
-    if (others >= Math.max(spec.q2, spec.acceptors.length - spec.q2 + 1)) this.yieldTo(from);
+    const isOutvoted = others >= Math.max(spec.q2, spec.acceptors.length - spec.q2 + 1);
+    if (named !== undefined && !this.isDiverged && replicas.prevail(from, named)) {
+      MARK: mark?.("recovery: no replica has the history of the acceptors");
+      this.#adoptsFrom = this.#partingFrom(named);
+      this.yieldTo(from);
+    } else if (isOutvoted && (spec !== this.#group.spec || replicas.followQuorum)) this.yieldTo(from);
+  }
+
+  /** The first `start` that only one of the histories has, as far as the probe shows. */
+  #partingFrom({ instance, started }: Named): Instance {
+    const both = [...started, ...this.#group.frontier.started];
+    const unshared = both.filter((start) =>
+      start.instance >= started[0]!.instance && both.filter((one) => isSameStart(one, start)).length === 1
+    );
+    return Math.min(instance, ...unshared.map((start) => start.instance));
+  }
+
+  /** This node has diverged from all replicas, so any of their checkpoints will do. They may write no newer one for long. */
+  get isAdopting(): boolean {
+    return this.#adoptsFrom !== null;
   }
 
   /** This member's history takes precedence, so this node rolls back. */
@@ -224,7 +245,7 @@ export class History {
     const parting = started.find((start) =>
       start.instance <= log.decided && !frontier.started.some((own) => isSameStart(own, start))
     );
-    const first = parting?.instance ?? Math.min(instance, log.decided);
+    const first = this.#adoptsFrom ?? parting?.instance ?? Math.min(instance, log.decided);
     const before = log.summary(first - 1) ?? log.indexedSummary(first);
     const end = log.summary(log.decided)!;
     const { order } = context.topology;
@@ -236,6 +257,7 @@ export class History {
       commands: end.slots - before.slots,
     };
     this.isDiverged = this.isBegunAgain = false;
+    this.#adoptsFrom = null;
     this.#divergent.clear();
     this.#probed.clear();
     this.#readBack.clear();

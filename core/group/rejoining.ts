@@ -155,6 +155,7 @@ export class Rejoining {
   forget(memory: Exclude<Memory, "whole">): void {
     MARK: mark?.("rejoin: an acceptor has lost its state", memory !== "empty");
     this.#memory = memory;
+    if (this.#group.history.isAdopting) this.#hasListened = false;
     this.isNew = false;
     this.#witnesses.clear();
     this.#reference = { ballot: 0, last: 0 };
@@ -324,29 +325,7 @@ export class Rejoining {
       spec.acceptors.every((node) =>
         node === self || peers.sawUsAt(node) !== -Infinity || peers.suspected(node, now) ||
         peers.deaf(node, now)
-      ) && this.#hasReplicasLog;
-  }
-
-  /**
-   * Under `async`, acceptors without a replica must not begin a ballot among themselves from what a power failure has left them.
-   * If every replica had more, none could supply the checkpoint to which the others roll back. So such an acceptor first learns
-   * what the connected replicas know to be decided, and needs one that can continue from its log. Without one, the group
-   * could not serve anyway.
-   */
-  get #hasReplicasLog(): boolean {
-    const { id, spec, log, history, forced, context: { isAsync, peers, now, self } } = this.#group;
-    const { acceptors, learners, q1 } = spec;
-    if (!isAsync || id === metaId || learners.length === 0 || learners.includes(self) || forced.isOwn) {
-      return true;
-    }
-    if (acceptors.filter((node) => !learners.includes(node)).length < q1) return true;
-    const connected = [...learners, ...newcomersOf(spec)].filter((node) =>
-      !peers.suspected(node, now) && !peers.deaf(node, now) && !history.isForeign(node)
-    );
-    const decided = connected.map((node) =>
-      peers.sawUsAt(node) === -Infinity ? Infinity : this.#group.beatOf(node)?.decided ?? Infinity
-    );
-    return decided.every((upTo) => upTo <= log.decided) && decided.some((upTo) => upTo >= log.trimmed);
+      ) && this.#group.replicas.allowElection;
   }
 
   /**

@@ -91,7 +91,7 @@ export class Restart {
     // log.
     if (
       history.isDiverged
-        ? history.sharesHistory(snapshotMetadata) === true
+        ? !history.isAdopting && history.sharesHistory(snapshotMetadata) === true
         : snapshotMetadata.instance <= log.decided
     ) {
       return;

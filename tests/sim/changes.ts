@@ -35,6 +35,7 @@ export class Changes {
   readonly #wanted: GroupSpec[] = [];
   /** Every version of every group so far. */
   readonly #versions: GroupSpec[];
+  readonly #isAsync: boolean;
   readonly #everyMs: Millis;
   readonly #relearnEveryMs: Millis;
   readonly #reassignEveryMs: Millis;
@@ -56,6 +57,7 @@ export class Changes {
   ) {
     this.#topology = plan.topology;
     this.#versions = [...plan.topology.groups];
+    this.#isAsync = plan.durability === "async";
     this.#everyMs = plan.faultRates.changeEveryMs ?? Infinity;
     this.#relearnEveryMs = plan.faultRates.relearnEveryMs ?? Infinity;
     this.#reassignEveryMs = plan.faultRates.reassignEveryMs ?? Infinity;
@@ -83,11 +85,16 @@ export class Changes {
     });
   }
 
-  /** Whether this node has the only replica of a group that other nodes are about to replicate. */
+  /** Whether this node has the only replica of a group that other nodes are about to replicate, or that needs it to elect. */
   alone(node: NodeId): boolean {
-    return this.#topology.groups.some(({ learners, next }) =>
-      next !== undefined && [...learners, ...next.ready].every((one) => one === node)
-    );
+    return this.#topology.groups.some(({ id, learners, next }) => {
+      const needsReplica = this.#isAsync &&
+        this.#versions.some((spec) =>
+          spec.id === id && spec.acceptors.filter((one) => one !== node).length >= Math.min(spec.q1, spec.q2)
+        );
+      return (next !== undefined || needsReplica) &&
+        [...learners, ...next?.ready ?? []].every((one) => one === node);
+    });
   }
 
   /** Whether the node has a replica of the group in the end, or is getting one. */
