@@ -102,6 +102,17 @@ export const layouts: readonly Layout[] = [
       return { topology: written(local(4), groups) };
     },
   },
+  {
+    // The acceptors of g1 can form a quorum without a replica. Its last two replicas do not vote.
+    name: "voters-apart",
+    weight: 1,
+    offers: usual,
+    draw(prng) {
+      const learners = prng.chance(0.7) ? ["n4", "n5"] : ["n3", "n4", "n5"];
+      const apart = { acceptors: prng.shuffle(namesOf(3)), learners };
+      return { topology: written(local(5), prng.chance(0.5) ? [apart] : [apart, anyRoles(prng, 5)]) };
+    },
+  },
   { name: "sparse", weight: 9, offers: manual, draw: sparse },
   {
     // Four nodes follow the configuration group through the tree, and often have no link in common with others.

@@ -1,4 +1,5 @@
 /** Power failures that may lose acknowledged writes. */
+import type { Millis, NodeId } from "../../../core/ids.ts";
 import { prefixRange } from "../../../edge/cluster/document/prefixes.ts";
 import { isGlobal } from "../../../edge/cluster/document/policy.ts";
 import type { Prng } from "../../sim/prng.ts";
@@ -18,6 +19,7 @@ export const writeLoss: Feature = {
   leastMs: 3_000,
   apply(plan, prng) {
     const faults = [...plan.faults, ...powerFailures(plan, prng)].sort((a, b) => a.at - b.at);
+    if (has(plan, "voters-apart") && prng.chance(0.7)) return replicaReturns({ ...plan, faults }, prng);
     return has(plan, "key-moves") && prng.chance(0.7)
       ? afterUnsyncedMove({ ...plan, faults }, prng)
       : { faults };
@@ -52,6 +54,39 @@ function afterUnsyncedMove(plan: Plan, prng: Prng): Plan {
       kind: "black-out",
       downMs: topology.nodes.map(() => prng.range(5, 100)),
     }],
+  };
+}
+
+/**
+ * The acceptors lose writes that only one replica has applied, and elect with another. That one then loses power, and meets the
+ * first before it meets the acceptors again.
+ */
+function replicaReturns(plan: Plan, prng: Prng): Partial<Plan> {
+  const { acceptors, learners } = plan.topology.groups[0]!;
+  const [ahead, ...behind] = prng.shuffle(learners.filter((node) => !acceptors.includes(node)));
+  const [at, lostAt] = [1_000, 1_500];
+  const returnsAt = lostAt + prng.range(1_000, 3_000);
+  const endsAt = returnsAt + prng.range(500, 2_000);
+  const forgets = (target: NodeId, from: Millis, until: Millis): Fault[] => [
+    { at: from, kind: "slow-disk", target, byMs: until - from, lastsMs: until - from - 1 },
+    { at: until - 1, kind: "crash", how: "power", target, downMs: prng.range(5, 100) },
+  ];
+  const cut = (half: readonly NodeId[], from: Millis, until: Millis): Fault => (
+    { at: from, kind: "cut", shape: { half }, target: 0, lastsMs: until - from, breaks: true }
+  );
+  const faults = [
+    cut(behind, at, lostAt),
+    ...acceptors.flatMap((node) => forgets(node, at, lostAt)),
+    cut([ahead!], lostAt - 1, returnsAt),
+    ...behind.flatMap((node) => forgets(node, lostAt, returnsAt)),
+    cut([ahead!, ...behind], returnsAt, endsAt),
+    ...plan.faults.filter((fault) => fault.at > endsAt || fault.kind === "clock-step"),
+  ];
+  return {
+    safetyMs: Math.max(plan.safetyMs, endsAt + 1_000),
+    disk: { ...plan.disk, slowsOnlyJournalSyncs: true },
+    segmentBytes: 1 << 23,
+    faults: faults.sort((a, b) => a.at - b.at),
   };
 }
 
