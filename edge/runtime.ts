@@ -225,6 +225,8 @@ export interface MachineFacts {
 }
 
 export interface Resources {
+  /** What the HTTP server keeps for a stream that has been busy, where the budget's usual shares do not cover it. */
+  readonly streamBufferBytes?: number;
   readonly machine?: () => MachineFacts;
   /** Infinity if the system does not report it. */
   readonly openFilesMax: number;

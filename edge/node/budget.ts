@@ -79,6 +79,10 @@ export function budgetOf(
   const pendingBytes = share(32 * each, core.pendingBytes, 4);
   // A restore builds the new index beside the old one.
   const keyBytes = Math.floor(Math.max(bytes / 8, (bytes - workingBytes) / 2));
+  // Any stream may become busy, and then the server's buffers cannot be limited. Watches and other streams each get half of the spare memory.
+  const bufferedStreams = Math.floor(
+    Math.max(bytes / 8, (bytes - workingBytes * 3 / 4) / 2) / (resources.streamBufferBytes ?? 0),
+  );
   return {
     bytes,
     source,
@@ -129,10 +133,10 @@ export function budgetOf(
       requestsMax: share(512 << 10, admission.requestsMax),
       requestBytesMax: share(32, admission.requestBytesMax, 8),
       streamBytes: share(32, admission.streamBytes),
-      streamsMax: share(256 << 10, admission.streamsMax),
+      streamsMax: share(256 << 10, Math.min(admission.streamsMax, bufferedStreams)),
       renewalsMax: share(1 << 20, admission.renewalsMax),
       watchesMax: watches ?? share(4 << 10, admission.watchesMax),
-      watchStreamsMax: watches ?? share(128 << 10, admission.watchStreamsMax),
+      watchStreamsMax: watches ?? share(128 << 10, Math.min(admission.watchStreamsMax, bufferedStreams)),
     },
     forwarding: { growthBytes: share(64, growthBytesMax), heldBytes: share(16, heldBytesMax) },
   };

@@ -22,6 +22,7 @@ export const runtime: Runtime = {
   version: Deno.version.deno,
   // Deno's node:fs silently drops the flags that it does not know.
   openDisk: (directory) => openDisk(directory, { flags: false }),
+  resources: { ...common.resources, streamBufferBytes: 256 << 10 },
   serveHttp,
   openStream(url, headers, events) {
     // Each client has its own connection, so a stalled link does not block others.

@@ -98,6 +98,16 @@ test("a large budget keeps the defaults, and a setting overrides its part of a s
   }
 });
 
+test("a server with large buffers gets fewer streams, unless the option sets their number", () => {
+  const resources = { ...runtime.resources, streamBufferBytes: 256 << 10 };
+  const limits = (megabytes: number, watches?: number): number[] => {
+    const { watchStreamsMax, streamsMax } = budgetOf(megabytes, 1, resources, watches).admission;
+    return [watchStreamsMax, streamsMax];
+  };
+  expect([limits(128), limits(256), limits(1_024), limits(256, 5_000)])
+    .toEqual([[64, 64], [128, 128], [1_664, 1_664], [5_000, 128]]);
+});
+
 test("the guard collects near the budget, and restricts admission only if that does not help", async () => {
   const clock = new ManualClock();
   const admission = new Admission(runtime.clock);
