@@ -40,7 +40,7 @@ interface Framing {
 
 /** A way into a stream's queue that needs no promise, for a source whose `next` is pending. */
 export interface Outlet {
-  /** Queues a copy. Returns false if the piece has to be the result of `next` instead. */
+  /** Queues a piece that other streams get too. Returns false if the piece has to be the result of `next` instead. */
   push(piece: Uint8Array): boolean;
 }
 
@@ -270,6 +270,8 @@ function bodyOf(
   const { clock, readers, slices, format, heartbeatMs, stallMs, signal, resume, onCut, onRevoked } = options;
   const heartbeat = heartbeatIn(format);
   const highWaterMark = readers.share;
+  // A program that reads the response may change or transfer a chunk.
+  const isSentByNode = (options.admitted?.arrival?.connection() ?? null) !== null;
   let controller!: ReadableStreamDefaultController<Uint8Array>;
   let stopBeat = (): void => {};
   let forget = (): void => {};
@@ -347,8 +349,14 @@ function bodyOf(
     const bytes = piece.byteLength;
     if (!isPulling || bytes > wholeBytesMax || bytes >= (controller.desiredSize ?? 0)) return false;
     quiet = false;
-    add(new Uint8Array(piece), bytes);
+    controller.enqueue(isSentByNode ? piece : new Uint8Array(piece));
+    count(bytes);
     return true;
+  }
+
+  /** A page of a log is a little larger than a chunk, and copying it would take a sixth of the stream's time. */
+  function uncutBytesMax(): number {
+    return isSentByNode ? Math.max(wholeBytesMax, 1.25 * readers.share) : wholeBytesMax;
   }
 
   function addChunkOf(piece: Uint8Array): void {
@@ -413,7 +421,7 @@ function bodyOf(
         quiet = false;
         slices.end();
         if (done) return close();
-        if (value.byteLength <= wholeBytesMax) return add(value, value.byteLength);
+        if (value.byteLength <= uncutBytesMax()) return add(value, value.byteLength);
         release = room.hold(value, value.byteLength);
         addChunkOf(value);
       } catch (thrown) {

@@ -159,6 +159,29 @@ for (const [name, kind] of Object.entries(kinds)) {
   });
 }
 
+slow.test("the library's streams share readers", async () => {
+  await using scene = await Scene.start();
+  const streams: Promise<number>[] = [];
+  const count = async (events: AsyncIterable<object>): Promise<number> => {
+    let bytes = 0;
+    for await (const event of events) {
+      const value = "entry" in event ? event.entry as object : event;
+      if ("bytes" in value && (bytes += (value.bytes as () => Uint8Array)().length) >= 2_000) break;
+    }
+    return bytes;
+  };
+  for (let index = 0; index < 3; index++) {
+    const client = await scene.cluster.client("n1");
+    const watch = client.kv.watch({ prefix: "k/" }, { renewals: true, onStalled() {} });
+    streams.push(...[client.log("l").tail(), watch, client.deliveries(["main"])].map(count));
+  }
+  await scene.cluster.sleep(100);
+  for (const kind of Object.values(kinds)) await scene.write(kind, 1, 1_000);
+  expect(scene.sources).toBe(3);
+  for (const kind of Object.values(kinds)) await scene.write(kind, 1, 1_000);
+  expect(await Promise.all(streams)).toEqual(Array(9).fill(2_000));
+});
+
 slow.test("streams with another filter, format or purpose do not share", async () => {
   await using scene = await Scene.start();
   const { path } = kinds.watches;
