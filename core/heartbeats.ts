@@ -10,7 +10,7 @@ import type { GroupId, Millis, NodeId } from "./ids.ts";
 import type { Beat, ConsistencyProbe, Heartbeat, RejoinCount } from "./message.ts";
 import { metaId, type Topology } from "./topology.ts";
 
-/** How long skips stay frequent after a merge has waited. The first wait after that costs a request to the coordinator. */
+/** How long skips or clocks stay frequent after a merge has waited. The first wait after that costs a request to the coordinator. */
 const skipsMs: Millis = 2_000;
 /** Without a merge, heartbeats serve only failure detection, and are this many times rarer. */
 const unmergedTimes = 4;
@@ -54,6 +54,8 @@ export class Heartbeats {
   #specs: Topology["groups"] = [];
   #hasSpans = false;
   #votesInSeveral = false;
+  /** At the last heartbeats, every peer could get a clock by asking about as soon as by waiting for a frequent one. */
+  #arePeersNear = false;
 
   constructor(context: Context, groups: ReadonlyMap<GroupId, Group>, contacts: Contacts) {
     this.#context = context;
@@ -63,18 +65,20 @@ export class Heartbeats {
 
   /**
    * Whether a merge may be waiting for this node's clocks, so that frequent heartbeats shorten its
-   * wait. This is assumed where groups span others, or share this node while all nodes have all groups.
-   * Otherwise the peer must ask, or one busy region would send 100 heartbeats per second to the others.
+   * wait. This is assumed where groups span others. If groups share this node and all nodes have all groups,
+   * it is assumed while a peer is distant, or a merge has waited lately. Otherwise the peer must ask, or every
+   * busy node would send 100 heartbeats per second to each of the others.
    */
   #isMerging(awaitedUntil: Millis): boolean {
-    const { topology: { groups, order }, self, now, isSparse } = this.#context;
+    const { topology: { groups, order }, self, now, isSparse, skipsUntil } = this.#context;
     if (groups.length <= 1 || order.merge !== "ts") return false;
     if (groups !== this.#specs) {
       this.#specs = groups;
       this.#hasSpans = groups.some(({ spans }) => spans.length > 0);
       this.#votesInSeveral = groups.filter(({ acceptors }) => acceptors.includes(self)).length > 1;
     }
-    return this.#hasSpans || this.#votesInSeveral && !isSparse || now < awaitedUntil;
+    if (this.#hasSpans || now < awaitedUntil) return true;
+    return this.#votesInSeveral && !isSparse && (!this.#arePeersNear || now < skipsUntil);
   }
 
   /** Sends a heartbeat to every peer with the next flush. */
@@ -263,6 +267,7 @@ export class Heartbeats {
     const isTime = now >= this.wakeAt;
     if (isTime) this.#prompted = false;
     if (this.#due || isTime || isUrgent) {
+      this.#arePeersNear = !isSparse && peers.areAllWithin(limits.heartbeatMs / 2);
       const to = this.#recipients();
       this.#due = false;
       this.#hurried.clear();

@@ -48,6 +48,7 @@ class Peer {
   /** When we sent the newest heartbeat that this peer has echoed, by our clock. */
   sawUsAt: Millis = -Infinity;
   rttMs: Millis | null = null;
+  rttMinMs: Millis = Infinity;
   /** When this node learned that there is such a peer; −Infinity if it knew from the start. */
   expectedSince: Millis = -Infinity;
   /** When this node last resumed after a stall, if the peer was not overdue before. */
@@ -220,6 +221,7 @@ export class Peers {
     peer.current = sender;
     peer.sawUsAt = -Infinity;
     peer.rttMs = null;
+    peer.rttMinMs = Infinity;
     peer.metAt = now;
     peer.firstSeenAt = Math.min(peer.firstSeenAt, now);
   }
@@ -242,6 +244,7 @@ export class Peers {
   #measure(peer: Peer, { echoSentAt, echoHeldMs }: Heartbeat, now: Millis): void {
     if (!(echoHeldMs >= 0) || echoSentAt < this.#resumedAt) return;
     const rtt = Math.max(0, now - echoSentAt - echoHeldMs);
+    peer.rttMinMs = Math.min(peer.rttMinMs, rtt);
     if (peer.rttMs === null) peer.rttMs = rtt;
     else if (this.indirect !== null && ++peer.samples < connectSamples) {
       peer.rttMs = Math.min(peer.rttMs, rtt);
@@ -332,6 +335,12 @@ export class Peers {
 
   rttMs(node: NodeId): Millis {
     return this.#peers.get(node)?.rttMs ?? 0;
+  }
+
+  /** Whether every peer has had a shorter round trip. The shortest one counts, since the others include the load. */
+  areAllWithin(rttMs: Millis): boolean {
+    for (const peer of this.#peers.values()) if (peer.rttMinMs >= rttMs) return false;
+    return true;
   }
 
   formerRttMs(node: NodeId): Millis | null {

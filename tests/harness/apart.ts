@@ -4,9 +4,9 @@ import type { Millis, NodeId } from "../../core/ids.ts";
 import { defaultLimits } from "../../core/limits.ts";
 import type { Message } from "../../core/message.ts";
 import { CoreNode } from "../../core/node.ts";
-import { parseTopology } from "../../core/topology.ts";
+import { parseTopology, type Topology } from "../../core/topology.ts";
 
-const topology = parseTopology({ nodes: ["n1", "n2", "n3"].map((name) => ({ name })) });
+const oneGroup = parseTopology({ nodes: ["n1", "n2", "n3"].map((name) => ({ name })) });
 
 export class Apart {
   now: Millis = 1_000;
@@ -15,6 +15,7 @@ export class Apart {
   carry: (from: NodeId, message: Message) => Message | null = (_, message) => message;
   onDelivery: (node: NodeId, delivery: Delivery) => void = () => {};
   readonly #oneWayMs: Millis;
+  readonly #topology: Topology;
   readonly #cores = new Map<NodeId, { readonly core: CoreNode; wakeAt: Millis; lsn: number }>();
   readonly #flight: {
     readonly due: Millis;
@@ -23,14 +24,15 @@ export class Apart {
     readonly message: Message;
   }[] = [];
 
-  constructor(oneWayMs: Millis) {
+  constructor(oneWayMs: Millis, topology: Topology = oneGroup) {
+    this.#topology = topology;
     this.#oneWayMs = oneWayMs;
   }
 
   start(id: NodeId): void {
     const core = new CoreNode({
       id,
-      topology,
+      topology: this.#topology,
       limits: defaultLimits,
       durability: "sync",
       seed: id,
