@@ -72,4 +72,6 @@ export interface Context {
   activeUntil: Millis;
   /** Skips stay frequent until this time, because a merge here or at a peer has waited (merge `rr`). */
   skipsUntil: Millis;
+  /** When this node last learned a multi-group command. */
+  multiGroupAt: Millis;
 }

@@ -70,7 +70,7 @@ export class Heartbeats {
    * busy node would send 100 heartbeats per second to each of the others.
    */
   #isMerging(awaitedUntil: Millis): boolean {
-    const { topology: { groups, order }, self, now, isSparse, skipsUntil } = this.#context;
+    const { topology: { groups, order }, self, now, isSparse, skipsUntil, multiGroupAt } = this.#context;
     if (groups.length <= 1 || order.merge !== "ts") return false;
     if (groups !== this.#specs) {
       this.#specs = groups;
@@ -78,7 +78,9 @@ export class Heartbeats {
       this.#votesInSeveral = groups.filter(({ acceptors }) => acceptors.includes(self)).length > 1;
     }
     if (this.#hasSpans || now < awaitedUntil) return true;
-    return this.#votesInSeveral && !isSparse && (!this.#arePeersNear || now < skipsUntil);
+    if (!this.#votesInSeveral || isSparse) return false;
+    // Multi-group commands wait for no clock, but they take longer with rare heartbeats.
+    return !this.#arePeersNear || now < skipsUntil || now < multiGroupAt + skipsMs;
   }
 
   /** Sends a heartbeat to every peer with the next flush. */

@@ -128,6 +128,7 @@ export class CoreNode {
       isStopping: false,
       activeUntil: -Infinity,
       skipsUntil: -Infinity,
+      multiGroupAt: -Infinity,
       delivered: 0,
     };
     this.#ceiling = new Ceiling(this.#context);

@@ -128,6 +128,7 @@ export class Learner {
       if (entry.kind === "batch") repeats.learn(entry);
       const isMultiGroup = multiGroupBatch(entry) !== null;
       if (isMultiGroup && !repeats.at(entry.instance)?.has(0)) {
+        this.#group.context.multiGroupAt = this.#group.context.now;
         reportMiss(this.#group, entry);
         node.multiGroup.learned(this.#group, entry);
       }

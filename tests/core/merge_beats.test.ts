@@ -3,13 +3,18 @@ import { expect } from "bun:test";
 import { defaultLimits } from "../../core/limits.ts";
 import { parseTopology } from "../../core/topology.ts";
 import { Apart } from "../harness/apart.ts";
+import { Cluster } from "../harness/cluster.ts";
 import { slow } from "../harness/slow.ts";
 
 const { heartbeatMs } = defaultLimits;
 const names = ["n1", "n2", "n3"];
 const topology = parseTopology({
   nodes: names.map((name) => ({ name })),
-  groups: names.map((_, at) => ({ name: `g${at}`, acceptors: [...names.slice(at), ...names.slice(0, at)] })),
+  groups: names.map((name, at) => ({
+    name: `g${at}`,
+    acceptors: [...names.slice(at), ...names.slice(0, at)],
+    keys: [{ from: name, to: `${name}~` }],
+  })),
 });
 /** Heartbeats per second between three nodes, at the shortest interval. */
 const frequent = 6 * 1_000 / heartbeatMs;
@@ -55,4 +60,21 @@ slow.test("a merge gets the clocks that it waits for, and frequent heartbeats en
   expect(run(500)).toBeGreaterThanOrEqual(frequent * 0.95);
   run(600);
   expect(run(500)).toBeLessThan(frequent / 3);
+});
+
+slow.test("a multi-group command makes heartbeats frequent", async () => {
+  await using cluster = await Cluster.start(topology);
+  const node = cluster.node("n1");
+  let packets = 0;
+  cluster.onArrival(() => void packets++);
+  const packetsAfterPut = async (): Promise<number> => {
+    await node.kv.put("n1", "a");
+    packets = 0;
+    await cluster.sleep(200);
+    return packets;
+  };
+  await cluster.sleep(3_000);
+  expect(await packetsAfterPut()).toBeLessThan(frequent / 10);
+  await node.txn().put("n1", "b").put("n2", "b").commit();
+  expect(await packetsAfterPut()).toBeGreaterThan(frequent / 10);
 });
