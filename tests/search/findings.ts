@@ -6,30 +6,6 @@ import type { Finding } from "./finding.ts";
 
 /** Failures of the simulators. */
 const seeds: readonly Finding[] = [{
-  name: "slow-read-lock",
-  summary:
-    "Without any fault, a linearizable scan of two groups waits more than a second for its read lock, and times out. Many clients run conflicting transactions on its range, and the lock probably queues behind them. The rest of the run passes.",
-  harm: "transient",
-  evidence: {
-    kind: "seed",
-    message: /timeout for the abandoned call.*disturbed: nothing.*Cannot scan: the keys are being written/,
-    counted: ["features: crowd", "features: ranges", "features: spanning"],
-    oracle: "errors",
-    seen: {
-      commit: "8b85ed8d",
-      target: {
-        simulator: "world",
-      },
-      seed: 967756097,
-      message:
-        'nothing explains timeout for the abandoned call of ranger 7 at n2 from 269 to 1525 ms (disturbed: nothing): Cannot scan: the keys are being written, and the call ended before all groups involved had responded; try again, or read a snapshot with consistency "session"',
-      plan: [
-        "features: spanning,pipelines,logs,lists,ranges,queues,crowd,range-layers,lagging-node,confined",
-        'fails: nothing explains timeout for the abandoned call of ranger 7 at n2 from 269 to 1525 ms (disturbed: nothing): Cannot scan: the keys are being written, and the call ended before all groups involved had responded; try again, or read a snapshot with consistency "session"',
-      ],
-    },
-  },
-}, {
   name: "hold-ignores-hosts",
   summary:
     "While an upgrade from 0.2.0 is held, the configuration cannot store hosts, and automatic changes do not wait for them. One can then give a host so many votes that its failure stops the group. tests/edge/cluster/member_health.test.ts shows the missing wait.",
@@ -63,22 +39,6 @@ const cluster: readonly Finding[] = [{
     "A node that has lost its replica of a group still stores new writes for about two seconds after the change has ended. `rollout restore --region` can thus write restored values to the journals of the region that stood in. Those nodes erase them after they have left the group. The replica lingers for calls in flight, and nothing reports that as pending. The life test can fail on it.",
   harm: "wrong data",
   evidence: { kind: "test", file: "tests/edge/cluster/stray_values.long.test.ts" },
-}, {
-  name: "wiped-node-routes-by-file",
-  summary:
-    "A node that starts with an empty disk routes its first writes by the ranges of its file. A write to a moved key succeeds, but its value also reaches the journals of the former owner, even in another region. That starts no erasure.",
-  harm: "wrong data",
-  evidence: { kind: "test", file: "tests/edge/cluster/stray_values.long.test.ts" },
-}, {
-  name: "old-mover-trusts-repeated-hand-over",
-  summary:
-    "If a node of 0.3.0 drives a move whose source is recovered, a watch of the moved keys can miss entries. That node takes the repeated hand-over for the original. Found by reading.",
-  harm: "wrong answer",
-  evidence: {
-    kind: "code",
-    file: "edge/cluster/recovery/hand_overs.ts",
-    quote: "It names no source, so watches cannot follow it",
-  },
 }, {
   name: "async-dead-letter-repeats",
   summary:
@@ -358,32 +318,6 @@ const cluster: readonly Finding[] = [{
   harm: "transient",
   evidence: { kind: "code", file: "edge/access/readers.ts", quote: "const readingMs = 2_000;" },
 }, {
-  name: "ranged-transaction-waits-elsewhere",
-  summary:
-    "A transaction has a range in one group, and only single keys in another, where it queues behind a command with a lost region. That part may have voted, so it is not withdrawn, and the range is blocked until the outage ends. Found by reading.",
-  harm: "lasting",
-  evidence: {
-    kind: "code",
-    file: "services/machines/parking/withdrawal.ts",
-    quote: "without a range may have cast a certain vote",
-  },
-}, {
-  name: "first-attempt-outlives-resend",
-  summary:
-    "A first attempt has no bound, so only the record of its resend stops it. If it is delayed, as in a partitioned node, for a day of timestamps, or until the group has stored 200 000 newer records of moves and applied resends, the write is applied twice. In a spanning group, ordinary writes evict that record too. Found by reading.",
-  harm: "wrong data",
-  evidence: {
-    kind: "code",
-    file: "services/machines/idempotency/tables.ts",
-    quote: "this.#adopted?.keep({ ...record, key, scope: scope && bounded(scope) });",
-  },
-}, {
-  name: "unchecked-file-routes-briefly",
-  summary:
-    "A node that is empty, or has missed an accepted edit of the key ranges, follows its own file until it has read the accepted ranges from the configuration group: up to half a second after that has a coordinator, or ten seconds after a partition has healed. If the file differs, it can deny a key or write it to the wrong group meanwhile. `keys-hidden` reports such a write. Found by reading.",
-  harm: "wrong data",
-  evidence: { kind: "code", file: "edge/node/edited_file.ts", quote: "await readLayout(kv, options);" },
-}, {
   name: "deno-trusts-older-clients",
   summary:
     "A node on Deno accepts an HTTP/2 body without a length from what looks like a client of 0.4.0 or earlier on Deno, since those have to keep working. That rests on a test of one version of Deno's `fetch`, which sends the whole body before a reset. Behind a proxy that adds no header, part of a cancelled upload is stored. Found by reading.",
@@ -400,12 +334,6 @@ const cluster: readonly Finding[] = [{
   harm: "wrong data",
   evidence: { kind: "code", file: "edge/requests/whole_body.ts", quote: "function isBodiless" },
 }, {
-  name: "async-replica-returns-in-election",
-  summary:
-    "With `async`, acceptors without a replica elect after a power failure once one replica can continue from their log. If another with lost writes returns just then, the first may learn those before the new ballot. Then no replica has a checkpoint of the acceptors' history, and the group does not serve. Found by reading.",
-  harm: "lasting",
-  evidence: { kind: "code", file: "core/group/rejoining.ts", quote: "get #hasReplicasLog" },
-}, {
   name: "deno-buffers-stalled-streams",
   summary:
     "On Deno, `Deno.serve` buffers about 0.45 MB for a stalled HTTP/1.1 stream, whatever the size of its chunks. The budget does not count it. Ending the stream does not close the connection, so it lasts until the client leaves. With 300 such watchers of 900 kB values, a node of 256 MiB is killed; with 100 it lives. Reproduced.",
@@ -417,22 +345,6 @@ const cluster: readonly Finding[] = [{
     "A client that reads slowly is never disconnected, and keeps the room of its item until it has read it. With 256 MiB, about 24 such clients at different items of 1 MB make all other items of over 64 KiB wait, and a streamed scan with such a first page gets `overloaded`. Computed.",
   harm: "transient",
   evidence: { kind: "code", file: "edge/access/readers.ts", quote: "const burstFactor = 4;" },
-}, {
-  name: "restart-refuses-first-retry",
-  summary:
-    "A client that has seen no recent position resends a write that was never applied, and the replica has restarted since the first attempt. The call fails with `compacted` and the outcome `unknown`, even if the group has never evicted a record. Repeating it with the same idempotency key succeeds. A checkpoint does not store how long ago its missing records were ordered. Seen in seeds, which `resend-after-restart` excuses.",
-  harm: "transient",
-  evidence: {
-    kind: "code",
-    file: "services/machines/idempotency/table.ts",
-    quote: "this.#restoredHorizon = this.horizon(position);",
-  },
-}, {
-  name: "edit-at-upgrade-hides-keys",
-  summary:
-    "If a boundary is moved in the file in the same restart that upgrades from 0.4.0 or earlier, only some standalone nodes refuse it. Others serve the edit, so the keys read as absent, and raise `CarillonKeysHidden`. Those releases did not record their key ranges.",
-  harm: "lost data",
-  evidence: { kind: "code", file: "edge/node/edited_file.ts", quote: "async checkLastRun(" },
 }];
 
 /** Queues, workers and schedules. */
@@ -577,12 +489,6 @@ const applications: readonly Finding[] = [{
     "`snapshot()` during a replay waits behind a blocked exchange, and on an idle partition whose note a rollback has lost.",
   harm: "transient",
   evidence: { kind: "code", file: "edge/state_machine/comparison.ts", quote: "isUnchecked(next: number)" },
-}, {
-  name: "equal-calls-share-exchange",
-  summary:
-    "Under the merge `rr`, calls of two credentials with the same idempotency key and command can share one exchange, if over 100 such calls lie between them.",
-  harm: "wrong data",
-  evidence: { kind: "code", file: "edge/state_machine/twins.ts", quote: "const rememberedMax = 100;" },
 }, {
   name: "serve-precedes-new-rules",
   summary:
