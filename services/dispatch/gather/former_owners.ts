@@ -20,6 +20,7 @@ import { haveLeft } from "../../kv/owner.ts";
 import type { GroupShare, Share } from "../../kv/shares.ts";
 import type { Arrival } from "../../machines/kv/arrivals.ts";
 import { hullOf } from "../../machines/kv/erased.ts";
+import type { KvMachine } from "../../machines/kv/machine.ts";
 import { rangeClaim } from "../../machines/parking/claims.ts";
 import { RangeSet } from "../../machines/sorted_ranges.ts";
 import { groupedBy } from "../../memory/grouped.ts";
@@ -142,11 +143,25 @@ const arrivalsCall = peerCall(
     await passed(context, replica, upTo, options, what);
     await executed(context, replica, rangeClaim(hullOf(ranges)), upTo, options, what);
     const arrivals = machine.history.arrivals.after(after, ranges);
-    if (!isOwner) return arrivals.filter(({ at }) => comparePositions(at, upTo) < 0);
+    if (!isOwner) {
+      const earlier = arrivals.filter(({ at }) => comparePositions(at, upTo) < 0);
+      return [...earlier, ...repeatedHandOvers(machine, ranges, upTo)];
+    }
     if (haveLeft(context, group, ranges)) throw keysMoving(what());
     return arrivals;
   },
 );
+
+/**
+ * A recovery repeats a hand-over without naming the source, but a mover before 0.4.0 may leave the name in the target. The
+ * history then ends at the arrival all the same. If the recovery came after the arrival, it has announced its loss instead.
+ */
+function repeatedHandOvers({ moves, losses }: KvMachine, ranges: readonly Share[], at: Position): Arrival[] {
+  if (losses.after(at) !== undefined) return [];
+  return ranges.flatMap((range) => moves.foreignIn(range))
+    .filter(({ number, source }) => number !== undefined && source === undefined)
+    .map(({ from, to }) => ({ from, to, at, source: null }));
+}
 
 function notTraced(position: Position, { at, source }: Arrival): CarillonError {
   const oldest = formatPosition(at);

@@ -1,6 +1,7 @@
 /** The source of a committed move is recovered from a copy that lacks the hand-over. It must lose no later write. */
 import { expect } from "bun:test";
 import { CarillonError } from "../../../core/errors.ts";
+import { start } from "../../../core/position.ts";
 import { metaId } from "../../../core/topology.ts";
 import { type ClusterDocument, documentKey } from "../../../edge/cluster/document/document.ts";
 import { handOversOf } from "../../../edge/cluster/recovery/hand_overs.ts";
@@ -17,12 +18,14 @@ import {
   expectFine,
   forceUnprepared,
   forceWithoutHandOvers,
+  fra,
   loseSin,
   movesEnded,
   sin,
   startLagging,
   stopCopies,
   stored,
+  syd,
 } from "./lagging.ts";
 
 /** Begins the write between the two steps of the recovery. */
@@ -112,9 +115,10 @@ slow.test("no read sees the entries that the source has handed over again", asyn
   });
 });
 
-slow.test.each(["fra", "syd"])(
-  "a watch cannot follow a repeated hand-over that an old mover trusts (to %s)",
-  async (target) => {
+// No recovery reaches a lost target whose nodes return.
+slow.test.each([["fra", true], ["syd", true], ["fra", false]] as const)(
+  "a watch cannot follow a repeated hand-over that an old mover trusts (to %s, which the recovery reaches: %p)",
+  async (target, isReached) => {
     await using cluster = await startLagging();
     const { kv, admin } = cluster.node("fra");
     await kv.put("sin/t/a", "", { ttlMs: 20_000 });
@@ -124,7 +128,7 @@ slow.test.each(["fra", "syd"])(
     (await own)("lost");
     await loseSin(cluster);
     const { upgraded, replicas } = cluster.at("iad").context;
-    upgraded.reached = (level) => level <= 4;
+    if (isReached) upgraded.reached = (level) => level <= 4;
     // The mover of 0.3.0 asks only whether the source has handed over.
     const { moves } = replicas.kv(sin).machine;
     moves.sourceOf = (move) => moves.hasHandedOver(move) ? sin : null;
@@ -137,6 +141,11 @@ slow.test.each(["fra", "syd"])(
     await admin.finishRecovery(["sin"]);
     await movesEnded(cluster);
     expect(await kv.get("sin/t/a")).toBeNull();
+    // Old replicas of the source rely on the target's record.
+    const { history } = cluster.at(target === "fra" ? "fra" : "iad").context.replicas
+      .kv(target === "fra" ? fra : syd).machine;
+    expect(history.arrivals.after(start, [{ from: "sin/t/", to: "sin/t0" }]).at(-1)!.source)
+      .toBe(isReached ? null : sin);
     const watch = kv.watch({ prefix: "sin/t/" }, { after })[Symbol.asyncIterator]();
     expect(await watch.next().then(({ value }) => value.kind, ({ code }) => code)).toBe("compacted");
   },
