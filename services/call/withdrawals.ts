@@ -43,6 +43,6 @@ export function withdrawalsOf(context: Context): Withdrawals {
       return true;
     },
     errorOf: ({ position }, blockedBy) =>
-      blockedError(context.orderer, { position, blockedBy }, "execute a command on many keys"),
+      blockedError(context.orderer, { position, blockedBy }, "execute a command"),
   };
 }

@@ -93,21 +93,22 @@ function parkedStatus(parking: Parking, parked: Parked): VoteStatus {
   const vote = outcome === null ? parking.certainVotes.of(parked) : undefined;
   if (vote === null) return waiting;
   // A vote that has its result follows the decisions of all earlier commands, or is a message's.
-  const found = parked.vote !== null || isReady(parked) ? [] : predecessorsOf(parked);
+  const found = parked.vote !== null || isReady(parked) ? [] : predecessorsOf(parking, parked);
   if (found === null) return waiting;
   const kind = vote === undefined ? "absent" : vote.isYes ? "yes" : "no";
   return { kind, reads: vote?.reads, predecessors: found.length > 0 ? found : undefined };
 }
 
 /** The nearest earlier conflicting commands that other groups may still lack. Null if there are too many. */
-function predecessorsOf({ waitsFor }: Parked): readonly Parked[] | null {
+function predecessorsOf({ strays }: Parking, { waitsFor }: Parked): readonly Parked[] | null {
   const found: Parked[] = [];
   // The set grows during iteration.
   const visited = new Set(waitsFor);
   for (const earlier of visited) {
     if (earlier.isSpeculated || isReady(earlier) && !earlier.isVoid) continue;
     // A withdrawal would make it ready without those before it.
-    if (mayBeWithdrawn(earlier)) { for (const before of earlier.waitsFor) visited.add(before); }
+    const mayLeave = mayBeWithdrawn(earlier) || strays.mayGet(earlier);
+    if (mayLeave) { for (const before of earlier.waitsFor) visited.add(before); }
     // A command of this group alone, or a void one, needs no other log. But those before it may.
     if (earlier.participants.length > 1 && earlier.outcome === null && !earlier.isVoid) found.push(earlier);
     else for (const before of earlier.waitsFor) visited.add(before);

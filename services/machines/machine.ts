@@ -131,6 +131,8 @@ export interface Machine extends Partial<State> {
   commit?(position: Position, reader: Reader, memo?: Memo): object;
   /** Records that a command with participants was aborted. Later commands may already have been applied. */
   abort?(position: Position): void;
+  /** Whether the claim is on a key or a log that has moved away, so that a command with it can only vote no. */
+  hasLeft?(claim: Claim): boolean;
   /** KV machine only: called when a command is parked, and for each parked command of a checkpoint. */
   hold?(position: Position, claims: readonly Claim[], isRestored: boolean): void;
   /** KV machine only: false if no key of the claim has a TTL. */

@@ -179,6 +179,12 @@ export class KvMachine implements Machine {
     return locked;
   }
 
+  hasLeft(claim: Claim): boolean {
+    const key = keysOf(claim)?.from;
+    // Commands also claim etcd's counter without naming it.
+    return key !== undefined && key !== counterKey && this.moves.hasLeft(key);
+  }
+
   hold(position: Position, claims: readonly Claim[], isRestored: boolean): void {
     const written: KeyRange[] = [];
     for (const claim of claims) {

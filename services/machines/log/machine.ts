@@ -8,7 +8,7 @@ import type { Retention } from "../../api.ts";
 import { Reader, Writer } from "../../memory/bytes.ts";
 import { type Content, skipType, typeBytes, writeType } from "../../memory/content.ts";
 import { Hash } from "../../memory/hash.ts";
-import { type Claim, leaseKeepingClaim, logClaim, logUpdateClaim } from "../parking/claims.ts";
+import { type Claim, leaseKeepingClaim, logClaim, logOf, logUpdateClaim } from "../parking/claims.ts";
 import type { CertainVote, CommitVote, Draft, PendingWrites } from "../parking/parked.ts";
 import { badRequest, type Machine, type Outcomes } from "../machine.ts";
 import type { ItemLoader, Loader } from "../restore.ts";
@@ -152,6 +152,11 @@ export class LogMachine implements Machine {
   ): CertainVote | null {
     if (pending.some((writes) => writes?.change === Infinity)) return null;
     return { isYes: this.commitVote(position, reader, null)?.isYes ?? false };
+  }
+
+  hasLeft(claim: Claim): boolean {
+    const name = logOf(claim);
+    return name !== null && this.isElsewhere(name);
   }
 
   commit(position: Position, reader: Reader): LogResult {

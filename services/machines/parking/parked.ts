@@ -134,11 +134,11 @@ export function isReadLock({ service, participants, claims }: Parked): boolean {
 
 /**
  * Whether this group's vote is no because the data has moved. Its group may then abort the part alone: it cannot commit, has
- * read nothing, and at the head it has no predecessors here.
+ * read nothing, and at the head it has no predecessors here. A deleted log counts too, since that refusal hides a move.
  */
 export function isMisrouted({ waitsFor, vote }: Parked): boolean {
   return waitsFor.size === 0 && vote?.isYes === false && "kind" in vote.result &&
-    vote.result.kind === "moved";
+    (vote.result.kind === "moved" || vote.result.kind === "gone");
 }
 
 /** A waiter that is told `blocked` stays until it removes itself. Waiters serve requests, whose errors must not stop the node. */

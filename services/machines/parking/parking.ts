@@ -6,7 +6,7 @@
  * replicas write the same data files and checkpoints. docs/reference/protocol.md has the rules.
  */
 import { assert } from "../../../core/assert.ts";
-import { CarillonError } from "../../../core/errors.ts";
+import type { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, Origin } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import { before, comparePositions, type Position, start } from "../../../core/position.ts";
@@ -15,8 +15,7 @@ import { Hash } from "../../memory/hash.ts";
 import { kvService } from "../command.ts";
 import { badRequest, type Machine, type Memo } from "../machine.ts";
 import type { Loader } from "../restore.ts";
-import { type Replay, replay } from "../idempotency/tables.ts";
-import { keyReused } from "../idempotency/table.ts";
+import { replay } from "../idempotency/tables.ts";
 import { plainKey } from "../idempotency/tenant.ts";
 import { Chunker, type Items } from "../snapshot.ts";
 import { CertainVotes } from "./certain_votes.ts";
@@ -31,7 +30,6 @@ import {
   type CertainVote,
   type CommitVote,
   type Draft,
-  type GroupVote,
   heldBytesOf,
   isReadLock,
   nameOf,
@@ -42,8 +40,9 @@ import {
   type Taken,
   wake,
 } from "./parked.ts";
+import { repeatedVote } from "./repeated_vote.ts";
 import { parkingItems, parkingLoader } from "./snapshot.ts";
-import { bypass, mayBeWithdrawn, noWithdrawals, type Withdrawals } from "./withdrawal.ts";
+import { bypass, mayBeWithdrawn, noWithdrawals, Strays, type Withdrawals } from "./withdrawal.ts";
 
 export type { MultiGroupId, ParkingEvents, ParkingLimits };
 
@@ -62,6 +61,7 @@ export class Parking implements Machine {
     evaluate: (parked, pending) => this.#certainVote(parked, pending),
     changed: (parked) => this.events.changed(parked),
   });
+  readonly strays: Strays = new Strays(() => this.#host.machines, () => this.#claims);
   /** The position of the log's current command. */
   now: Position = start;
   heldBytes = 0;
@@ -229,7 +229,7 @@ export class Parking implements Machine {
     for (const decision of resolve.decisions) {
       const parked = this.#parked.get(nameOf(decision));
       if (decision.blockedBy !== undefined) {
-        if (parked !== undefined && mayBeWithdrawn(parked)) this.#withdraw(parked, decision.blockedBy);
+        if (parked !== undefined && this.#mayWithdraw(parked)) this.#withdraw(parked, decision.blockedBy);
         continue;
       }
       if (parked === undefined || parked.participants.length === 0 || parked.outcome !== null) continue;
@@ -345,16 +345,8 @@ export class Parking implements Machine {
     machine.abort?.(position);
     this.events.changed(command);
     if (!this.#wantsVote(command)) return;
-    const vote = { group: this.#host.home, position, isYes: false };
-    const withReply = (reply: Replay): GroupVote =>
-      reply === null || reply instanceof CarillonError
-        ? { ...vote, error: reply ?? keyReused(keyed!.key) }
-        : { ...vote, reply };
     const reply = replay(keyed!, this.#host.idempotency.find(keyed!, position), machine);
-    this.events.onCommitVote(
-      command,
-      reply instanceof Promise ? { ...vote, loaded: reply.then(withReply) } : withReply(reply),
-    );
+    this.events.onCommitVote(command, repeatedVote(this.#host.home, command, reply));
   }
 
   /** Rejects a command without parking it or using its idempotency key. */
@@ -432,8 +424,14 @@ export class Parking implements Machine {
     this.#count(parked, 1);
   }
 
+  #mayWithdraw(parked: Parked): boolean {
+    return mayBeWithdrawn(parked) || this.strays.has(parked);
+  }
+
   #withdraw(parked: Parked, blockedBy: readonly GroupId[]): void {
     MARK: mark?.("commit: a wide command is withdrawn");
+    // A part on moved data may have voted no, and the other groups must still find that vote.
+    if (parked.participants.length > 0 && !mayBeWithdrawn(parked)) parked.outcome ??= "abort";
     bypass(parked, this.all);
     this.#moveToHead(parked);
     const freed = this.#leave(parked, () => {});
@@ -591,7 +589,8 @@ export class Parking implements Machine {
 
   /** Marks the command as blocked by these groups, or as no longer blocked (null). */
   block(parked: Parked, groups: readonly GroupId[] | null): void {
-    if (groups && mayBeWithdrawn(parked) && this.withdrawals.request(this.#host.home, parked, groups)) return;
+    const { home } = this.#host;
+    if (groups && this.#mayWithdraw(parked) && this.withdrawals.request(home, parked, groups)) return;
     const isNew = parked.blockedBy === null && groups !== null;
     MARK: mark?.("commit: blocked by an unreachable group", isNew);
     parked.blockedBy = groups;

@@ -7,6 +7,7 @@ import { blockedMs } from "../../../services/commit/stalls.ts";
 import { voteStatusOf } from "../../../services/commit/votes.ts";
 import { kvService, parkingService } from "../../../services/machines/command.ts";
 import { encodeResolve } from "../../../services/machines/parking/command.ts";
+import { isMisrouted, type Parked } from "../../../services/machines/parking/parked.ts";
 import { opHandOver } from "../../../services/machines/kv/moves.ts";
 import type { Services } from "../../../services/services.ts";
 import { before } from "../../edge/cluster/lagging.ts";
@@ -127,6 +128,13 @@ slow.test("a transaction waits for the head of its queues only if it has a range
   expect(kinds).toEqual(["yes", "waiting", "yes"]);
 });
 
+test("only a part that has read nothing is aborted without the other votes", () => {
+  const kinds = ["moved", "gone", "refused", "stale"].filter((kind) =>
+    isMisrouted({ waitsFor: new Set(), vote: { isYes: false, result: { kind } } } as Parked)
+  );
+  expect(kinds).toEqual(["moved", "gone"]);
+});
+
 test("a withdrawal is held back during an upgrade", () => {
   const withdrawal = {
     position: { major: 1, group: 1, minor: 0 },
@@ -148,35 +156,69 @@ slow.test("below command level 6, a wide command stays parked, and calls behind 
   expect(await outcomeOf(kv.put("a/other", ""))).toBe("no-quorum none");
 });
 
+/** Group b is lost just before group a hands "a/" over to group c. `send` runs in between. */
+async function expectMoveToEnd(
+  send: (node: Services, cluster: Cluster, handOver: () => void) => Promise<void>,
+) {
+  const names = ["n1", "n2", "n3"];
+  const groups = [{ to: "b" }, { from: "b", to: "c" }, { from: "c" }].map((range, index) => (
+    { name: "abc"[index]!, acceptors: index === 1 ? ["n2"] : names, learners: names, keys: [range] }
+  ));
+  const topology = withMeta(parseTopology({ nodes: names.map((name) => ({ name })), groups }));
+  await using cluster = await Cluster.start(topology, { delayMs: () => 20 });
+  await cluster.sleep(4_000);
+  const { kv, txn } = cluster.at(1);
+  await txn().put("a/held", "old").put("b", "old").put("c", "old").commit();
+  const held = before(cluster, kvService, opHandOver);
+  await cluster.node("n1").admin.moveKeys("c", { prefix: "a/" });
+  const handOver = await held;
+  const heal = cluster.isolate([2]);
+  await send(cluster.at(1), cluster, handOver);
+  await cluster.sleep(3_000);
+  expect(await outcomeOf(kv.put("a/other", "", { timeoutMs: 500 }))).toBe("done");
+  heal();
+  await cluster.sleep(4_000);
+  expect(cluster.at(2).digest()).toEqual(cluster.at(1).digest());
+  return Object.fromEntries((await kv.scan()).entries.map((entry) => [entry.key, entry.text()]));
+}
+
 slow.test(
   "transactions that follow a hand-over do not stall the move",
   reaching(["commit: a part on moved data is given up"], async () => {
-    const names = ["n1", "n2", "n3"];
-    const groups = [{ to: "b" }, { from: "b", to: "c" }, { from: "c" }].map((range, index) => (
-      { name: "abc"[index]!, acceptors: index === 1 ? ["n2"] : names, learners: names, keys: [range] }
-    ));
-    const topology = withMeta(parseTopology({ nodes: names.map((name) => ({ name })), groups }));
-    await using cluster = await Cluster.start(topology, { delayMs: () => 20 });
-    await cluster.sleep(4_000);
-    const { kv, txn } = cluster.at(1);
-    const write = (value: string) => txn().put("a/held", value).put("b", value).commit();
-    await write("old");
-    const held = before(cluster, kvService, opHandOver);
-    await cluster.node("n1").admin.moveKeys("c", { prefix: "a/" });
-    const handOver = await held;
-    const heal = cluster.isolate([2]);
-    // Their timestamps are in the future, so the hand-over precedes them.
-    for (let i = 0; i < 8; i++) void outcomeOf(write("new"));
-    handOver();
-    await cluster.sleep(3_000);
-    expect(await outcomeOf(kv.put("a/other", "", { timeoutMs: 500 }))).toBe("done");
-    heal();
-    await cluster.sleep(4_000);
-    const { entries } = await kv.scan();
-    const [a, b] = ["a/held", "b"].map((key) => entries.find((entry) => entry.key === key)!.text());
-    expect(a).toBe(b!);
-    expect(cluster.at(2).digest()).toEqual(cluster.at(1).digest());
+    const values = await expectMoveToEnd(({ txn }, _, handOver) => {
+      // Their timestamps are in the future, so the hand-over precedes them.
+      for (let i = 0; i < 8; i++) void outcomeOf(txn().put("a/held", "new").put("b", "new").commit());
+      return Promise.resolve(handOver());
+    });
+    expect(values["a/held"]).toBe(values.b!);
   }),
+);
+
+slow.test.each(["a2", "c"])(
+  "nor does one that queues behind a blocked key (it also writes %s)",
+  async (key) => {
+    let outcome: Promise<string> | undefined;
+    const values = await expectMoveToEnd(async ({ txn }, cluster, handOver) => {
+      void outcomeOf(txn().put("a1", "").put("b", "").commit());
+      await cluster.sleep(200);
+      handOver();
+      await cluster.sleep(30);
+      outcome = outcomeOf(txn().put("a1", "new").put("a/held", "new").put(key, "new").commit());
+      await cluster.sleep(200);
+      // A withdrawal must not make a later command ready before the blocked one.
+      void outcomeOf(txn().put("a1", "").put("c2", "").commit());
+      await cluster.sleep(200);
+      const { parking, applied } = cluster.at(1).context.replicas.kv(1).replica;
+      const [blocked, , later] = parking.all;
+      const { predecessors } = voteStatusOf(parking, applied, later!, 3);
+      expect(predecessors!.map(({ name }) => name)).toContain(blocked!.name);
+    });
+    expect([await outcome, values["a/held"], values[key] === "new"]).toEqual([
+      "no-quorum none",
+      "old",
+      false,
+    ]);
+  },
 );
 
 for (const afterMs of [0, 500, 1_200]) {
