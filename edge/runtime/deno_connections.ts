@@ -5,6 +5,7 @@
 import process from "node:process";
 import { finished } from "node:stream";
 import type { Address } from "./serve.ts";
+import { isStreamed } from "./streamed.ts";
 
 type Info = Deno.ServeHandlerInfo<Deno.NetAddr>;
 
@@ -35,8 +36,6 @@ const serveConnection: ServeConnection | undefined = Reflect.get(Deno, Reflect.g
 
 /** A response whose stream has failed ends within this time, unless its client stalls. */
 const endingMs = 100;
-/** A shorter response is not a stream, and fits into the buffers of the operating system. */
-const streamedBytesMin = 1 << 20;
 /** The pause after a failure to accept, as when no file descriptor is left. */
 const acceptPauseMs = 20;
 
@@ -84,7 +83,7 @@ class Connection {
     const handle: Handlers["onRequest"] = (request, info) => {
       const answer = onRequest(request, info);
       this.#open++;
-      answer.then((response) => this.#onResponse(response, info), () => this.#onEnd(false));
+      answer.then((response) => this.#onResponse(request, response, info), () => this.#onEnd(false));
       return answer;
     };
     this.closed = serveConnection!(socket, signal, handle, onError, () => {}).finished.catch(() => {});
@@ -98,9 +97,8 @@ class Connection {
     }
   }
 
-  #onResponse(response: Response, info: Info): void {
-    const length = Number(response.headers.get("content-length") ?? Infinity);
-    if (length < streamedBytesMin || response.body === null) return this.#onEnd(false);
+  #onResponse(request: Request, response: Response, info: Info): void {
+    if (!isStreamed(request) || response.body === null) return this.#onEnd(false);
     let state: "open" | "stuck" | "ended" = "open";
     const onEnd = (): void => {
       this.#onEnd(state === "stuck");

@@ -3,6 +3,7 @@ import { once } from "node:events";
 import { connect as connectHttp2 } from "node:http2";
 import { connect } from "node:net";
 import type { HttpServer, Runtime } from "../../edge/runtime.ts";
+import { markStreamed } from "../../edge/runtime/streamed.ts";
 import { elapse, until } from "../harness/until.ts";
 import { equal, test } from "./check.ts";
 
@@ -18,8 +19,9 @@ export function stalls(runtime: Runtime): void {
   /** Responds with endless streams. That of "/idle" has only what the test adds. */
   async function serve(): Promise<[HttpServer, Map<string, Source>]> {
     const sources = new Map<string, Source>();
-    const server = await runtime.serveHttp({ host: "127.0.0.1", port: 0 }, ({ url }) => {
-      const { pathname } = new URL(url);
+    const server = await runtime.serveHttp({ host: "127.0.0.1", port: 0 }, (request) => {
+      const { pathname } = new URL(request.url);
+      markStreamed(request);
       return new Response(
         new ReadableStream<Uint8Array>({
           start(controller): void {

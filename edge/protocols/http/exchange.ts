@@ -14,6 +14,7 @@ import type { Session } from "../../access/session.ts";
 import { hintsHeader } from "../../formats/hints.ts";
 import { asCarillonError } from "../../formats/problems.ts";
 import type { Connection } from "../../runtime.ts";
+import { markStreamed } from "../../runtime/streamed.ts";
 import { refuseBody } from "./api/check.ts";
 import { announcedBytes } from "./body.ts";
 import type { Result, Route, ServerContext } from "./context.ts";
@@ -158,7 +159,7 @@ export class Exchange implements Arrival {
     this.#server.observe(this.#method, this.#route.name, reply.status, totalMs / 1_000);
     if (admitted?.isLingering === false) this.#observeLatency(reply.status, totalMs);
     if (!this.#isStreaming) admitted?.leave();
-    if (reply instanceof Response) return reply;
+    if (reply instanceof Response) return markStreamed(this.#received), reply;
     // Only a transaction that has changed nothing may be treated like a read.
     const wrote = !this.#reads && reply.status < 400 &&
       !(this.#route.returnsData === true && admitted?.effects.none === true);
@@ -204,6 +205,7 @@ export class Exchange implements Arrival {
     }
     let body: BodyInit | null = null;
     if (typeof reply.body === "function") {
+      markStreamed(this.#received);
       if (hasBody) body = reply.body(() => this.#session?.admitted?.leave());
     } else if (reply.body !== undefined && reply.body !== null) {
       const bytes = typeof reply.body === "string" ? utf8.encode(reply.body) : reply.body;
@@ -216,6 +218,7 @@ export class Exchange implements Arrival {
             totalMs,
           );
         }
+        markStreamed(this.#received);
         body = responses.send(bytes, this.#received);
       } else if (hasBody) body = bodyOf(bytes as Uint8Array<ArrayBuffer>);
     }
