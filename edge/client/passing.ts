@@ -3,7 +3,7 @@ import { CarillonError } from "../../core/errors.ts";
 import { isAmbiguous, pathOf } from "../formats/path.ts";
 import { cancelled, closed } from "../requests/failure.ts";
 import { forNode } from "../requests/next_hop.ts";
-import { checkWhole } from "../requests/whole_body.ts";
+import { checkWhole, watchBody } from "../requests/whole_body.ts";
 import { untilAborted } from "./abandoning.ts";
 import type { Closing } from "./closing.ts";
 import type { Transport } from "./transport.ts";
@@ -14,13 +14,14 @@ export async function forward(transport: Transport, request: Request): Promise<R
   if (isAmbiguous(path)) throw ambiguous(path);
   const { pathname, search } = new URL(request.url);
   const { clock } = transport;
+  watchBody(request);
   const { method, signal } = request;
   const isWrite = method !== "GET" && method !== "HEAD";
   const token = await transport.tokenFor(request);
   const body = isWrite && await untilAborted(clock, signal, request.arrayBuffer()).catch((error) => {
     throw signal.aborted ? cancelled("none", error) : error;
   });
-  if (body) checkWhole(request, new Uint8Array(body));
+  if (body) await checkWhole(request, new Uint8Array(body));
   const outgoing = {
     method,
     headers: Object.fromEntries(forNode(request, token)),

@@ -7,6 +7,15 @@ import { errorFrom } from "../../core/reasons.ts";
 import { cborItems } from "../formats/cbor_items.ts";
 import { mediaType } from "../formats/media_type.ts";
 import { pathOf } from "../formats/path.ts";
+import { connectionOf } from "../runtime/client_address.ts";
+import {
+  endingOf,
+  followsSignal,
+  isFromStream,
+  lacksLength,
+  wasArriving,
+  watchForReset,
+} from "../runtime/resets_deno.ts";
 import { lengthHeader } from "./send_once.ts";
 
 const isDeno = "Deno" in globalThis;
@@ -15,19 +24,36 @@ const valuePaths = /^\/v1\/(kv(\/.*)?|add|multicast|logs\/[^/]+\/(records|schedu
 /** The headers by which a proxy makes itself known. */
 export const proxyHeaders: readonly string[] = ["via", "forwarded", "x-forwarded-for", "x-forwarded-proto"];
 
-const servedCopies = new WeakSet<Request>();
+const retryAfterMs = 100;
 
-/** Throws unless `bytes` are certainly all that the client meant to send. */
-export function checkWhole(request: Request, bytes: Uint8Array): void {
+/** For the results of `withUrl`. */
+const originals = new WeakMap<Request, Request>();
+
+/** For a request from an application's server, before anything else uses its signal or its body. */
+export function watchBody(request: Request): void {
+  if (isDeno && lacksLength(request) && (isServed(request) || mayBeCopy(request))) watchForReset(request);
+}
+
+/** Throws or rejects unless `bytes` are certainly all that the client meant to send. */
+export function checkWhole(request: Request, bytes: Uint8Array): Promise<void> | undefined {
   if (!isDeno) return;
   const { headers } = request;
   const stated = headers.get("content-length") ?? headers.get(lengthHeader);
   if (stated !== null && bytes.byteLength === Number(stated)) return;
   // HTTP/1.1 reports a broken body as an error.
-  if (headers.has("transfer-encoding") || !isServed(request)) return;
-  if (bytes.byteLength < Number(stated)) throw brokenBody(undefined);
-  if (isFromOlderClient(headers)) return;
-  if (bytes.byteLength === 0 ? isBodiless(request) : showsItsEnd(request, bytes)) return;
+  if (headers.has("transfer-encoding")) return;
+  const served = isServed(request);
+  if (bytes.byteLength < Number(stated)) {
+    if (served) throw brokenBody(undefined);
+    // A program's own request may just have a stale length.
+    return followsSignal(originalOf(request)) ? checkNotReset(request) : undefined;
+  }
+  if (!served && !mayBeCopy(request)) return;
+  // No DELETE has arguments in its body.
+  if (bytes.byteLength === 0 ? request.method === "DELETE" : showsItsEnd(request, bytes)) return;
+  if (!served || isFromOlderClient(headers) || bytes.byteLength === 0 && isBodiless(request)) {
+    return checkNotReset(request);
+  }
   throw errorFrom("bad-request", {
     action: "accept this body without its length",
     text: "over HTTP/2, a server on Deno cannot tell it from a part of a cancelled upload",
@@ -45,35 +71,49 @@ export function brokenBody(cause: unknown): CarillonError {
 
 /** The request with another URL. `checkWhole` treats it like the original. */
 export function withUrl(request: Request, url: string): Request {
+  watchBody(request);
   const copy = new Request(url, request);
-  if (isDeno && isServed(request)) servedCopies.add(copy);
+  if (isDeno) originals.set(copy, originalOf(request));
   return copy;
 }
 
-/** Whether the body has come through `Deno.serve`. A program's own request has no length either, but cannot be reset. */
+async function checkNotReset(request: Request): Promise<void> {
+  watchForReset(request);
+  const ending = await endingOf(request);
+  if (ending === "reset") throw brokenBody(undefined);
+  if (ending === "whole") return;
+  throw errorFrom("overloaded", {
+    action: "accept this request without its length",
+    text: "this server on Deno is too busy to tell it from a cancelled upload",
+    remark: ". Nothing was written. Try again, or send the size of its body in bytes as Content-Length",
+  }, { retryable: true, retryAfterMs });
+}
+
+/** Whether the body has certainly come through `Deno.serve`. A program's own request has no length either, but cannot be reset. */
 function isServed(request: Request): boolean {
   try {
     // Only a server's request has immutable headers.
-    request.headers.delete("carillon-absent");
+    originalOf(request).headers.delete("carillon-absent");
   } catch {
     return true;
   }
-  return servedCopies.has(request) || wasArriving(request);
+  return wasArriving(request);
+}
+
+function originalOf(request: Request): Request {
+  return originals.get(request) ?? request;
+}
+
+/** A program's own request may look the same, and has to work without a length. */
+function mayBeCopy(request: Request): boolean {
+  const original = originalOf(request);
+  // The servers of `node:http` report a broken body themselves.
+  return isFromStream(original) && followsSignal(original) && connectionOf(original) === null;
 }
 
 /**
- * Whether `Deno.serve` had to wait for the end of the body. This also shows in a framework's copy of the request. It is
- * not a public interface, so it only ever adds a refusal.
- */
-function wasArriving({ body }: Request): boolean {
-  const key = body &&
-    Object.getOwnPropertySymbols(body).find((one) => one.description === "[[resourceBacking]]");
-  return key ? Reflect.get(body, key)?.autoClose === false : false;
-}
-
-/**
- * Up to 0.4.0, our client on Deno states no length. It gives `fetch` the body in one piece, which then sends all of it
- * before any reset. A proxy does not.
+ * Up to 0.4.0, our client on Deno states no length, and has to keep working. Its `fetch` sends the whole body before any
+ * reset. A proxy does not, and may not show itself.
  */
 function isFromOlderClient(headers: Headers): boolean {
   return headers.get("user-agent")?.startsWith("Deno/") === true &&
@@ -81,11 +121,9 @@ function isFromOlderClient(headers: Headers): boolean {
     !proxyHeaders.some((name) => headers.has(name));
 }
 
-/** Whether a request that has delivered no bytes has no body, rather than one that had not begun. */
+/** Whether a request that has delivered no bytes looks like one without a body. */
 function isBodiless(request: Request): boolean {
-  const { method, headers } = request;
-  // No DELETE has arguments in its body.
-  if (method === "DELETE") return true;
+  const { headers } = request;
   if (wasArriving(request)) return false;
   // HTTP/2 has the host in `:authority`.
   return headers.has("host") || typeOf(request) === "" && !takesValue(request);

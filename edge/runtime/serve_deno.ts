@@ -5,6 +5,7 @@
 import type { Fetch, Runtime } from "../runtime.ts";
 import { attachConnection } from "./client_address.ts";
 import { type DenoServer, type Handlers, serveConnections } from "./deno_connections.ts";
+import { lacksLength, watchForReset } from "./resets_deno.ts";
 import { malformed, smugglesPath } from "./sent_path.ts";
 import { type Address, serveWith, within } from "./serve.ts";
 import { type Replaceable, replacing } from "./serve_replacing.ts";
@@ -28,10 +29,7 @@ function listen(address: Address, fetch: Fetch): Replaceable {
       open++;
       info.completed.then(left, left);
       attachConnection(request, info);
-      // Deno creates the signal on first use, and it misses an earlier reset. The body shows whether it is still arriving.
-      if (request.method !== "GET" && !request.headers.has("content-length") && request.body) {
-        void request.signal;
-      }
+      if (lacksLength(request)) watchForReset(request, true);
       if (smugglesPath(request.headers.get("host"))) return Promise.resolve(malformed());
       return answered(request, fetch);
     },

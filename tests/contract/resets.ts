@@ -6,7 +6,7 @@ import { fetchHandler, nodeHandler } from "../../edge/mount.ts";
 import { sentOnce } from "../../edge/requests/send_once.ts";
 import type { Runtime } from "../../edge/runtime.ts";
 import { type Carillon, open } from "../../mod.ts";
-import { elapse } from "../harness/until.ts";
+import { elapse, until } from "../harness/until.ts";
 import { equal, ok, test } from "./check.ts";
 import { Connection } from "./connection.ts";
 
@@ -35,6 +35,7 @@ declare const Deno: {
 
 const http = { host: "127.0.0.1", port: 0 } as const;
 const hosts: readonly string[] = [];
+const olderClient = { "user-agent": "Deno/2", "carillon-timeout": "5s" };
 const json = { "content-type": "application/json" };
 
 const bytes = (
@@ -50,6 +51,13 @@ const field = (
   [name, value]: [string, string],
 ): number[] => [0, name.length, ...bytes(name), value.length, ...bytes(value)];
 
+/** Deno accepts these without a length, so only the reset itself can show that they are parts. */
+const lookingWhole: readonly Upload[] = [
+  { to: "PUT /v1/kv/older", headers: olderClient, body: "half" },
+  { to: "PUT /v1/kv/host", headers: { host: "localhost" }, body: "" },
+  { to: "PUT /v1/logs/untyped", body: "" },
+];
+
 /** Each would be valid as a whole body, and would write something. */
 const parts: readonly Upload[] = [
   { to: "PUT /v1/kv/raw", body: "half" },
@@ -61,11 +69,7 @@ const parts: readonly Upload[] = [
   { to: "PUT /v1/kv/number", headers: json, body: "12" },
   { to: "PUT /v1/kv/object", headers: json, body: '{"a":' },
   { to: "PUT /v1/kv/cbor", headers: { "content-type": "application/cbor" }, body: [0x82, 1] },
-  {
-    to: "PUT /v1/kv/proxied",
-    headers: { "user-agent": "Deno/2", "carillon-timeout": "5s", via: "2 p" },
-    body: "half",
-  },
+  { to: "PUT /v1/kv/proxied", headers: { ...olderClient, via: "2 p" }, body: "half" },
   { to: "POST /v1/add?prefix=added/", body: "half" },
   {
     to: "POST /v1/kv",
@@ -76,6 +80,7 @@ const parts: readonly Upload[] = [
   { to: "POST /v1/logs/log/records", headers: { "content-type": "application/cbor-seq" }, body: [1] },
   { to: "POST /v1/append?logs=log", body: "{}" },
   { to: "PUT /v1/logs/typed", headers: json, body: "" },
+  ...lookingWhole,
 ];
 
 export function resets(runtime: Runtime): void {
@@ -117,15 +122,34 @@ export function resets(runtime: Runtime): void {
       await node.log("log").create();
       const entrance = await enter(node, node.url!);
       try {
-        // RST_STREAM with NO_ERROR and with CANCEL. A copy hides a reset that arrives with its request.
-        const pauses = name.includes("copies") && isDeno ? [300] : [0, 300];
+        // RST_STREAM with NO_ERROR and with CANCEL.
         await Promise.all(
-          [0, 8].flatMap((code) => pauses.map((pauseMs) => abandon(entrance, code, pauseMs))),
+          [0, 8].flatMap((code) => [0, 300].map((pauseMs) => abandon(entrance, code, pauseMs))),
         );
         equal(await statusOf(entrance, { to: "PUT /v1/kv/whole", headers: json, body: "{}" }), 201);
         equal((await node.kv.scan({ prefix: "" })).entries.map(({ key }) => key), ["whole"]);
         equal((await node.log("log").info()).next, 0);
-        equal(await statusOf(entrance, { to: "GET /v1/logs/typed", body: "" }), 404);
+        for (const log of ["typed", "untyped"]) {
+          equal(await statusOf(entrance, { to: `GET /v1/logs/${log}`, body: "" }), 404);
+        }
+      } finally {
+        await entrance.close();
+      }
+    });
+
+    if (!isDeno) continue;
+
+    test(`resets: a reset is noticed among hundreds of others, through ${name}`, async () => {
+      await using node = await open({ http });
+      const entrance = await enter(node, node.url!);
+      try {
+        const some = Array.from({ length: 6 }, () => lookingWhole).flat();
+        await Promise.all(Array.from({ length: 40 }, () => abandon(entrance, 8, 0, some)));
+        await Promise.all(Array.from({ length: 4 }, () => abandon(entrance, 8, 300, some)));
+        for (const { to } of lookingWhole) {
+          equal(await admittedStatusOf(entrance, { to: to.replace("PUT", "GET"), body: "" }), 404);
+        }
+        for (const upload of lookingWhole) equal(await admittedStatusOf(entrance, upload), 201);
       } finally {
         await entrance.close();
       }
@@ -167,6 +191,21 @@ export function resets(runtime: Runtime): void {
 
   if (!isDeno) return;
 
+  test("resets: a burst of a program's own requests needs no length, whatever their bodies and signals", async () => {
+    await using node = await open({ http });
+    const { signal } = new AbortController();
+    const put = async (init: RequestInit): Promise<number> =>
+      (await node.fetch(new Request("http://localhost/v1/kv/a", { method: "PUT", ...init }))).status;
+    const statuses = await Promise.all([
+      ...Array.from({ length: 150 }, () => put({ body: "raw", signal })),
+      ...Array.from({ length: 150 }, () => put(sentOnce(Uint8Array.of(1)))),
+      put({ body: "raw", headers: { "content-length": "9" } }),
+      put({ body: "raw", headers: { "content-length": "9" }, signal }),
+      put({ ...sentOnce(Uint8Array.of(1)), signal }),
+    ]);
+    equal(statuses.filter((status) => status >= 300), []);
+  });
+
   test("resets: a client of an earlier release on Deno, which states no length, sends a body whole or not at all", async () => {
     await using node = await open({ http });
     using client = Deno.createHttpClient({ http1: false, http2: true });
@@ -182,10 +221,15 @@ export function resets(runtime: Runtime): void {
 }
 
 /** Begins all `parts` on one connection, several times, since Deno reports a reset later if there are many. */
-async function abandon({ port, prefix = "" }: Entrance, code: number, pauseMs: number): Promise<void> {
+async function abandon(
+  { port, prefix = "" }: Entrance,
+  code: number,
+  pauseMs: number,
+  some: readonly Upload[] = parts,
+): Promise<void> {
   const socket = connect(port, http.host).on("error", () => {}).resume();
   // Deno closes a connection on which more than 20 streams are reset before it has accepted them.
-  const uploads = pauseMs === 0 ? parts : Array.from({ length: 10 }, () => parts).flat();
+  const uploads = pauseMs === 0 ? some : Array.from({ length: 10 }, () => some).flat();
   const begun = uploads.flatMap(({ to, headers, body }, at) => {
     const [method, path] = to.split(" ") as [string, string];
     const head = {
@@ -207,6 +251,13 @@ async function abandon({ port, prefix = "" }: Entrance, code: number, pauseMs: n
   socket.write(Uint8Array.from(uploads.flatMap((_, at) => frame(3, 0, 2 * at + 1, [0, 0, 0, code]))));
   await elapse(300, "the node would apply the parts");
   socket.destroy();
+}
+
+/** Repeats the request while the node is overloaded. */
+async function admittedStatusOf(entrance: Entrance, upload: Upload): Promise<number> {
+  let status = 0;
+  await until("the node admits the request", async () => (status = await statusOf(entrance, upload)) !== 429);
+  return status;
 }
 
 /** Sends a whole request over HTTP/2, with no length but that in its headers. */

@@ -7,6 +7,7 @@ import { matchedRoutes } from "hono/route";
 import { CarillonError } from "../../../core/errors.ts";
 import type { Access } from "../../access/access.ts";
 import { isAmbiguous, pathOf } from "../../formats/path.ts";
+import { watchBody } from "../../requests/whole_body.ts";
 import { quote } from "../../formats/problems.ts";
 import { type AppEnv, honoPath, type HttpOptions, type Route, ServerContext } from "./context.ts";
 import { Exchange } from "./exchange.ts";
@@ -128,6 +129,7 @@ function withShortcut(server: ServerContext): App["fetch"] {
     return exchange.finish(reply);
   };
   return (request) => {
+    watchBody(request);
     const route = routeOf(request);
     if (route === null) return withDenoStatus(request, hono.fetch(request));
     const response = admission.full ? shed(route, request) : serve(route, request);

@@ -40,7 +40,8 @@ export async function readBody(request: Request, limit: number): Promise<Uint8Ar
     if (bytes.byteLength < length && (connectionOf(request) !== null || request.signal.aborted)) {
       throw brokenBody(undefined);
     }
-    checkWhole(request, bytes);
+    const checked = checkWhole(request, bytes);
+    if (checked !== undefined) await checked;
     if (bytes.byteLength > limit) throw tooLarge(String(bytes.byteLength), limit);
     return bytes;
   }
@@ -58,7 +59,8 @@ export async function readBody(request: Request, limit: number): Promise<Uint8Ar
       "Cannot execute this request: its client has closed the connection",
     );
   }
-  checkWhole(request, bytes);
+  const checked = checkWhole(request, bytes);
+  if (checked !== undefined) await checked;
   return bytes;
 }
 
