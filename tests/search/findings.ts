@@ -318,28 +318,6 @@ const cluster: readonly Finding[] = [{
   harm: "transient",
   evidence: { kind: "code", file: "edge/access/readers.ts", quote: "const readingMs = 2_000;" },
 }, {
-  name: "deno-trusts-older-clients",
-  summary:
-    "A node on Deno accepts an HTTP/2 body without a length from what looks like a client of 0.4.0 or earlier on Deno, since those have to keep working. That rests on a test of one version of Deno's `fetch`, which sends the whole body before a reset. Behind a proxy that adds no header, part of a cancelled upload is stored. Found by reading.",
-  harm: "wrong data",
-  evidence: {
-    kind: "code",
-    file: "edge/requests/whole_body.ts",
-    quote: "if (isFromOlderClient(headers)) return;",
-  },
-}, {
-  name: "deno-takes-reset-for-no-body",
-  summary:
-    "Deno 2.9.5 shows no difference between a request without a body and an HTTP/2 request that is reset together with its head. Without a length, such a request stores an empty value if it has a `Host` header, or runs with its defaults if its JSON body is optional. A framework's copy of the request hides a reset also after a part of the body.",
-  harm: "wrong data",
-  evidence: { kind: "code", file: "edge/requests/whole_body.ts", quote: "function isBodiless" },
-}, {
-  name: "deno-buffers-stalled-streams",
-  summary:
-    "On Deno, `Deno.serve` buffers about 0.45 MB for a stalled HTTP/1.1 stream, whatever the size of its chunks. The budget does not count it. Ending the stream does not close the connection, so it lasts until the client leaves. With 300 such watchers of 900 kB values, a node of 256 MiB is killed; with 100 it lives. Reproduced.",
-  harm: "lasting",
-  evidence: { kind: "code", file: "edge/protocols/http/streams/streams.ts", quote: "let chunkBytes = 0;" },
-}, {
   name: "slow-clients-delay-large-items",
   summary:
     "A client that reads slowly is never disconnected, and keeps the room of its item until it has read it. With 256 MiB, about 24 such clients at different items of 1 MB make all other items of over 64 KiB wait, and a streamed scan with such a first page gets `overloaded`. Computed.",
