@@ -70,7 +70,7 @@ export interface Context {
   isStopping: boolean;
   /** Some heartbeats stay frequent until this time, because a group is active or a merge waits. */
   activeUntil: Millis;
-  /** Skips stay frequent until this time, because a merge here or at a peer has waited (merge `rr`). */
+  /** Skips (merge `rr`) or clocks stay frequent until this time, because a merge here or at a peer has waited. */
   skipsUntil: Millis;
   /** When this node last learned a multi-group command. */
   multiGroupAt: Millis;

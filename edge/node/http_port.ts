@@ -19,7 +19,7 @@ export async function openHttpPort(
     readonly runtime: Runtime;
     readonly certificate: ServedCertificate | null;
   },
-  newApp: (options: Pick<HttpOptions, "hosts">) => App,
+  newApp: (options: Pick<HttpOptions, "hosts" | "servesPort">) => App,
 ): Promise<HttpServer | null> {
   if (http === undefined || http === false) return null;
   const own = topology.nodes.find(({ id }) => id === self)!;
@@ -31,7 +31,7 @@ export async function openHttpPort(
     hosts.map((host) => nameOf(host.includes("://") ? hostOf(host) : host)),
   );
   const includes = (name: string): boolean => names.includes(name) || certificate?.covers(name) === true;
-  const app = newApp(isGuarded ? { hosts: { includes } } : {});
+  const app = newApp({ servesPort: true, ...isGuarded && { hosts: { includes } } });
   const address = { host: http.host, port: http.port, ...certificate && { tls: certificate.current.pair } };
   return await runtime.serveHttp(address, app.fetch, {
     onFilesShort: () =>

@@ -30,6 +30,8 @@ export interface HttpOptions {
    * always accepted. This prevents DNS rebinding. Absent: any name.
    */
   readonly hosts?: { includes(name: string): boolean };
+  /** The app of the node's HTTP port, which programs cannot call. */
+  readonly servesPort?: boolean;
   /** Origins whose web pages may use the node, such as `https://app.example`. Default: only its own. */
   readonly origins?: readonly string[];
   /** Whether to serve Deno KV Connect, which is not part of the API's description. */

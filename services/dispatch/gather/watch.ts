@@ -49,6 +49,11 @@ const remotePage = { limit: 1_000, bytes: 1 << 20 };
 
 const what = (): string => "watch these keys";
 
+interface ContinuedOptions extends RenewalWatchOptions {
+  /** With `after`: it continues a watch that has read the existing entries of this cluster, so a restore does not end it. */
+  readonly beganHere: boolean;
+}
+
 /** Throws `bad-key`, `bad-position`, `bad-request`, `too-large`, `no-partition`, `joining` or `closed`. */
 export function watch(
   context: Context,
@@ -80,6 +85,7 @@ class Watcher {
   readonly #trail: Trail;
   readonly #onStalled: WatchOptions["onStalled"];
   readonly #renewals: boolean;
+  readonly #beganHere: boolean;
   readonly #stop = new AbortController();
   /** In force until the watch has caught up with today's owners. */
   readonly #pause: PauseRequest;
@@ -101,7 +107,7 @@ class Watcher {
     partitions: Partitions,
     keys: KeyRange,
     parts: readonly GroupShare[],
-    options: Partial<RenewalWatchOptions> | undefined,
+    options: Partial<ContinuedOptions> | undefined,
   ) {
     this.#context = context;
     this.#partitions = partitions;
@@ -110,6 +116,7 @@ class Watcher {
     this.#trail = trailOf(options);
     this.#onStalled = options?.onStalled;
     this.#renewals = options?.renewals === true;
+    this.#beganHere = options?.after === undefined || options.beganHere === true;
     const ofUsers = parts[0]!.group === metaId ? [] : [keys];
     this.#pause = new PauseRequest(context, ofUsers, () => this.feed.hasPendingRead);
     this.#pause.begin();
@@ -146,6 +153,7 @@ class Watcher {
       : new Map(former.groups.map((group) => [group, []]));
     const after = isCurrent ? this.#beganForReplicas : formatPosition(position);
     const onStalled = this.#onStalled && reader.guard(this.#onStalled);
+    const readsEntries = this.#beganHere;
     const options = {
       onStalled,
       after,
@@ -156,7 +164,7 @@ class Watcher {
     };
     const open: OtherSources["open"] = (group, merger, passed) => {
       if (isReadHere(context, group)) return null;
-      const args = { keys, owned: owned.get(group)!, readsEntries: isCurrent, renewals: this.#renewals };
+      const args = { keys, owned: owned.get(group)!, readsEntries, renewals: this.#renewals };
       const from = passed && { after: boundary(context, formatPosition(passed)) };
       const fail = (error: unknown): void =>
         isMoved(error) || !hasGroup(context.orderer.topology, group)
@@ -174,7 +182,7 @@ class Watcher {
       isCurrent,
       sources: { open, avoids: (group) => context.peers.lags(group) },
       onStalled,
-      readsEntries: isCurrent,
+      readsEntries,
       renewals: this.#renewals,
     });
     changes.open(reader);

@@ -99,7 +99,7 @@ function watch(call: RouteCall<WatchRange & WatchQuery>): Promise<Reply> {
       live = server.sharedReaders.follow<WatchEvent | Stalled, string | undefined>(
         signal,
         outlet,
-        (signal, at) => new WatchSource(call, range, signal, at ?? after),
+        (signal, at) => new WatchSource(call, range, signal, at ?? after, after === undefined),
       ),
   });
 }
@@ -127,12 +127,13 @@ class WatchSource implements Source<WatchEvent | Stalled, string | undefined> {
     range: WatchRange,
     signal: AbortSignal,
     after: string | undefined,
+    beganHere: boolean,
   ) {
     const { limit = Infinity, progress, stalls: reportsStalls, renewals } = call.given;
     const stalls = reportsStalls && new StallRelay();
     const options = {
       signal,
-      ...after !== undefined && { after },
+      ...after !== undefined && { after, beganHere },
       ...stalls && { onStalled: stalls.onStalled },
       ...renewals && { renewals },
     };
@@ -145,9 +146,9 @@ class WatchSource implements Source<WatchEvent | Stalled, string | undefined> {
     this.#call = call;
     this.#feed = changes instanceof Feed ? changes : null;
     this.#left = limit;
-    // A restore ends only the watches that have resumed.
+    // A restore ends only the watches whose clients have resumed.
     this.name = limit === Infinity && progress === undefined && this.#feed !== null
-      ? sourceName(call, "watch", range, reportsStalls, renewals, after === undefined)
+      ? sourceName(call, "watch", range, reportsStalls, renewals, beganHere)
       : null;
   }
 

@@ -141,6 +141,8 @@ class Reader<E, At> {
     const bytesMax = Math.min(this.#table.budget.share, wholeBytesMax / 2);
     const items: Uint8Array[] = [];
     let { at, isPastAt } = source;
+    // Members can leave only at a place to resume from, so the first such place ends the piece.
+    const wasPastAt = isPastAt;
     let large: Piece<At> | null = null;
     for (let event: E | null = first, bytes = 0; event !== null; event = source.poll(event)) {
       const item = source.encode(event);
@@ -151,7 +153,8 @@ class Reader<E, At> {
       if (item !== null) items.push(item);
       ({ at, isPastAt } = source);
       bytes += item?.length ?? 0;
-      if (bytes >= bytesMax || source.isDone || goal !== null && source.place === goal) break;
+      if (bytes >= bytesMax || source.isDone || wasPastAt && !isPastAt) break;
+      if (goal !== null && source.place === goal) break;
     }
     const pieces = items.length === 0 ? [] : [{ bytes: joined(items), at, isPastAt }];
     return large === null ? pieces : [...pieces, large];

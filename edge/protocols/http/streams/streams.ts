@@ -60,6 +60,8 @@ export interface StreamOptions extends StreamPacing {
   readonly signal: AbortSignal;
   /** The request, which now counts as a stream. */
   readonly admitted?: Admitted | undefined;
+  /** The response goes straight to the node's own server. A program that reads one may change or transfer its chunks. */
+  readonly isSentByNode?: boolean;
   /** From `firstPage`. */
   readonly room?: ReaderRoom | null;
   /** Produces the pieces. The signal is aborted when the stream ends, for any reason, and identifies its room. */
@@ -102,6 +104,7 @@ export function streamFor(
   | "stallMs"
   | "signal"
   | "admitted"
+  | "isSentByNode"
   | "trail"
   | "headOnly"
   | "onCut"
@@ -118,6 +121,8 @@ export function streamFor(
     stallMs,
     signal: request.signal,
     admitted: session?.admitted,
+    // Bun also reports a connection for a request of the program's own server.
+    isSentByNode: server.options.servesPort === true && !!session?.admitted?.arrival?.connection(),
     trail: session?.trail,
     headOnly: request.method === "HEAD",
     onCut: () => server.options.onCut?.(pathOf(request.url)),
@@ -128,11 +133,12 @@ export function streamFor(
 
 /**
  * The name of a source that streams may share. Every stream is authorized for all of its source, so no right filters the events. But
- * a restore reads data that is closed to others, and another node may check a token that this one does not.
+ * another node may check a token that this one does not. Null for a restore: whether it reads closed data depends on its rights.
  */
-export function sourceName({ request, format }: RouteCall, ...what: readonly unknown[]): string {
+export function sourceName({ request, format }: RouteCall, ...what: readonly unknown[]): string | null {
+  if (request.headers.has(restoreHeader)) return null;
   const token = sessionOf(request)?.trail.uncheckedToken;
-  return JSON.stringify([format, request.headers.has(restoreHeader), token, what]);
+  return JSON.stringify([format, token, what]);
 }
 
 /** The id after which a stream begins, if any. `check` throws for an invalid one, and is told where it was given. */
@@ -270,8 +276,7 @@ function bodyOf(
   const { clock, readers, slices, format, heartbeatMs, stallMs, signal, resume, onCut, onRevoked } = options;
   const heartbeat = heartbeatIn(format);
   const highWaterMark = readers.share;
-  // A program that reads the response may change or transfer a chunk.
-  const isSentByNode = (options.admitted?.arrival?.connection() ?? null) !== null;
+  const { isSentByNode = false } = options;
   let controller!: ReadableStreamDefaultController<Uint8Array>;
   let stopBeat = (): void => {};
   let forget = (): void => {};

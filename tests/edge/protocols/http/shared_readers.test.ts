@@ -110,8 +110,7 @@ for (const [name, kind] of Object.entries(kinds)) {
         await scene.cluster.sleep(100);
         await scene.write(kind, 2, 40_000);
         scene.expectAll(clients);
-        // A watch that has fallen behind now shares with those that have resumed.
-        expect(scene.sources).toBe(name === "watches" ? 2 : 1);
+        expect(scene.sources).toBe(1);
         const caughtUp = clients[0]!.items.filter(({ kind }) => kind === "caught-up");
         if (name === "deliveries") expect(caughtUp.length).toBe(1);
         for (const client of clients) await client.close();
@@ -197,6 +196,35 @@ slow.test("streams with another filter, format or purpose do not share", async (
   expect([wide!.values, narrow!.values, scene.sources]).toEqual([["v0", "a", "b"], ["v0", "a"], 5]);
 });
 
+slow.test("a stream that only claims to belong to a restore gets no closed data", async () => {
+  const token = "root-token-of-this-test-0123456789";
+  await using scene = await Scene.start("n1", { options: () => ({ token }) });
+  const { admin } = scene.node;
+  const app = await admin.createToken("app", { grants: [...dataGrants] });
+  const open = (bearer: string): Promise<StreamClient[]> =>
+    scene.open(kinds.watches.path, 1, { authorization: `Bearer ${bearer}`, "carillon-restore": "1" });
+  await admin.beginRestore("monday", { groups: ["side"] });
+  const [[restore], [other]] = [await open(token), await open(app.token!)];
+  await scene.node.kv.put("k/a", "a");
+  await scene.node.kv.delete("k/a");
+  await admin.beginRestore("monday", { groups: ["main"] });
+  await scene.cluster.sleep(100);
+  expect([restore!.values, other!.values]).toEqual([["a"], ["a", "joining"]]);
+});
+
+slow.test.each(["n1", "n2"])("a restore ends no watch because it has fallen behind, at %s", async (entry) => {
+  await using scene = await Scene.start(entry);
+  const clients = await scene.open(kinds.watches.path, 2);
+  await scene.write(kinds.watches);
+  clients[0]!.stop();
+  await scene.write(kinds.watches, overflow);
+  await scene.node.admin.announceRestore({ replaces: true });
+  clients[0]!.resume();
+  await scene.cluster.sleep(100);
+  await scene.write(kinds.watches);
+  scene.expectAll(clients);
+});
+
 slow.test("a stream that is behind does not take the place of the others", async () => {
   await using scene = await Scene.start();
   const early = await scene.open(kinds.watches.path, 2);
@@ -227,6 +255,26 @@ slow.test("a watch does not fall behind inside a transaction", async () => {
   clients[0]!.resume();
   await scene.write(kinds.watches);
   scene.expectAll(clients);
+});
+
+slow.test("a watch that does not read leaves its reader, even if no piece ends with a transaction", async () => {
+  await using scene = await Scene.start();
+  const [stopped, other] = await scene.open(kinds.watches.path, 2);
+  await scene.write(kinds.watches);
+  for (const client of [stopped!, other!]) client.stop();
+  // The reader stops once both queues are full, and then finds all the rest ready.
+  await scene.write(kinds.watches, 8);
+  await scene.write(kinds.watches, 1, 5_000);
+  for (let index = 0; index < 50; index++) {
+    await scene.node.txn().put("k/a", "a".padEnd(5_000)).put("k/b", "b".padEnd(5_000)).commit();
+    scene.written.push("a", "b");
+  }
+  other!.resume();
+  await scene.cluster.sleep(500);
+  expect(scene.node.components.access().admission!.readers.bytes).toBeLessThan(200_000);
+  stopped!.resume();
+  await scene.cluster.sleep(100);
+  scene.expectAll([stopped!, other!]);
 });
 
 slow.test("watches of renewals share a reader, and each gets every renewal", async () => {

@@ -19,7 +19,7 @@ export class StreamClient {
   #isReading = false;
 
   static async open(
-    node: LocalNode,
+    node: Pick<LocalNode, "fetch">,
     path: string,
     headers: Record<string, string> = {},
   ): Promise<StreamClient> {
