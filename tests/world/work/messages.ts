@@ -3,13 +3,11 @@
  * the first message, the other only some. Every delivered message was sent, and reaches every subscriber once, in one
  * order. `compacted` needs a reason: a lost history, a damaged file, or a message that the listener lacks and a node may evict.
  */
-import type { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import { spanningGroup } from "../../../core/topology.ts";
 import type { DeliveryEvent } from "../../../services/api.ts";
-import { defaultServiceLimits } from "../../../services/limits.ts";
-import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
+import { isDamaged, judgeCompacted, mayEvict } from "../check/message_retention.ts";
 import type { Client } from "../client.ts";
 import type { Incarnation } from "../machine.ts";
 import { follow, type Kit, newValue, type Users } from "./kit.ts";
@@ -224,46 +222,12 @@ export class Messages implements Users {
       return this.#hear(listener, event);
     }).then((error) => {
       if (error?.code === "compacted") {
-        this.#judge(listener, error);
+        if (judgeCompacted(world, listener, error) === "evicted") {
+          this.#evictions.push({ listener, oldest: error.facts["oldest"] as string });
+        }
         this.#listenAnew(incarnation, listener);
       } else if (error !== null) wait();
     }).catch((error) => world.loop.fail(error));
-  }
-
-  #mayEvict(listener: Listener): boolean {
-    const { plan, retention } = this.#kit.world;
-    return plan.serviceLimits.retainedMessages < defaultServiceLimits.retainedMessages ||
-      retention.wasFull(this.#groupsOf(listener), listener.upTo);
-  }
-
-  /** The groups that order its messages. */
-  #groupsOf({ groups }: Listener): GroupId[] {
-    const { plan, topology } = this.#kit.world;
-    return [...plan.topology.groups, ...topology.groups].filter(({ name, spans }) =>
-      groups.includes(name) || spans.length > 0
-    ).map(({ id }) => id);
-  }
-
-  /** A checkpoint passes the gap on to the group's other replicas. */
-  #isDamaged({ groups }: Listener): boolean {
-    const { faults, residency, plan: { topology } } = this.#kit.world;
-    const spanning = topology.groups.filter(({ spans }) => spans.length > 0).map(({ name }) => name);
-    return [...faults.dataLoss.flipped].some((node) => residency.hadRole(node, [...groups, ...spanning]));
-  }
-
-  #judge(listener: Listener, error: CarillonError): void {
-    const { losses, retention: { messagesSince: since } } = this.#kit.world;
-    const { who, from, upTo } = listener;
-    const oldest = error.facts["oldest"] as string;
-    const isEviction = error.message.includes("no longer retained") || error.message.includes("duplicates");
-    if (this.#groupsOf(listener).some((group) => losses.reaches(group)) && excused("lost-history")) return;
-    const why = () =>
-      `${who} gets \`compacted\` after ${upTo || (from === null ? "now" : "start")}: ${error.message}`;
-    demand(isEviction && (upTo !== "" || from === null), "retention", why);
-    // Then a replica may not know which messages it lacks.
-    if ((this.#isDamaged(listener) || since === null || upTo < since) && excused("unknown-messages")) return;
-    demand(this.#mayEvict(listener) && excused("bounded-messages"), "retention", why);
-    this.#evictions.push({ listener, oldest });
   }
 
   #checkEviction(
@@ -300,7 +264,7 @@ export class Messages implements Users {
     const { who, upTo } = listener;
     if (
       upTo === "" && listener.from === "" &&
-      (this.#mayEvict(listener) || this.#isDamaged(listener) || this.#hasSentEarly)
+      (mayEvict(this.#kit.world, listener) || isDamaged(this.#kit.world, listener) || this.#hasSentEarly)
     ) {
       // It begins at the oldest retained message. The suffix excludes a message at the position of `caught-up`.
       listener.from = event.kind === "message" ? event.position : `${event.position}+`;

@@ -8,6 +8,7 @@ import type { Change, DeliveryEvent, LogRecord } from "../../../services/api.ts"
 import { defaultServiceLimits } from "../../../services/limits.ts";
 import { parseRange } from "../../../services/machines/keys.ts";
 import { demand } from "../../sim/oracle/violation.ts";
+import { judgeCompacted } from "../check/message_retention.ts";
 import type { Destination } from "../check/residency.ts";
 import type { Client } from "../client.ts";
 import type { Api } from "../fronts.ts";
@@ -192,7 +193,7 @@ export class Readers implements Users {
       if (subject === "watcher") {
         const lookback = { who, position: reading.upTo, range: parseRange(range, defaultServiceLimits) };
         world.retention.compacted(lookback, error);
-      }
+      } else judgeCompacted(world, { ...reading, who, groups: [this.#group] }, error);
       this.counts.readersCompacted++;
       this.#current.delete(reading);
       reading = this.#newReading(client.name, subject);
