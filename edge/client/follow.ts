@@ -12,7 +12,7 @@ import type { Answer } from "../requests/send.ts";
 import type { Connections } from "./connections.ts";
 import { asDocument, type Document, malformed, parseDocument } from "./items.ts";
 import { EventParser } from "./sse.ts";
-import type { Stream, Transport } from "./transport.ts";
+import type { Call, Stream, Transport } from "./transport.ts";
 
 /** A connection that has lasted this long counts as a success. */
 const stableMs = 2_000;
@@ -22,7 +22,12 @@ const waitingCheckMs = 3_000;
 const idleCheckMs = 12_000;
 /** A CBOR stream that owes bytes for this long is taken to be behind a proxy that buffers it. */
 const owedMs = 3_000;
-/** How long the client then asks only for server-sent events. The cause may have been the network. */
+/** Until a small chunk has shown that no proxy buffers CBOR, a stream that is silent for this long is probed. */
+const silentMs = 1_000;
+const smallChunkBytes = 512;
+/** A watch holds back this much of its existing entries in CBOR. With more, it begins again as server-sent events. */
+const heldBytesMax = 1 << 20;
+/** How long a client that has met such a proxy asks only for server-sent events. The cause may have been the network. */
 const textOnlyMs = 600_000;
 /** An endless item would otherwise exhaust memory. */
 const itemBytesMax = 32 << 20;
@@ -43,7 +48,7 @@ export interface FollowOptions {
    * `opened`: there has been a connection.
    */
   readonly path: (opened: boolean) => string | null;
-  /** Whether `path` has a position to resume from. Without this option, the stream is never read as CBOR. */
+  /** Whether `path` has a position to resume from. Otherwise only a stream that `catchesUp` is read as CBOR. */
   readonly hasPosition?: () => boolean;
   readonly signal: AbortSignal | undefined;
   /** The stream fails after this long without an event or a stable connection. Default 30 000. */
@@ -90,15 +95,14 @@ export async function* eventsFrom(
   const { path, hasPosition, signal, headers, onOpen, onBegin, onReconnect, catchesUp = false } = options;
   const { continues = false, retryForMs = defaultRetryForMs } = options;
   let opened = false;
+  let startsAsCbor = catchesUp;
   let hasBegun = continues;
   let brokenSince: number | null = null;
   const backoff = new Backoff(transport.platform, policies.stream);
-  for (;;) {
+  connecting: for (;;) {
     const next = path(opened);
     let broken: CarillonError;
     let openedAt = Infinity;
-    /** The start position in the headers of a CBOR stream, until it is reported. Server-sent events have an id for this. */
-    let begin = null as string | null;
     const connection = new Connection(transport, signal);
     try {
       if (next === null) {
@@ -107,43 +111,41 @@ export async function* eventsFrom(
           "Cannot continue the stream: it broke before the node had reported its start position",
         );
       }
-      // Without a position, the stream could not start again as text. So it leaves the choice to the node, which knows
-      // whether a proxy is between them. Earlier releases take the first type: their CBOR may lack the start position.
-      const accept = hasPosition === undefined || clock.mono() < transport.textOnlyUntil
-        ? textType
-        : hasPosition()
-        ? `${cborType}, ${textType}`
-        : `${textType}, ${cborType};direct=1`;
-      const answer = await transport.open({
+      const asksForCbor = (hasPosition?.() || startsAsCbor) && clock.mono() >= transport.textOnlyUntil;
+      const callFor = (path: string): Call => ({
         method: "GET",
-        path: next,
-        headers: { accept, ...headers?.() },
+        path,
+        headers: { accept: asksForCbor ? `${cborType}, ${textType}` : textType, ...headers?.() },
         signal: connection.signal,
       });
+      const answer = await transport.open(callFor(next));
       connection.opened(answer, catchesUp);
       onOpen?.(answer);
       opened = true;
       openedAt = clock.mono();
       const isCbor = answer.header("content-type")?.startsWith(cborType);
-      const [sequence, text] = [new SequenceParser(), new EventParser()];
-      if (isCbor && !hasPosition?.()) begin = answer.header("carillon-position");
+      const [sequence, text] = [new SequenceParser(true), new EventParser()];
+      // Until it has a position, the stream can only change to text if it has yielded nothing.
+      let holds = isCbor && !hasPosition?.();
+      let heldBytes = 0;
+      let events: StreamEvent[] = [];
       // A node sends the first bytes with the headers.
       if (isCbor) connection.expect();
       for await (const chunk of answer.chunks()) {
         connection.received();
-        const events: StreamEvent[] = [];
+        const isSmall = sequence.pending === 0 && chunk.byteLength < smallChunkBytes;
         let problem: Document | undefined;
         const add = (event: unknown, data: Document | null): void => {
-          // A node that reports a stall first has not found its start position yet.
-          if (begin !== null && event !== "stalled" && event !== "problem") onBegin?.(begin);
-          begin = null;
           if (data === null) {
             // The first heartbeat only carries the headers.
             if (clock.mono() - openedAt >= waitingCheckMs) void connection.check(idleCheckMs);
           } else if (event === "problem") problem = data;
           else {
             if (event === "stalled") void connection.check(waitingCheckMs);
-            else if (event === "caught-up") connection.caughtUp();
+            else if (event === "caught-up") {
+              connection.caughtUp();
+              holds = false;
+            }
             events.push({ event, data });
           }
         };
@@ -155,17 +157,32 @@ export async function* eventsFrom(
             else add(item.event, parseDocument(item.data));
           }
         }
+        if (sequence.pending + text.pending > itemBytesMax) malformed("an item is too large");
+        // A stall may last long, and has to be reported. No buffer would have let it through alone.
+        if (isSmall && events.at(-1)?.event === "stalled") holds = false;
+        if (holds && !problem) {
+          if ((heldBytes += chunk.byteLength) > heldBytesMax) {
+            startsAsCbor = false;
+            continue connecting;
+          }
+          if (events.length + sequence.pending > 0) connection.expect();
+          continue;
+        }
         if (events.length > 0) {
           hasBegun = true;
           backoff.reset();
           brokenSince = null;
           yield events;
+          events = [];
         }
         if (problem) {
           throw errorOfProblem(problem, false) ?? malformed("its last event is not a problem document");
         }
-        if (sequence.pending + text.pending > itemBytesMax) malformed("an item is too large");
-        if (sequence.pending > 0 && hasPosition?.()) connection.expect();
+        if (!hasPosition?.()) continue;
+        if (sequence.pending > 0) connection.expect();
+        else if (isCbor && !(transport.passesCbor ||= isSmall)) {
+          connection.probeIfSilent(() => callFor(path(true)!));
+        }
       }
       broken = new CarillonError("unreachable", "Cannot continue the stream: the node ended it", {
         retryable: true,
@@ -182,7 +199,6 @@ export async function* eventsFrom(
     } finally {
       connection.close();
     }
-    if (begin !== null) onBegin?.(begin);
     // A stream may be idle for hours, so a stable connection counts as success even without events.
     if (clock.mono() - openedAt > stableMs) {
       hasBegun ||= broken.code !== "no-quorum";
@@ -228,7 +244,7 @@ class Connection {
   readonly #cancel = (): void => this.#controller.abort(this.#caller?.reason);
   #stream: Stream | null = null;
   #cancelPoll = (): void => {};
-  /** Ends the wait that `expect` has begun. */
+  /** Ends the wait that `expect` or `probeIfSilent` has begun. */
   received = (): void => {};
 
   constructor(transport: Transport, caller: AbortSignal | undefined) {
@@ -262,6 +278,31 @@ class Connection {
     this.received = this.#transport.clock.after(owedMs, () => {
       this.preferText();
       this.#leave("as CBOR, which a proxy may be buffering; it continues as server-sent events");
+    });
+  }
+
+  /**
+   * A proxy may be holding back whole items. It would then also hold back the few bytes with which the node responds to
+   * a second request from the same position.
+   */
+  probeIfSilent(callOf: () => Call): void {
+    const transport = this.#transport;
+    this.received = transport.clock.after(silentMs, async () => {
+      if (transport.passesCbor) return;
+      const probe = new AbortController();
+      this.expect();
+      const cancel = this.received;
+      const end = this.received = (): void => {
+        cancel();
+        probe.abort();
+      };
+      try {
+        for await (const _ of (await transport.open({ ...callOf(), signal: probe.signal })).chunks()) break;
+        transport.passesCbor = true;
+      } catch {
+        // The stream reports its own failure.
+      }
+      end();
     });
   }
 

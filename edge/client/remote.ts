@@ -220,22 +220,25 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Extens
       if (after === undefined) return opened ? null : base;
       return `${base}&after=${encodeURIComponent(after)}`;
     };
+    const begin = (position: string): void => {
+      if (after !== undefined) return;
+      after = position;
+      onBegin?.(position);
+    };
     const chunks = follow(this.#transport, {
       path,
       signal,
       hasPosition: () => after !== undefined,
       onOpen: () => after === "start" && onBegin?.("0".repeat(20)),
-      onBegin(position) {
-        if (after !== undefined) return;
-        after = position;
-        onBegin?.(position);
-      },
+      onBegin: begin,
     });
     for await (const events of chunks) {
       for (const { event, data } of events) {
         if (event === "stalled") {
           yield { kind: event, group: textOf(data, "group"), forMs: numberOf(data, "forMs") };
         }
+        // A node that reports a stall first finds the start position only after it has sent the headers.
+        if (event === "caught-up") begin(textOf(data, "position"));
         if (event !== "message" && event !== "caught-up") continue;
         this.#transport.saw(after = textOf(data, "position"));
         yield event === "message" ? messageOf(data) : { kind: event, position: after };

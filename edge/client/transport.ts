@@ -103,6 +103,8 @@ export class Transport {
   readonly clock: Timers;
   /** Until this time, streams are not requested as CBOR (follow.ts). */
   textOnlyUntil = -Infinity;
+  /** A few bytes of a CBOR stream have arrived alone, so no proxy buffers them. */
+  passesCbor = false;
   readonly #nodes: Nodes;
   readonly #sendPublic: Send;
   readonly #pass: Pass;

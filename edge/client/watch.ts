@@ -30,9 +30,11 @@ export function remoteWatch(
     // With renewals, the repetition may have later expiry times, so such changes are held back instead.
     let held: Change[] = [];
     let told = false;
-    const path = (): string | null => {
+    const onOpen = (): void => {
       once.begin();
       held = [];
+    };
+    const path = (): string | null => {
       const from = after;
       // The connection broke during the initial snapshot. A new one would repeat its entries.
       if (from === undefined && told) return null;
@@ -66,6 +68,7 @@ export function remoteWatch(
           if (connections !== null) await connections.turn(transport.clock, connection.signal, { giveWay });
           const options = {
             path,
+            onOpen,
             hasPosition: () => after !== undefined,
             signal: connection.signal,
             onReconnect: reconnects,

@@ -12,6 +12,7 @@ const itemsMax = 100_000;
 const shortText = 48;
 const indefinite = -1;
 const breakCode = 0xff;
+const undefinedCode = 0xf7;
 /** Tags that do not change the meaning of their content: a Uint8Array, and self-described CBOR. */
 const transparentTags: readonly number[] = [64, 55_799];
 
@@ -25,9 +26,12 @@ export class CborReader {
   /** After `next` has returned undefined: the least length that the input needs for a further item. */
   needed = 0;
   readonly #bytes: Uint8Array;
+  readonly #omitsUndefined: boolean;
   #items = 0;
 
-  constructor(bytes: Uint8Array) {
+  /** `omitsUndefined`: a field that is undefined is left out, as in JSON. Otherwise it is null. */
+  constructor(bytes: Uint8Array, omitsUndefined: boolean = false) {
+    this.#omitsUndefined = omitsUndefined;
     this.#bytes = new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   }
 
@@ -81,7 +85,8 @@ export class CborReader {
       const name = this.#name();
       if (name === "__proto__") throw new DecodeError('the CBOR has the map key "__proto__"');
       if (Object.hasOwn(map, name)) throw new DecodeError("the CBOR has the same map key twice");
-      map[name] = this.#item(depth + 1);
+      if (this.#omitsUndefined && this.#bytes[this.at] === undefinedCode) this.at++;
+      else map[name] = this.#item(depth + 1);
     }
     return map;
   }

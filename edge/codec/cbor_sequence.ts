@@ -8,13 +8,19 @@ export class SequenceParser {
   #pieces: Uint8Array[] = [];
   /** Bytes that have to arrive before another item can be complete. */
   #missing = 0;
+  readonly #omitsUndefined: boolean;
+
+  /** See `CborReader`. */
+  constructor(omitsUndefined: boolean = false) {
+    this.#omitsUndefined = omitsUndefined;
+  }
 
   /** Passes on the items that end in this chunk, with their sizes. Their byte strings are views. Throws DecodeError. */
   push(chunk: Uint8Array, onItem: (item: unknown, bytes: number) => void): void {
     this.#pieces.push(chunk);
     if ((this.#missing -= chunk.byteLength) > 0) return;
     const bytes = joined(this.#pieces);
-    const reader = new CborReader(bytes);
+    const reader = new CborReader(bytes, this.#omitsUndefined);
     for (let from = 0, item; (item = reader.next()) !== undefined; from = reader.at) {
       onItem(item, reader.at - from);
     }

@@ -21,8 +21,7 @@ import { lengthHeader } from "./send_once.ts";
 const isDeno = "Deno" in globalThis;
 /** The routes on which a body without a type is a value, and may be empty. The others read it as JSON. */
 const valuePaths = /^\/v1\/(kv(\/.*)?|add|multicast|logs\/[^/]+\/(records|schedules\/[^/]+|jobs\/restore))$/;
-/** The headers by which a proxy makes itself known. */
-export const proxyHeaders: readonly string[] = ["via", "forwarded", "x-forwarded-for", "x-forwarded-proto"];
+const proxyHeaders: readonly string[] = ["via", "forwarded", "x-forwarded-for", "x-forwarded-proto"];
 
 const retryAfterMs = 100;
 

@@ -1,7 +1,6 @@
 /** Content negotiation, and the encoding of objects and stream items in the chosen format. */
 import { encodeResponse, encodeSequence } from "../../codec/cbor_response.ts";
 import type { Format } from "../../formats/documents.ts";
-import { proxyHeaders } from "../../requests/whole_body.ts";
 import type { Reply } from "./reply.ts";
 
 export type { Format };
@@ -28,17 +27,6 @@ export function isFormat(name: string): name is Format {
 
 export function mediaTypeOf(format: Format): string {
   return mediaTypes[format];
-}
-
-/**
- * The format of a response. The library marks CBOR with `direct=1` for a stream that it could not begin again if a proxy
- * buffered it. That takes precedence unless the request has passed a proxy.
- */
-export function formatFor({ headers }: Request, offered: readonly Format[]): Format {
-  const accept = headers.get("accept");
-  const isDirect = accept?.endsWith("application/cbor-seq;direct=1") && offered.includes("cbor-seq") &&
-    !proxyHeaders.some((name) => headers.has(name));
-  return isDirect ? "cbor-seq" : accepted(accept, offered);
 }
 
 /**

@@ -19,7 +19,7 @@ import { contentType, readBody } from "./body.ts";
 import type { Result, RouteOptions, ServerContext } from "./context.ts";
 import { withinDeadline } from "./deadline.ts";
 import type { HttpLimits } from "./limits.ts";
-import { envelope, type Format, formatFor, isFormat } from "./negotiate.ts";
+import { accepted, envelope, type Format, isFormat } from "./negotiate.ts";
 import { nameOfPath, partOf, type Query, readOptions, writeOptions } from "./params.ts";
 import type { Reply } from "./reply.ts";
 import { admittedOf, waitSignal } from "./sessions.ts";
@@ -140,7 +140,7 @@ export class RouteCall<G = unknown> {
 
   /** The route's format that the client prefers. */
   get format(): Format {
-    return this.#format ??= formatFor(this.request, this.#route.formats);
+    return this.#format ??= accepted(this.request.headers.get("accept"), this.#route.formats);
   }
 
   get streams(): boolean {

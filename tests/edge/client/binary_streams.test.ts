@@ -8,7 +8,7 @@ import { failure } from "../../harness/failure.ts";
 import { freePorts } from "../../harness/ports.ts";
 import { startServer } from "../../harness/server.ts";
 import { slow } from "../../harness/slow.ts";
-import { until } from "../../harness/until.ts";
+import { elapse, until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 
 onVirtualTime();
@@ -19,19 +19,18 @@ const position = (n: number): string => n.toString(16).padStart(16, "0") + "0100
 const values = [Uint8Array.of(0xff, 0, 0xf6), "\ufeffé\n", { json: { n: 1 } }, "", "x".repeat(300)];
 
 interface Proxy {
-  readonly headers?: Record<string, string>;
   /** Changes the body of a CBOR stream. */
   readonly chunks?: (chunks: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>;
   readonly holdsHeaders?: boolean;
 }
 
 /** A node, and a client behind `proxy`. `types` has the type of each stream. */
-async function serve({ headers, chunks = (same) => same, holdsHeaders }: Proxy = {}) {
+async function serve({ chunks = (same) => same, holdsHeaders }: Proxy = {}) {
   const [port] = await freePorts(1);
   const node = await open({ http: { host: "127.0.0.1", port: port! } });
   const types: string[] = [];
   const send: Send = async (url, outgoing): Promise<Answer> => {
-    const answer = await byFetch(url, { ...outgoing, headers: { ...outgoing.headers, ...headers } });
+    const answer = await byFetch(url, outgoing);
     const type = answer.header("content-type")!;
     if (outgoing.headers["accept"]?.includes(text)) types.push(type);
     if (type !== cbor) return answer;
@@ -150,51 +149,110 @@ slow.test.each(
   expect(types).toEqual([cbor, text, text, text]);
 });
 
-test("behind a proxy, only a stream that can resume is read as CBOR", async () => {
-  await using served = await serve({ headers: { "x-forwarded-for": "192.0.2.1" } });
-  const { node, client, types, before } = served;
-  await take(client.kv.watch({}), 1);
-  await take(client.deliveries(["main"], { onBegin: () => void node.multicast(["main"], "now") }), 1);
-  await resumable(client, before);
-  expect(types).toEqual([text, text, cbor, cbor, cbor]);
-});
+/** Passes on what it has once that is `size` bytes, and so only whole items. */
+const gathering = (size: number): Proxy["chunks"] & object =>
+  async function* (chunks) {
+    let held: Uint8Array = new Uint8Array(0);
+    for await (const chunk of chunks) {
+      if ((held = joined([held, chunk])).length < size) continue;
+      yield held;
+      held = new Uint8Array(0);
+    }
+  };
 
-slow.test("deliveries from now miss nothing that an unannounced proxy has held back", async () => {
-  await using served = await serve({ chunks: buffering(1 << 20) });
+slow.test.each(
+  [
+    ["the whole body", { chunks: buffering(1 << 20) }],
+    ["the last entries", { chunks: buffering(700) }],
+    ["the headers", { holdsHeaders: true }],
+  ] as const,
+)("a first watch gives each existing entry once if a proxy holds back %s", async (_, proxy) => {
+  await using served = await serve(proxy);
   const { node, client, types } = served;
-  const heard = take(client.deliveries(["main"]), 1);
-  await until("the stream to open", () => types.length > 0);
-  const { position } = await node.multicast(["main"], "held");
-  expect(await heard).toMatchObject([{ position }]);
+  expect(await take(client.kv.watch({}), 10)).toEqual(await take(node.kv.watch({}), 10));
   expect(types).toEqual([cbor, text]);
 });
 
-/** Gives each request the next body, and then ends its stream. */
-async function mock(...bodies: Uint8Array<ArrayBuffer>[]) {
-  const asked: (string | null)[] = [];
-  const server = await startServer(({ url }) => {
-    asked.push(new URL(url).searchParams.get("after"));
-    return new Response(bodies.shift(), {
-      headers: { "content-type": cbor, "carillon-position": position(7) },
-    });
-  });
-  return { ...server, asked };
+slow.test("a watch with too many existing entries to hold back begins again without a report", async () => {
+  await using served = await serve();
+  const { node, client, types } = served;
+  for (let n = 0; n < 12; n++) await node.kv.put(`large/${n}`, new Uint8Array(100_000));
+  const seen: unknown[] = [];
+  for await (
+    const change of client.kv.watch({ prefix: "large/" }, { onReconnect: (why) => seen.push(why) })
+  ) {
+    if (change.kind !== "put") break;
+    seen.push(change.entry.key);
+  }
+  expect(seen.sort()).toEqual(Array.from({ length: 12 }, (_, n) => `large/${n}`).sort());
+  await take(client.log("l").tail({ from: 0 }), 1);
+  expect(types).toEqual([cbor, text, cbor]);
+});
+
+slow.test("a tail is delayed by a few seconds if a proxy holds back whole items", async () => {
+  await using served = await serve({ chunks: gathering(600) });
+  const { node, client, types } = served;
+  const tail = client.log("l").tail({ from: 0 })[Symbol.asyncIterator]();
+  for (const _ of values) await tail.next();
+  const sentAt = performance.now();
+  await node.log("l").append("live");
+  expect((await tail.next()).value.text()).toBe("live");
+  expect(performance.now() - sentAt).toBeLessThan(6_000);
+  expect(types).toEqual([cbor, cbor, text]);
+});
+
+slow.test("without a proxy, a silent stream stays on its connection after one probe", async () => {
+  await using served = await serve();
+  const { node, client, types } = served;
+  const heard = take(client.log("l").tail({ from: 0 }), values.length + 1);
+  await elapse(20_000, "no further request may follow the probe");
+  await node.log("l").append("live");
+  await heard;
+  expect(types).toEqual([cbor, cbor]);
+});
+
+test("deliveries from now are not read as CBOR, since a second attempt would begin later", async () => {
+  await using served = await serve({ holdsHeaders: true });
+  const { node, client, types } = served;
+  const heard = take(client.deliveries(["main"]), 1);
+  await until("the stream to open", () => types.length > 0);
+  expect(types).toEqual([text]);
+  const { position } = await node.multicast(["main"], "now");
+  expect(await heard).toMatchObject([{ position }]);
+});
+
+/** Responds with this body, and then ends the stream. */
+function mock(body: Uint8Array<ArrayBuffer> | string): ReturnType<typeof startServer> {
+  const headers = {
+    "content-type": typeof body === "string" ? text : cbor,
+    "carillon-position": position(7),
+  };
+  return startServer(() => new Response(body, { headers }));
 }
 
 const message = { kind: "message", position: position(8), groups: ["main"], bytes: Uint8Array.of(1) };
 
-test("deliveries from now resume after the position in the headers", async () => {
-  await using node = await mock(encodeSequence([null]), encodeSequence([message]));
+test("deliveries from now that begin with a stall report their start position", async () => {
+  const items = [{ kind: "stalled", group: "main", forMs: 1_000 }, {
+    kind: "caught-up",
+    position: position(8),
+  }];
+  await using node = await mock(
+    items.map((item) => `event: ${item.kind}\ndata: ${JSON.stringify(item)}\n\n`).join(""),
+  );
   await using client = await open(node.url);
-  const begun: string[] = [];
-  await take(client.deliveries(["main"], { onBegin: (place) => begun.push(place) }), 1);
-  expect([node.asked, begun]).toEqual([[null, position(7)], [position(7)]]);
+  const seen: string[] = [];
+  for await (const { kind } of client.deliveries(["main"], { onBegin: (place) => seen.push(place) })) {
+    seen.push(kind);
+    if (kind === "caught-up") break;
+  }
+  expect(seen).toEqual(["stalled", position(8), "caught-up"]);
 });
 
-test("the position in the headers is no start position if the stream begins with a stall", async () => {
-  await using node = await mock(encodeSequence([{ kind: "stalled", group: "main", forMs: 1_000 }]));
+test("a problem in CBOR has the facts that it has in JSON", async () => {
+  await using node = await mock(encodeSequence([{ code: "forbidden", absent: undefined, empty: null }]));
   await using client = await open(node.url);
-  expect((await failure(take(client.deliveries(["main"]), 2))).message).toContain("its start position");
+  expect((await failure(take(client.log("l").tail({ from: 0 }), 1))).facts).toStrictEqual({ empty: null });
 });
 
 test("a problem ends a CBOR stream after the items before it", async () => {

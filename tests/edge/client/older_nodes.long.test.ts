@@ -79,17 +79,18 @@ needsRelease("3731bca9")("a node of 3731bca9 gets in batches only the calls that
 }, 120_000);
 
 for (const commit of ["d04397d", "c2bd5cb", "3731bca9", "a419f3e2", "1c42a026", "337f80f8"]) {
-  needsRelease(commit)(`streams of ${commit} are read as CBOR once they can resume`, async () => {
+  needsRelease(commit)(`streams of ${commit} are read as CBOR`, async () => {
     await using older = await OlderRelease.of(commit);
     await using cluster = await RealCluster.start({ nodes: 1, command: older.command });
     const http = await newHttpClient(() => false);
     const types: string[] = [];
+    let cuts = true;
     let cutAfterBytes = 0;
     const send: Send = async (url, outgoing) => {
       const answer = await http.send(url, outgoing);
       if (!/records\?|watch|deliveries/.test(url)) return answer;
       types.push(answer.header("content-type")!);
-      if (types.at(-1) !== "application/cbor-seq") return answer;
+      if (!cuts || types.at(-1) !== "application/cbor-seq") return answer;
       async function* chunks(): AsyncGenerator<Uint8Array> {
         let left = cutAfterBytes = cutAfterBytes % 400 + 170;
         for await (const chunk of answer.chunks()) {
@@ -127,7 +128,8 @@ for (const commit of ["d04397d", "c2bd5cb", "3731bca9", "a419f3e2", "1c42a026", 
     expect(types.length).toBeGreaterThan(4);
     expect([...new Set(types.splice(0))]).toEqual(["application/cbor", "application/cbor-seq"]);
 
+    cuts = false;
     expect(new Set(await bytesOf(client.kv.watch({ prefix: "k" })))).toEqual(new Set(values));
-    expect(types).toEqual(["text/event-stream"]);
+    expect(types).toEqual(["application/cbor-seq"]);
   }, 120_000);
 }
