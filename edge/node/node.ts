@@ -344,8 +344,7 @@ export class LocalNode implements LocalCarillon, Extensions {
   }
 
   async listen(): Promise<void> {
-    const newApp = (more: Pick<HttpOptions, "hosts">): App =>
-      this.#listener = this.#newApp(this.#access, more);
+    const newApp = (more: HttpOptions): App => this.#listener = this.#newApp(this.#access, more);
     this.#server = await openHttpPort(this.#options, this.#resolved, newApp);
     const ownToken = (): string | null => this.#security.ownToken ?? null;
     this.#etcd = await openEtcdPort(this.#options, this.#resolved, () => this.#access, ownToken);
@@ -529,7 +528,7 @@ export class LocalNode implements LocalCarillon, Extensions {
     return this.#boundary ??= new Access(this.#parts());
   }
 
-  #newApp(access: Access, more: Pick<HttpOptions, "hosts"> = {}): App {
+  #newApp(access: Access, more: HttpOptions = {}): App {
     const { onNotice } = this.#options;
     return createApp(access, {
       ...more,
