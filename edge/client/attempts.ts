@@ -55,8 +55,11 @@ export class Attempts {
    * continue until the timeout only to resolve an unknown outcome, or to wait for a node's load or clock.
    */
   failed(error: CarillonError, source: Source, sent: Sent): number | CarillonError {
-    if (this.resends?.resolves(error)) return 0;
-    if (error.outcome !== "none") this.resends?.doubt(sent);
+    const { resends } = this;
+    // The position of a client that has been idle for long is too old to date its first attempt.
+    if (error.outcome !== "none" && !resends?.token) resends?.doubt(sent);
+    if (resends?.resolves(error)) return 0;
+    if (error.outcome !== "none") resends?.doubt(sent);
     const sentAt = sent.monoMs;
     if (isRefusedStream(error.cause) && this.#resends++ < resendsMax) return 0;
     if (error instanceof NoResponse) this.#nodes.timedOut(this.node, sentAt, error.ms);

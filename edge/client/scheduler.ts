@@ -352,7 +352,9 @@ export class Scheduler {
     routes?.addTo(headers);
     if (calls.some(({ operation }) => operation.writes)) nodes.seen.addTo(headers);
     const [resend] = calls.filter((call) => resendOf(call) !== undefined).map(resendOf).sort();
-    if (resend !== undefined) headers["carillon-resend"] = resend;
+    if (calls.some(({ operation }) => operation.settings.idempotencyKey)) {
+      headers["carillon-resend"] = resend ?? "no";
+    }
     const failure = await sendBatch({
       node,
       headers,

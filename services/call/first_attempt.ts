@@ -5,11 +5,11 @@
 import type { GroupId } from "../../core/ids.ts";
 import { mark } from "../../core/mark.ts";
 import type { IdempotentOptions } from "../api.ts";
-import { isDelayed } from "../machines/idempotency/horizon.ts";
+import { refusedAt } from "../machines/idempotency/horizon.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Context } from "./context.ts";
-import { copyWith, effectsOf } from "./effects.ts";
-import { Resends, resendsOf, sentNow, withResends } from "./resends.ts";
+import { copyWith } from "./effects.ts";
+import { Resends, resendsOf, withResends } from "./resends.ts";
 
 const beganKey: unique symbol = Symbol("began");
 
@@ -24,7 +24,7 @@ interface Proposed {
   readonly options: IdempotentOptions | undefined;
 }
 
-/** The latest timestamp that the call's first node had seen when the call began. */
+/** The latest major that the client, or else the call's first node, had seen when the call began. */
 export function beganOf(options: object | undefined): number | undefined {
   return (options as Carrier | undefined)?.[beganKey];
 }
@@ -41,21 +41,22 @@ export function lacksBound({ upgraded }: Context, options: IdempotentOptions | u
     resendsOf(options)?.token === undefined && upgraded.reached(6);
 }
 
-/** Runs the call with a bound. A refusal may only mean that this node was behind, so the call then continues as a resend. */
+/** Runs the call with a bound. A refusal may only mean that this node was behind, so it is overcome like that of a resend. */
 export function asFirstAttempt<T>(
-  { orderer, mono, now }: Context,
+  context: Context,
   options: IdempotentOptions,
   run: (options: IdempotentOptions) => Promise<T>,
 ): Promise<T> {
-  const clocks = { mono, unixMs: () => now() / 1_000 };
-  const sent = sentNow(clocks);
-  const copy = (): IdempotentOptions => copyWith(options, effectsOf(options));
-  return run(withBegan(copy(), orderer.session.latest())).catch((error) => {
-    if (!isDelayed(error)) throw error;
-    MARK: mark?.("idempotency: a first attempt continues as a resend");
-    const resends = resendsOf(options) ?? new Resends(clocks);
+  const { orderer, mono, now } = context;
+  const sent = { monoMs: mono(), unixMs: now() / 1_000 };
+  const began = isTimed(context) ? orderer.session.latest() : Infinity;
+  return run(withBegan(copyWith(options, undefined), began)).catch((error) => {
+    if (refusedAt(error) === null) throw error;
+    const resends = resendsOf(options) ?? new Resends({ mono, unixMs: () => now() / 1_000 });
     resends.doubt(sent);
-    return run(withResends(copy(), resends));
+    if (!resends.resolves(error)) throw error;
+    MARK: mark?.("idempotency: a first attempt continues as a resend");
+    return run(withResends(copyWith(options, undefined), resends));
   });
 }
 
@@ -65,16 +66,45 @@ export function firstSince(context: Context, command: Proposed, key: string): nu
   const began = beganOf(options);
   if (began === undefined || !context.upgraded.reached(6)) return undefined;
   // Under `rr`, majors count each group's turns, and further commands may have the same.
-  const isTimed = context.orderer.topology.order.merge === "ts";
-  let major = isTimed ? began : Infinity;
+  const step = Number(isTimed(context));
+  let since = isTimed(context) ? began + 1 : Infinity;
   for (const id of groups) {
     const replica = subscriberOf(context, id, service);
     if (replica === undefined) continue;
+    const { idempotency, parking, applied } = replica;
     // The resend may have overtaken this attempt on its way here.
-    if (replica.idempotency.hasResent(key, id) || replica.parking.holderOf(key) !== undefined) return 0;
-    major = Math.min(major, replica.applied.major);
+    const known = Math.min(idempotency.resentAt(key, id), parking.holderOf(key)?.position.major ?? Infinity);
+    since = Math.min(since, applied.major + step, known);
+    // It may even precede `began`, if that is from a node without a replica. So half of its record's life is left for the way to that node.
+    const evicted = idempotency.resendsEvictedUpTo(id);
+    if (evicted >= 0 && 2 * began < evicted + applied.major) since = Math.min(since, evicted);
   }
-  return major === Infinity ? undefined : major + Number(isTimed);
+  return since === Infinity ? undefined : since;
+}
+
+/** Dates the first attempts that this node forwards. Under `rr`, it knows the turns of other groups only from their refusals. */
+export class ForwardedBounds {
+  readonly #context: Context;
+  readonly #refusedAt = new Map<string, number>();
+
+  constructor(context: Context) {
+    this.#context = context;
+  }
+
+  of(groups: readonly GroupId[], options: object): number | undefined {
+    const began = beganOf(options);
+    if (began === undefined || isTimed(this.#context)) return began;
+    return Math.min(began, this.#refusedAt.get(groups.join()) ?? 0);
+  }
+
+  failed(groups: readonly GroupId[], error: unknown): void {
+    const position = refusedAt(error);
+    if (position !== null) this.#refusedAt.set(groups.join(), position.major);
+  }
+}
+
+function isTimed({ orderer }: Context): boolean {
+  return orderer.topology.order.merge === "ts";
 }
 
 /** A spanning group has no log replica of its own. */

@@ -68,7 +68,7 @@ export class Resends {
     if (typeof checked !== "string" || error.code !== "compacted") return false;
     // The monotonic clock of a suspended machine may stop, and the wall clock may be set back.
     const elapsedMs = Math.max(this.#clocks.mono() - this.#monoMs, this.#clocks.unixMs() - this.#unixMs);
-    if (typeof rememberedMs === "number" && elapsedMs >= rememberedMs * (1 - drift)) return false;
+    if (typeof rememberedMs === "number" && !(elapsedMs < rememberedMs * (1 - drift))) return false;
     this.#checked = [...this.#checked, checked].slice(-refusalsMax);
     return ++this.#refusals <= refusalsMax;
   }
@@ -88,10 +88,13 @@ export class Resends {
   }
 }
 
-/** For a resend that a client or a peer has made. Its sender is elsewhere, so its first attempt may be of any age. */
-export function givenResends(token: string): Resends {
-  const resends = new Resends({ mono: () => Infinity, unixMs: () => Infinity });
-  resends.doubt({ monoMs: 0, unixMs: 0, after: token });
+/** No elapsed time by these clocks is less than any number. */
+const noClocks: Clocks = { mono: () => NaN, unixMs: () => NaN };
+
+/** For a call whose sender is elsewhere, so that its first attempt may be of any age. Without a token, it is that attempt. */
+export function givenResends(token?: string): Resends {
+  const resends = new Resends(noClocks);
+  if (token !== undefined) resends.doubt(sentNow(noClocks, token));
   return resends;
 }
 

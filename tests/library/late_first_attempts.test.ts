@@ -1,5 +1,7 @@
-/** The first attempt of a write is delayed in the cluster, until the record of its resend has been evicted. */
+/** The first attempt of a write is delayed until the record of its resend has been evicted. */
 import { expect, test } from "bun:test";
+import { sendBy } from "../../edge/requests/send.ts";
+import { open } from "../../mod.ts";
 import { partitionsOf } from "../../services/call/partitions.ts";
 import { givenResends, withResends } from "../../services/call/resends.ts";
 import type { Cluster } from "../harness/cluster.ts";
@@ -161,3 +163,76 @@ slow.test(
     expect(await increments(cluster, "paid", "n2")(first)).toMatchObject({ value: 1 });
   }),
 );
+
+slow.test.each(["ts", "rr"])(
+  "a forwarded write that its resend has overtaken is not applied: %s",
+  async (merge) => {
+    await using cluster = await started(2, small, { groups: atOne, merge });
+    await resend(increments(cluster, "paid"), "once");
+    await cluster.node("n2").kv.get("paid");
+    const send = delayCall(cluster, "paid");
+    const late = failure(increments(cluster, "paid", "n2")(first));
+    await cluster.sleep(500);
+    await evictResends(increments(cluster, "paid too"));
+    send();
+    expect(await late).toMatchObject(unknown);
+    expect(await text(cluster, "paid")).toBe("1");
+  },
+);
+
+slow.test("under rr, a node without a replica is refused only once", async () => {
+  await using cluster = await started(2, small, { groups: atOne, merge: "rr" });
+  await resend(increments(cluster, "paid too"), "evicted");
+  await evictResends(increments(cluster, "paid too"));
+  await cluster.sleep(3_000);
+  let refusals = 0;
+  const stop = onMark((name) => refusals += Number(name === refused[0]));
+  try {
+    for (const idempotencyKey of ["a", "b"]) await increments(cluster, "paid", "n2")({ idempotencyKey });
+  } finally {
+    stop();
+  }
+  expect([await text(cluster, "paid"), refusals]).toEqual(["2", 1]);
+});
+
+slow.test("the resend of another request with the same idempotency key does not block a write", async () => {
+  await using cluster = await started(1, small);
+  await resend(increments(cluster, "other"), "evicted");
+  await evictResends(increments(cluster, "other"));
+  await resend(increments(cluster, "other"), "once");
+  for (const idempotencyKey of ["a", "b"]) await increments(cluster, "other")({ idempotencyKey });
+  expect(await increments(cluster, "paid")(first)).toMatchObject({ value: 1 });
+});
+
+for (const keys of [["paid", "sent"]]) {
+  slow.test(`requests that reach their first node after the eviction are not applied: ${keys}`, async () => {
+    await using cluster = await started(1, small);
+    let sendLate: (() => Promise<Response>) | undefined;
+    const send = sendBy((url, outgoing) => {
+      const request = (): Promise<Response> => fetch(url, { ...outgoing as RequestInit, signal: null });
+      if (sendLate !== undefined || !("carillon-resend" in outgoing.headers)) return request();
+      sendLate = request;
+      return Promise.reject(new Error("The request is delayed"));
+    });
+    await using client = await open(cluster.url("n1"), { send, batch: true });
+    await Promise.all(keys.map((key) => client.kv.put(key, "0")));
+    await Promise.all(keys.map((key) => client.kv.increment(key, 1, { idempotencyKey: key })));
+    await evictResends(increments(cluster, "other"));
+    expect(await (await sendLate!()).text()).toContain("delayed write");
+    for (const key of keys) expect(await text(cluster, key)).toBe("1");
+  });
+
+  slow.test(
+    `a client whose position is older than an evicted resend can write: ${keys}`,
+    reaching(refused, async () => {
+      await using cluster = await started(1, small);
+      await using client = await open(cluster.url("n1"), { batch: true });
+      await Promise.all(keys.map((key) => client.kv.put(key, "0")));
+      await resend(increments(cluster, "other"), "evicted");
+      await evictResends(increments(cluster, "other"));
+      await cluster.sleep(3_000);
+      await Promise.all(keys.map((key) => client.kv.increment(key, 1, { idempotencyKey: key })));
+      for (const key of keys) expect(await text(cluster, key)).toBe("1");
+    }),
+  );
+}

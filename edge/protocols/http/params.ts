@@ -15,6 +15,7 @@ import type {
 } from "../../../services/api.ts";
 import { durationMsMax, readDuration } from "../../../services/call/duration.ts";
 import { carrying } from "../../../services/call/effects.ts";
+import { withBegan } from "../../../services/call/first_attempt.ts";
 import { parseMoment } from "../../../services/call/moment.ts";
 import { givenResends, withResends } from "../../../services/call/resends.ts";
 import { whyNoPosition } from "../../../services/call/parse.ts";
@@ -237,20 +238,29 @@ export function writeOptions(request: Request, query: Query, limits: HttpLimits)
     );
   }
   options.idempotencyKey = quoted === null ? text : quoted[1]!.replace(/\\(["\\])/g, "$1");
-  const token = resendToken(request);
-  return token === null ? options : withResends(options, givenResends(token));
+  return withAttempt(options, attemptOf(request));
 }
 
-/** The header `Carillon-Resend`, in the form of `Resends.token`. */
-export function resendToken(request: Request): string | null {
-  const text = request.headers.get("carillon-resend");
+/** The `Resends.token` of a resend, or the major after which the client has sent its first attempt. Null if it does not tell. */
+export type Attempt = string | number | null;
+
+export function withAttempt<T extends object>(options: T, attempt: Attempt): T {
+  if (attempt === null) return options;
+  if (typeof attempt === "string") return withResends(options, givenResends(attempt));
+  return withResends(withBegan(options, attempt), givenResends());
+}
+
+/** From the header `Carillon-Resend`. */
+export function attemptOf({ headers }: Request): Attempt {
+  const text = headers.get("carillon-resend");
   if (text === null) return null;
+  if (text === "no") return parsePosition(headers.get("carillon-after") ?? "")?.major ?? null;
   const items = text.split(",").map((item) => item.trim());
   if (items.every((item) => /^(0|[\da-f]{20}|[\da-f]{36})$/.test(item))) return items.join();
   throw badRequest(
     `Cannot use the header "carillon-resend" ${
       quote(text)
-    }: it is 0, a position, or the member "checked" of a refusal`,
+    }: it is no, 0, a position, or the member "checked" of a refusal`,
     { header: "carillon-resend" },
   );
 }

@@ -12,7 +12,7 @@ import { learns, unreachableGroup } from "../../replica/replicas.ts";
 import type { Context } from "../context.ts";
 import { effectsOf, withOutcome } from "../effects.ts";
 import { prolongedOutage } from "../outages.ts";
-import { beganOf } from "../first_attempt.ts";
+import { ForwardedBounds } from "../first_attempt.ts";
 import { Resends, resendsOf } from "../resends.ts";
 import { Bundles } from "./bundles.ts";
 import { type Kind, Packed, PeerCodec } from "./codec.ts";
@@ -85,6 +85,7 @@ export class Peers {
   /** That of the node's own context, which may be this one. */
   readonly #own: Peers;
   readonly #clocks = { mono: () => this.#context.mono(), unixMs: () => this.#context.now() / 1_000 };
+  readonly #bounds: ForwardedBounds;
   #lastStream = 0;
   /** The groups for which `#isNeeded` was computed. The array is replaced when the topology changes. */
   #groups: Topology["groups"] | null = null;
@@ -96,6 +97,7 @@ export class Peers {
     this.#exchanges = own ? own.#exchanges : new Set();
     this.#context = context;
     this.#transport = transport;
+    this.#bounds = new ForwardedBounds(context);
     this.#codec = new PeerCodec(kinds);
     // The exchange has recorded a failure.
     const ping: Ping = (node, behind) =>
@@ -184,7 +186,7 @@ export class Peers {
       token: trail?.uncheckedToken,
       timed: timer && true,
       own: this.#own === this || undefined,
-      began: beganOf(options),
+      began: this.#bounds.of(groups, options),
     };
     const request = this.#mayBundle(calling)
       ? this.#codec.pack(args).detach()
@@ -232,6 +234,7 @@ export class Peers {
       return result;
     } catch (error) {
       if (error instanceof CarillonError && error.outcome === "none") effects?.remove();
+      this.#bounds.failed(groups, error);
       throw error;
     }
   }

@@ -124,9 +124,9 @@ export class AdoptedRecords implements State {
     this.#gaps = [...gaps];
   }
 
-  /** Whether a request with this idempotency key may have been a resend. It evicts nothing. */
-  hasKey(key: string): boolean {
-    return this.#store.index.find(key).length > 0;
+  /** That of the oldest record with this idempotency key. It evicts nothing. */
+  majorOf(key: string): number | undefined {
+    return this.#store.majorOf(key);
   }
 
   /** The position of some request with this idempotency key. It evicts nothing, so a read may call it. */

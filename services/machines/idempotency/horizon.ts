@@ -59,13 +59,13 @@ export class Progress {
 }
 
 /** The group of `position` has found no record for the key there, and has those of all attempts of the last `rememberedMs`. */
-export function mayBeEvicted(key: string, position: Position, rememberedMs: Millis): CarillonError {
-  return errorFrom("compacted", {
-    action: "repeat this write",
-    text: "its group no longer has all idempotency records from the time of the first attempt",
-    remark:
-      "; nothing was done now, but an earlier attempt may have been applied, so read the data to find out",
-  }, {
+export function mayBeEvicted(
+  key: string,
+  position: Position,
+  rememberedMs: Millis,
+  isFirst = false,
+): CarillonError {
+  return errorFrom("compacted", isFirst ? lateFirstAttempt : lateResend, {
     outcome: "unknown",
     facts: {
       checked: formatPosition(position) + tagOf(key),
@@ -74,18 +74,23 @@ export function mayBeEvicted(key: string, position: Position, rememberedMs: Mill
   });
 }
 
-/** The record of a resend may have been evicted since this first attempt was bounded. `isKnown`: its node had seen that resend. */
-export function mayBeResent(isKnown: boolean): CarillonError {
-  return errorFrom("compacted", {
-    action: "apply this delayed write",
-    text: "its group no longer has all idempotency records from the time when it was sent",
-    remark: "; nothing was done now, but a retry of it may have been applied, so read the data to find out",
-  }, { outcome: "unknown", facts: isKnown ? {} : { delayed: true } });
-}
+const lateResend = {
+  action: "repeat this write",
+  text: "its group no longer has all idempotency records from the time of the first attempt",
+  remark:
+    "; nothing was done now, but an earlier attempt may have been applied, so read the data to find out",
+};
 
-/** Whether a first attempt was refused, and may continue as a resend. */
-export function isDelayed(error: unknown): boolean {
-  return error instanceof CarillonError && error.facts["delayed"] === true;
+const lateFirstAttempt = {
+  action: "apply this delayed write",
+  text: "its group no longer has all idempotency records from the time when it was sent",
+  remark: "; nothing was done now, but a retry of it may have been applied, so read the data to find out",
+};
+
+/** The position of such a refusal; null for any other error. */
+export function refusedAt(error: unknown): Position | null {
+  const checked = error instanceof CarillonError ? error.facts["checked"] : undefined;
+  return typeof checked === "string" ? parsePosition(checked.slice(0, positionDigits)) : null;
 }
 
 /** The position in the fact `checked`; null unless it is about this idempotency key. */

@@ -105,6 +105,12 @@ export class RecordStore {
     return run;
   }
 
+  /** That of the oldest record with this idempotency key. */
+  majorOf(key: string): number | undefined {
+    const id = this.index.find(key)[0];
+    return id === undefined ? undefined : this.index.major(id);
+  }
+
   /** Evicts the oldest records, until at most `countMax` are left and none is before `majorMin`. Returns the last one's major, or −1. */
   evict(countMax: number, majorMin: number): number {
     const { index } = this;

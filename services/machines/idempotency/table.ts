@@ -138,9 +138,9 @@ export class IdempotencyTable {
     return id === undefined ? undefined : this.#store.known(id);
   }
 
-  /** Whether some request has this idempotency key. It evicts nothing. */
-  has(key: string): boolean {
-    return this.#store.index.find(key).length > 0;
+  /** That of the oldest record with this idempotency key. It evicts nothing. */
+  majorOf(key: string): number | undefined {
+    return this.#store.majorOf(key);
   }
 
   /** See `RecordStore.from`. */

@@ -14,7 +14,7 @@ import type { Bound, Keyed } from "../command.ts";
 import type { Machine, Reply } from "../machine.ts";
 import type { DataFiles } from "../store/data_files.ts";
 import { type Evictions, EvictionsSection } from "./evictions.ts";
-import { type Gap, mayBeEvicted, mayBeResent, Progress } from "./horizon.ts";
+import { type Gap, mayBeEvicted, Progress } from "./horizon.ts";
 import { ResentTable } from "./resent.ts";
 import type { Known } from "./store.ts";
 import type { IdempotencyRecord, KeyedRecord } from "./record.ts";
@@ -181,9 +181,9 @@ export class IdempotencyTables {
     if (isDue || position.major - this.#progress.major > sampleMicros) this.reached(position);
   }
 
-  /** Whether the group may have applied a resend with this idempotency key. It evicts nothing. */
-  hasResent(key: string, group: GroupId): boolean {
-    return this.#resent.get(group)?.has(key) ?? this.#adopted?.hasKey(key) ?? false;
+  /** The major of the oldest record with this idempotency key that may be of a resend, or Infinity. It evicts nothing. */
+  resentAt(key: string, group: GroupId): number {
+    return (this.#resent.get(group) ?? this.#adopted)?.majorOf(key) ?? Infinity;
   }
 
   /** No evicted record of the group's resends has a greater major; −1 if there is none. Replicated. */
@@ -207,20 +207,20 @@ export class IdempotencyTables {
     position: Position,
   ): CarillonError | null {
     if (since === undefined) return null;
-    if (isFirst) {
-      if (since > this.resendsEvictedUpTo(this.#groupOf(position))) return null;
-      MARK: mark?.("idempotency: a first attempt is older than an evicted resend");
-      return mayBeResent(since === 0);
-    }
+    if (isFirst && since > this.resendsEvictedUpTo(this.#groupOf(position))) return null;
     const table = this.for(position);
     // The other replicas of a spanning group have other adopted records.
     const isHome = table === this.ofHome;
-    const ofData = isHome ? Math.max(this.#adopted?.horizon ?? -1, this.#restoredUpTo) : -1;
-    if (since > Math.max(table.horizon(position), ofData)) return null;
-    MARK: mark?.("idempotency: a resend is from before the horizon");
-    const gaps = this.#gaps(table).filter(({ major }) => major >= since);
+    if (!isFirst) {
+      const ofData = isHome ? Math.max(this.#adopted?.horizon ?? -1, this.#restoredUpTo) : -1;
+      if (since > Math.max(table.horizon(position), ofData)) return null;
+    }
+    MARK: mark?.("idempotency: a first attempt is older than an evicted resend", isFirst === true);
+    MARK: mark?.("idempotency: a resend is from before the horizon", !isFirst);
+    // A resend may precede the bound of a first attempt.
+    const gaps = this.#gaps(table).filter(({ major }) => major >= (isFirst ? 0 : since));
     const group = isHome ? this.#home : position.group;
-    return mayBeEvicted(key, { ...position, group }, this.#progress.ageMs(gaps));
+    return mayBeEvicted(key, { ...position, group }, this.#progress.ageMs(gaps), isFirst);
   }
 
   /** For how long no record of the home group has been lost, if those up to `droppedUpTo` count as lost too. */

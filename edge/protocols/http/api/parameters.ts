@@ -318,7 +318,7 @@ export const writeHeaders = {
     '"order-42 paid"',
   ),
   "carillon-resend": plain(
-    "Marks the retry of a write with an idempotency key, which is then refused with `compacted` if the record of an earlier attempt may have been evicted. `0`, the `Carillon-After` of the first attempt, or `checked` of such a refusal.",
+    "Marks the retry of a write with an idempotency key, which is then refused with `compacted` if the record of an earlier attempt may have been evicted. `0`, the `Carillon-After` of the first attempt, or `checked` of such a refusal. `no` marks a first attempt, which is refused likewise if it may have arrived after the record of its retry was evicted.",
     "0",
   ),
   ...timeoutHeader,

@@ -1,7 +1,6 @@
 /** POST /v1/batch runs independent calls concurrently, and streams each result as soon as it is ready. */
 import type { Consumer, Kv, Taken } from "../../../../services/api.ts";
 import { withOutcome } from "../../../../services/call/effects.ts";
-import { givenResends, withResends } from "../../../../services/call/resends.ts";
 import { callOn } from "../../../../services/operations/operation.ts";
 import { PhaseTimer, withTimer } from "../../../../services/phases.ts";
 import { needsOf } from "../../../access/intents.ts";
@@ -16,7 +15,7 @@ import type { Method, ServerContext } from "../context.ts";
 import { leftMs } from "../deadline.ts";
 import { accepted, type Format } from "../negotiate.ts";
 import { followClient } from "../order.ts";
-import { resendToken, writeOptions } from "../params.ts";
+import { type Attempt, attemptOf, withAttempt, writeOptions } from "../params.ts";
 import type { Reply } from "../reply.ts";
 import { route, type RouteCall, type Routes } from "../route.ts";
 import { sessionOf } from "../sessions.ts";
@@ -62,7 +61,7 @@ async function serve({ server, limits, request, query }: RouteCall): Promise<Rep
     server,
     request,
     format,
-    { timeoutMs, strict, resend: resendToken(request) },
+    { timeoutMs, strict, attempt: attemptOf(request) },
     followClient(server, request, query),
   );
   batch.start(calls, results);
@@ -75,7 +74,7 @@ async function serve({ server, limits, request, query }: RouteCall): Promise<Rep
 interface Defaults {
   readonly timeoutMs: number;
   readonly strict: boolean;
-  readonly resend: string | null;
+  readonly attempt: Attempt;
 }
 
 class Batch {
@@ -180,8 +179,7 @@ class Batch {
       ? timeoutMs
       : leftMs(this.#request, timeoutMs, spentMs);
     if (this.#defaults.strict) options.strict ??= true;
-    const { resend } = this.#defaults;
-    if (resend !== null && "idempotencyKey" in options) withResends(options, givenResends(resend));
+    if ("idempotencyKey" in options) withAttempt(options, this.#defaults.attempt);
     if (owner === "kv") return callOn(this.#kv, operation, args);
     if (owner === "log") return callOn(service.log(log), operation, args);
     if (owner === "consumer") {
