@@ -35,10 +35,10 @@ export function withBegan<T extends object>(options: T, began: number): T {
   return options;
 }
 
-/** Whether the call has yet to pass `asFirstAttempt`. */
-export function lacksBound({ upgraded }: Context, options: IdempotentOptions | undefined): boolean {
+/** Whether the call has yet to pass `asFirstAttempt`. Without peers, a resend takes the same way and cannot overtake it. */
+export function lacksBound({ upgraded, peers }: Context, options: IdempotentOptions | undefined): boolean {
   return options?.idempotencyKey !== undefined && beganOf(options) === undefined &&
-    resendsOf(options)?.token === undefined && upgraded.reached(6);
+    resendsOf(options)?.token === undefined && upgraded.reached(6) && peers.isReady;
 }
 
 /** Runs the call with a bound. A refusal may only mean that this node was behind, so it is overcome like that of a resend. */
