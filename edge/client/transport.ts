@@ -449,8 +449,8 @@ export class Transport {
     if (writes(call)) this.#nodes.seen.addTo(headers);
     if (writes(call) && call.session !== undefined) headers["carillon-session"] = call.session;
     if (call.strict === true) headers["carillon-strict"] = "true";
-    if (attempt.resend !== undefined) headers["carillon-resend"] = attempt.resend;
     if (idempotencyKey !== undefined) {
+      headers["carillon-resend"] = attempt.resend ?? "no";
       headers["idempotency-key"] = `"${idempotencyKey.replace(/["\\]/g, "\\$&")}"`;
     }
     const { signal, ms } = share ?? deadline;

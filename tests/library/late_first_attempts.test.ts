@@ -204,7 +204,7 @@ slow.test("the resend of another request with the same idempotency key does not 
   expect(await increments(cluster, "paid")(first)).toMatchObject({ value: 1 });
 });
 
-for (const keys of [["paid", "sent"]]) {
+for (const keys of [["paid"], ["paid", "sent"]]) {
   slow.test(`requests that reach their first node after the eviction are not applied: ${keys}`, async () => {
     await using cluster = await started(1, small);
     let sendLate: (() => Promise<Response>) | undefined;
