@@ -60,6 +60,7 @@ import { failureLog } from "../util/failure_log.ts";
 import { hiddenSince } from "./hidden_keys.ts";
 import type { Components } from "./open.ts";
 import { ownersAt } from "./peer_reports.ts";
+import { mayBeOlder, type Previous, PreviousRanges } from "./previous_ranges.ts";
 
 export interface EditedFileOptions extends Omit<Components, "access"> {
   /** What the node runs with once its edit is accepted. */
@@ -123,6 +124,7 @@ export class EditedFile {
   readonly ownership: string;
   readonly #options: EditedFileOptions;
   readonly #owners: readonly Owner[];
+  readonly #previous: PreviousRanges;
   readonly #report: ReportUnmet;
   readonly #closing = new AbortController();
   readonly #startedAt: Millis;
@@ -140,6 +142,11 @@ export class EditedFile {
     this.#options = options;
     this.#owners = layoutOf(options.file).groups.map(({ id, name, keys }) => ({ id, name, keys }));
     this.ownership = digestOf(this.#owners);
+    const { file, self, membership, services } = options;
+    const peersUp = (): NodeId[] =>
+      file.nodes.map(({ id }) => id).filter((id) => id !== self && !this.#isSilent(id));
+    const inferred = membership?.previousOwners() ?? null;
+    this.#previous = new PreviousRanges(services.context, this.#owners, inferred, peersUp);
     this.#report = options.agent.unmet.reporter();
     this.#startedAt = options.clock.now().mono;
     this.#former = options.membership?.formerRoles ?? {};
@@ -185,26 +192,27 @@ export class EditedFile {
     await this.#record();
   }
 
-  /** Judges an edit in the restart that upgrades a node of a cluster: the peers that have yet to follow show the previous ranges. */
+  /** Judges an edit in the restart that upgrades a node of a cluster: its peers or its journal may show the previous ranges. */
   async #askOlderPeers(): Promise<void> {
     const { topology, file, self, membership, clock } = this.#options;
     const { signal } = this.#closing;
     const isOver = (): boolean =>
       signal.aborted || this.#isOverridden || clock.now().mono >= this.#startedAt + awaitedMs;
-    let groups = null as readonly Owner[] | null;
+    let found = this.#previous.inferred;
     const asking = file.nodes.filter(({ id }) => id !== self).map(async ({ id: node }) => {
-      while (groups === null && !isOver()) {
-        const theirs = await this.#fileAt(node, { timeoutMs, signal });
+      while (found === null && !isOver()) {
+        const theirs = await this.#previous.at(node, { timeoutMs, signal });
         if (theirs === null && !this.#isSilent(node)) await this.#sleep(10 * retryMs);
-        else if (typeof theirs === "string" || !theirs?.length) break;
-        else groups ??= theirs;
+        else if (!theirs?.groups.length) break;
+        else found ??= theirs;
       }
-      if (groups === null) throw new Error("It shows no previous ranges");
+      if (found === null) throw new Error("It shows no previous ranges");
     });
     await Promise.any(asking).catch(() => {});
     if (signal.aborted || this.#isOverridden) return;
-    const ranges = reassigned(groups ?? [], this.#owners);
-    if (ranges.length > 0) this.#older = { groups: groups! };
+    const ranges = reassigned(found?.groups ?? [], this.#owners);
+    // Inferred ranges only hold the keys back. They count if they are recorded before the cluster has run with this file.
+    if (ranges.length > 0 && found!.inferredFor === undefined) this.#older = found!;
     if (ranges.length > 0 || membership!.edit !== null) {
       return this.#runWith(this.#holding([...topology.edit!.ranges, ...ranges]));
     }
@@ -253,7 +261,12 @@ export class EditedFile {
       this.#onUnchecked("the configuration group has no coordinator");
       return false;
     }
-    const shared = kv && await readLayout(kv, options);
+    const stored = kv && await readLayout(kv, options);
+    const previous = kv && stored === null && !this.#isOverridden && await this.#previous.find(kv, options);
+    if (previous) await writeLayout(kv, { ...previous, isChecked: false, formerRoles: {} }, null, options);
+    if (previous) return false;
+    const applies = (stored?.inferredFor ?? this.ownership) === this.ownership;
+    const shared = applies ? stored : { ...stored!, groups: [] };
     const formerRoles = joinedRoles(shared?.formerRoles ?? {}, this.#former);
     // A node that was down or is empty has yet to adopt the stored configuration, which overrides its file.
     const isOverridden = this.#isOverridden || Boolean(await kv?.get(documentKey, options));
@@ -276,10 +289,11 @@ export class EditedFile {
           (shared?.groups ?? []).every(({ id, keys }) => keys.length === 0 || hasGroup(file, id)));
     const groups = isNewest && ownershipOf(shared?.groups ?? []) !== ownershipOf(this.#owners)
       ? this.#owners
-      : shared?.groups ?? [];
+      : stored?.groups ?? [];
     const isChecked = isNewest && ranges.length > 0 || shared?.isChecked === true;
     const fences = isNewest ? fencesAfter(shared?.fences ?? [], ranges, this.#owners) : shared?.fences;
-    const layout = { groups, isChecked, formerRoles, fences };
+    const inferredFor = isNewest ? undefined : stored?.inferredFor;
+    const layout = { groups, isChecked, formerRoles, fences, inferredFor };
     if (kv !== null && !await writeLayout(kv, layout, shared, options)) return false;
     this.#isShared = true;
     if (!isHarmless || isOverridden && topology.edit !== undefined) return false;
@@ -314,20 +328,24 @@ export class EditedFile {
 
   /** Whether the edit may take effect now. */
   async #judge(
-    before: HarmfulEdit["before"],
+    before: HarmfulEdit["before"] & Previous,
     ranges: readonly Reassigned[],
     options: CallOptions,
   ): Promise<boolean> {
-    const { topology, file } = this.#options;
+    const { topology, file, node } = this.#options;
     const held = this.#holding(ranges);
-    if (JSON.stringify(held.edit!.ranges) !== JSON.stringify(topology.edit?.ranges)) this.#runWith(held);
+    if (JSON.stringify(held.edit!.ranges) !== JSON.stringify(topology.edit?.ranges)) {
+      this.#runWith(held);
+      // Otherwise its next start would follow the file, and no fence stops a file that the cluster never had.
+      if (node.orderer.startedEmpty) await this.#revert(before);
+    }
     // First, because such a peer may still write the keys in their former group.
     const outdated = await this.#peerWithOtherFile(options);
     const found = await this.#hiddenAmong(before.groups, ranges, options);
     if (found.length > 0 && this.#mayRefuse) {
       await this.#sleep(secondLookMs);
       const hidden = await this.#hiddenAmong(before.groups, ranges, options).catch(() => found);
-      if (hidden.length > 0) await this.#refuse(hidesKeys({ file, before, ranges, hidden }), before.groups);
+      if (hidden.length > 0) await this.#refuse(hidesKeys({ file, before, ranges, hidden }), before);
       return false;
     }
     this.#mayRefuse = false;
@@ -374,11 +392,11 @@ export class EditedFile {
     ranges: readonly KeyRange[],
     options: CallOptions,
   ): Promise<readonly boolean[]> {
-    const { peers } = this.#options.services.context;
+    const { context, context: { peers } } = this.#options.services;
     const args = ranges.map(({ from, to }) => ({ from, to }));
     const stores = await peers.call(storesCall, [group], { group, args }, { what, options }).catch(
       (error) => {
-        if (!this.#mayBeOlder(error)) throw error;
+        if (!mayBeOlder(context, error)) throw error;
         return Promise.all(args.map(async ({ from, to }) => {
           const bounds = to === null ? [from] : [from, to];
           return (await peers.call(occupiedCall, [group], { group, args: bounds }, { what, options }))
@@ -408,7 +426,7 @@ export class EditedFile {
   #fileAt(node: NodeId, options: CallOptions): Promise<string | readonly Owner[] | null> {
     const { context } = this.#options.services;
     return context.peers.call(ownershipCall, [], null, { what, node, options }).catch(async (error) =>
-      this.#mayBeOlder(error) ? await ownersAt(context, node) ?? [] : null
+      mayBeOlder(context, error) ? await ownersAt(context, node) ?? [] : null
     );
   }
 
@@ -431,23 +449,28 @@ export class EditedFile {
         text: `it lists group "${this.#owners[0]!.name}" first, but group "${subject}" has the list of logs`,
         remark: `. Nothing was deleted. List "${subject}" before the other groups, and start this node again`,
       }),
-      shared,
+      { groups: shared },
     );
   }
 
   /** Throws, unless the stored configuration has overridden the file meanwhile. */
-  async #refuse(error: CarillonError, before: readonly Owner[]): Promise<void> {
-    const { membership, node, onRefused } = this.#options;
+  async #refuse(error: CarillonError, before: Previous): Promise<void> {
     if (this.#isOverridden || this.#closing.signal.aborted) return;
-    // A directory that was empty has recorded the edited file as its first, and would refuse to undo that.
-    const unused = node.view().groups.filter(({ group, last }) =>
-      last === 0 && before.every(({ id }) => id !== group)
-    );
-    if (membership?.edit === null) await membership.revert(before, unused.map(({ group }) => group));
+    await this.#revert(before);
     MARK: mark?.("edited file: refused");
     this.#closing.abort();
-    onRefused(error);
+    this.#options.onRefused(error);
     throw error;
+  }
+
+  /** A directory that was empty has recorded the edited file as its first, and would refuse to undo that. */
+  async #revert({ groups, inferredFor }: Previous): Promise<void> {
+    const { membership, node } = this.#options;
+    if (membership?.edit !== null || inferredFor !== undefined) return;
+    const unused = node.view().groups.filter(({ group, last }) =>
+      last === 0 && groups.every(({ id }) => id !== group)
+    );
+    await membership.revert(groups, unused.map(({ group }) => group));
   }
 
   /** The directory records the new groups before this node votes in them. */
@@ -526,12 +549,6 @@ export class EditedFile {
     }
     await this.#options.checkpoints.forgetOthers();
     this.#left = [];
-  }
-
-  /** Whether a peer may have failed the call because its release lacks it. */
-  #mayBeOlder(error: unknown): boolean {
-    return error instanceof CarillonError && error.code === "joining" &&
-      this.#options.services.commandLevel() < 6;
   }
 
   #hasCoordinator(id: GroupId): boolean {

@@ -17,12 +17,16 @@ import { peerCall } from "../../services/call/peers/operations.ts";
 import { digestOf, layoutOf, misrouted } from "../cluster/document/layout.ts";
 import { unfenced } from "../cluster/store/fences.ts";
 import { readLayout, writeLayout } from "../cluster/store/shared_layout.ts";
+import { ownersAt } from "./peer_reports.ts";
+import { mayBeOlder, previousRangesAt } from "./previous_ranges.ts";
 
 const pollMsMin: Millis = 2;
 const pollMsMax: Millis = 50;
 /** As long as a command waits for an election. */
 const leaderlessMs: Millis = 2_000;
 const options: CallOptions = { timeoutMs: 1_000 };
+const cause =
+  "this node waits for the configuration group, or a peer with the same file, to confirm its key ranges";
 
 /** The version of a stored configuration, or else a digest of the key ranges that a node serves. */
 type Routes = number | string;
@@ -54,7 +58,7 @@ export class FirstRoutes {
     this.#startedAt = context.mono();
     nodes.set(context.replicas, this);
     partitionsOf(context.orderer.topology).untilKnown = (what, options) =>
-      context.requests.ask({ what, options, write: false }, (request) => {
+      context.requests.ask({ what, options, write: false, cause }, (request) => {
         if (this.#isKnown) return context.requests.settle(request, undefined);
         this.#waiting.set(request, what);
         if (!this.#isLearning) void this.#learn();
@@ -93,6 +97,10 @@ export class FirstRoutes {
     if ("version" in topology) return this.#open();
     const owners = layoutOf(topology).groups.map(({ id, name, keys }) => ({ id, name, keys }));
     if (shared === null) {
+      // `EditedFile` will record these.
+      if (topology.edit === undefined && await previousRangesAt(this.#context)?.find(this.#kv, options)) {
+        return;
+      }
       // The first files of a cluster may differ too, and only one of them can be recorded.
       const mayRecord = topology.edit === undefined && orderer.coordinatorOf(metaId) !== 0;
       const layout = { groups: owners, isChecked: false, formerRoles: {} };
@@ -115,7 +123,10 @@ export class FirstRoutes {
     this.#isAsking = true;
     const theirs = await Promise.all(
       orderer.heardNodes().map((node) =>
-        peers.call(routesCall, [], null, { what, node, options }).catch(() => null)
+        peers.call(routesCall, [], null, { what, node, options }).catch(async (error) => {
+          const older = mayBeOlder(this.#context, error) && await ownersAt(this.#context, node);
+          return older ? digestOf(older) : null;
+        })
       ),
     );
     const version = Math.max(0, ...theirs.filter((routes) => typeof routes === "number"));
@@ -123,9 +134,8 @@ export class FirstRoutes {
     this.#isAsking = false;
     if (orderer.topology.edit?.isUnknown) return;
     const own = routesOf(orderer.topology);
-    if (typeof own === "number" ? version === 0 || own < version : version > 0 || !theirs.includes(own)) {
-      return;
-    }
+    const ranges = digestOf(layoutOf(orderer.topology).groups);
+    if (version > 0 ? typeof own !== "number" || own < version : !theirs.includes(ranges)) return;
     MARK: mark?.("empty node: a peer confirms its routes");
     this.#open();
   }

@@ -61,16 +61,18 @@ export class HiddenKeys {
 }
 
 /** The ranges that groups have lost since `lastRun`: those in which they store a key that was written in it. */
-export function hiddenSince(lastRun: LastRun, owners: readonly Owner[], { replicas }: Context): Reassigned[] {
+export function hiddenSince(lastRun: LastRun, owners: readonly Owner[], context: Context): Reassigned[] {
+  const { replicas, orderer: { topology: { order } } } = context;
   return owners.flatMap(({ id, name, keys }) => {
-    const [stamps, machine] = [lastRun[id], replicas.kvs.get(id)?.machine];
-    if (stamps === undefined || machine === undefined) return [];
+    const [span, machine] = [lastRun[id], replicas.kvs.get(id)?.machine];
+    if (span === undefined || machine === undefined) return [];
     return reassigned([{ id, name, keys: gapsOf(keys) }], owners).filter((range) => {
       for (let { from, to } = binaryRange(range);;) {
         const page = machine.sizes({ from, to }, pageKeys);
         for (const [key] of page) {
-          const { major } = machine.versionOf(key)!;
-          if (stamps[0] <= major && major < stamps[1]) return true;
+          const { major, minor } = machine.versionOf(key)!;
+          const at = order.merge === "ts" ? major : major * order.turn + minor;
+          if (span[0] <= at && at < span[1]) return true;
         }
         if (page.length < pageKeys) return false;
         from = `${page.at(-1)![0]}\0`;

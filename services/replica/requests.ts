@@ -25,6 +25,8 @@ export interface Call {
   readonly asksQuorum?: boolean;
   /** What the wait counts as. Default: `consensus` for a write or a wait for a replica, otherwise nothing. */
   readonly phase?: Phase;
+  /** What the call waits for, for the error of a timeout. */
+  readonly cause?: string;
 }
 
 interface PendingCall {
@@ -276,7 +278,8 @@ export class Requests {
     queue.steps++;
     while (queue.oldest !== null && queue.oldest.due <= queue.steps) {
       const waiting = queue.oldest;
-      const { kind, text: trouble } = this.#trouble();
+      const { kind, text } = this.#trouble();
+      const trouble = [text, kind === undefined && waiting.call.cause].filter(Boolean).join(", and ");
       const state = `no response within ${waiting.call.options?.timeoutMs ?? queue.timeoutMs} ms${
         trouble === "" ? "" : `, and ${trouble}`
       }`;

@@ -75,6 +75,47 @@ needsRelease(commit)(
 );
 
 needsRelease(commit)(
+  "so does a node without a disk",
+  async () => {
+    await using older = await OlderRelease.of(commit);
+    await using cluster = await RealCluster.start({ command: older.command, groups, durability: "memory" });
+    const [first, second] = cluster.nodes as [RealNode, RealNode];
+    await put(second, "user/ada");
+    await reachesLevel(second, level);
+    await stop(first);
+    edit(first, "x", "m");
+    first.start(current);
+    expect(await first.exited()).not.toBe(0);
+    expect(first.output).toContain("carillon keys move second --from m --before x");
+  },
+  180_000,
+);
+
+needsRelease(commit)(
+  "nodes that are edited and upgraded together refuse to hide a key of their last run",
+  async () => {
+    await using older = await OlderRelease.of(commit);
+    await using cluster = await RealCluster.start({ command: older.command, groups });
+    const { nodes } = cluster;
+    const [first, second] = nodes as [RealNode, RealNode];
+    await put(second, "user/ada");
+    await stop(...nodes);
+    for (const node of nodes) edit(node, "x", "m");
+    second.start(current);
+    first.start(current);
+    // One refusal costs the other node its quorum.
+    const refusing = await Promise.any([first, second].map((node) => node.exited().then(() => node)));
+    expect(refusing.output).toContain("carillon keys move second --from m");
+    await Promise.all([first.kill(), second.kill()]);
+    for (const node of nodes) edit(node, "m", "x");
+    for (const node of nodes) node.start(current);
+    await cluster.ready();
+    expect(await get(first, "user/ada")).toBe("user/ada");
+  },
+  180_000,
+);
+
+needsRelease(commit)(
   "harmless edits work during a hold, after a rollback, and at the next upgrade",
   async () => {
     await using older = await OlderRelease.of(commit);

@@ -52,16 +52,16 @@ export function unfenced(fences: readonly Fence[], owners: readonly Owner[]): Re
   return reassigned(pending.map(({ group, away }) => ({ id: group, name: "", keys: away })), owners);
 }
 
-/** Returns false if a group stores keys of a range that it was to give up. It keeps that range. */
+/** Returns false if a group stores keys of a range that it was to give up. It keeps that range, and no other takes it back. */
 export async function logFences(
   context: Context,
   fences: readonly Fence[],
   options: CallOptions,
 ): Promise<boolean> {
   const pending = fences.filter(({ isPending }) => isPending);
-  const order = (op: number, { group, number }: Fence, ranges: readonly KeyRange[]): Promise<boolean> =>
+  const order = (op: number, { group, number }: Fence, ranges: readonly KeyRange[]): Promise<KeyRange[]> =>
     durably(context, group, async () => {
-      let isDone = true;
+      const kept: KeyRange[] = [];
       for (let at = 0; at < ranges.length; at += commandsMax) {
         const replies = await Promise.all(
           ranges.slice(at, at + commandsMax).map((range) => {
@@ -69,12 +69,14 @@ export async function logFences(
             return orderAt<MoveResult>(context, { service: kvService, group, bytes, what }, true, options);
           }),
         );
-        isDone &&= replies.every(({ result }) => result.kind !== "moving" || !result.more);
+        replies.forEach(({ result }, index) => {
+          if (result.kind === "moving" && result.more) kept.push(ranges[at + index]!);
+        });
       }
-      return isDone;
+      return kept;
     }, options);
-  const fenced = await Promise.all(pending.map((fence) => order(opFence, fence, fence.away)));
-  await Promise.all(pending.map((fence) => order(opUnfence, fence, fence.back)));
-  MARK: mark?.("edited file: a key was written before the fence", fenced.includes(false));
-  return !fenced.includes(false);
+  const kept = (await Promise.all(pending.map((fence) => order(opFence, fence, fence.away)))).flat();
+  await Promise.all(pending.map((fence) => order(opUnfence, fence, without(fence.back, kept))));
+  MARK: mark?.("edited file: a key was written before the fence", kept.length > 0);
+  return kept.length === 0;
 }

@@ -18,6 +18,8 @@ export interface SharedLayout {
   readonly isChecked: boolean;
   readonly formerRoles: FormerRoles;
   readonly fences?: readonly Fence[] | undefined;
+  /** The groups are only inferred from writes, and apply only to the file with this digest. */
+  readonly inferredFor?: string | undefined;
 }
 
 type Read = SharedLayout & { readonly version: Version };
@@ -25,10 +27,14 @@ type Read = SharedLayout & { readonly version: Version };
 export async function readLayout(kv: Kv, options: ReadOptions): Promise<Read | null> {
   const entry = await kv.get(layoutKey, options);
   if (entry === null) return null;
-  const { format: found, groups, isChecked, formerRoles, fences } = entry.json() as SharedLayout & {
-    format: unknown;
-  };
-  if (found === format) return { groups, isChecked, formerRoles, fences, version: entry.version };
+  const { format: found, groups, isChecked, formerRoles, fences, inferredFor } = entry.json() as
+    & SharedLayout
+    & {
+      format: unknown;
+    };
+  if (found === format) {
+    return { groups, isChecked, formerRoles, fences, inferredFor, version: entry.version };
+  }
   throw new CarillonError(
     "config",
     `Cannot read the cluster's key ranges: they are of format ${found}, and this version reads format ${format}; upgrade this node`,
@@ -54,6 +60,13 @@ export async function writeLayout(
   }
 }
 
-function textOf({ groups, isChecked, formerRoles, fences }: SharedLayout): string {
-  return JSON.stringify({ format, groups, isChecked, formerRoles, ...fences?.length && { fences } });
+function textOf({ groups, isChecked, formerRoles, fences, inferredFor }: SharedLayout): string {
+  return JSON.stringify({
+    format,
+    groups,
+    isChecked,
+    formerRoles,
+    ...fences?.length && { fences },
+    inferredFor,
+  });
 }

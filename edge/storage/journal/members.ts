@@ -12,14 +12,7 @@
 import type { JournalRecord } from "../../../core/effects.ts";
 import type { Entry } from "../../../core/entry.ts";
 import { CarillonError } from "../../../core/errors.ts";
-import {
-  type Ballot,
-  ballotNode,
-  type GroupId,
-  type NodeId,
-  originNode,
-  type Stamp,
-} from "../../../core/ids.ts";
+import { type Ballot, ballotNode, type GroupId, type NodeId, originNode } from "../../../core/ids.ts";
 import { normalized } from "../../../core/key_ranges.ts";
 import type { Order } from "../../../core/position.ts";
 import { errorFrom } from "../../../core/reasons.ts";
@@ -37,6 +30,7 @@ import { checkedText, readCheckedText } from "../../formats/checked_text.ts";
 import type { Disk } from "../../runtime.ts";
 import { isDiskFull } from "../../runtime/system_errors.ts";
 import type { Crc32 } from "./frame.ts";
+import { hasOnlyFences, LastCommands } from "./last_commands.ts";
 
 export const membersFile = "members";
 const format = 1;
@@ -54,8 +48,11 @@ interface Group {
   readonly q2: number;
 }
 
-/** By group, the first timestamp of the commands that a standalone node has ordered in one run, and the one after the last. */
-export type LastRun = Readonly<Record<GroupId, readonly [Stamp, Stamp]>>;
+/** The first timestamp of some commands and the one after the last. Under the merge `rr`, their slots. */
+type Span = readonly [number, number];
+
+/** By group, the commands that a standalone node has ordered in one run. */
+export type LastRun = Readonly<Record<GroupId, Span>>;
 
 export interface Members {
   readonly order: Order;
@@ -78,8 +75,10 @@ export interface Membership {
   /** Null unless the configuration takes keys from a group. The node then starts with `meanwhile` instead. */
   readonly edit: { readonly before: Layout; readonly meanwhile: Topology } | null;
   readonly formerRoles: FormerRoles;
-  /** An earlier release has last run this node, so only its peers can show an edit of the ranges. `save` then records none. */
+  /** An earlier release has last run this node, and its peers may show an edit of the ranges. `save` then records none. */
   readonly needsPeers: boolean;
+  /** With `needsPeers`, after `save`: what the node's last writes show of its previous file. Null if they fit this one. */
+  previousOwners(): readonly Owner[] | null;
   /**
    * After `save`. Null unless an earlier release has last run this node alone, and recorded no key ranges. The keys that it wrote
    * then show which ranges it had.
@@ -171,18 +170,20 @@ export async function checkMembers(
     });
   const writers = new Set<NodeId>();
   const [used, trimmed] = [new Set<GroupId>(), new Set<GroupId>()];
-  const needsRun = found !== null && found.layout === undefined && edit === null && file.nodes.length === 1 &&
-    file.order.merge === "ts";
+  const needsRun = found !== null && found.layout === undefined && edit === null && file.nodes.length === 1;
+  const lastCommands = needsPeers && edit === null ? new LastCommands(file, self) : null;
   const runs = new Map<GroupId, Run>();
   return {
     file,
     edit,
     formerRoles,
     needsPeers,
+    previousOwners: () => lastCommands?.previousOwners() ?? null,
     lastRun: () => wanted.lastRun ?? null,
     note: (record) => {
       if (found === null) return writersOf(record).forEach((writer) => writers.add(writer));
-      if (needsRun) noteRun(runs, record);
+      if (needsRun) noteRun(runs, record, file.order);
+      lastCommands?.note(record, entriesOf(record).flatMap(({ batches }) => batches));
       if (record.kind === "base" && record.trimmed > 0) trimmed.add(record.group);
       if ("group" in record && !used.has(record.group) && hasCommands(record)) used.add(record.group);
     },
@@ -242,25 +243,26 @@ function inferredLayout(found: Members, file: Topology, self: NodeId): Layout {
 
 interface Run {
   readonly ballot: Ballot;
-  stamps?: readonly [Stamp, Stamp];
+  span?: Span;
 }
 
 /** A standalone node takes a new ballot at every start. */
-function noteRun(runs: Map<GroupId, Run>, record: JournalRecord): void {
+function noteRun(runs: Map<GroupId, Run>, record: JournalRecord, { merge }: Order): void {
   if (!("ballot" in record)) return;
   const promised = "promised" in record ? record.promised : record.ballot;
   let run = runs.get(record.group);
   if (run === undefined || promised > run.ballot) runs.set(record.group, run = { ballot: promised });
-  for (const { ballot, stamp, count, kind } of entriesOf(record)) {
-    if (ballot === run.ballot && kind === "batch") run.stamps = [run.stamps?.[0] ?? stamp, stamp + count];
+  for (const { ballot, stamp, slotBase, count, kind } of entriesOf(record)) {
+    const first = merge === "ts" ? stamp : slotBase;
+    if (ballot === run.ballot && kind === "batch") run.span = [run.span?.[0] ?? first, first + count];
   }
 }
 
 /** Omits a group that owns all keys, since it hides none. */
 function lastRunOf(runs: ReadonlyMap<GroupId, Run>, { groups }: Layout): LastRun | null {
   const entries = groups.flatMap((group) => {
-    const stamps = runs.get(group.id)?.stamps;
-    return stamps === undefined || ownsAll(group) ? [] : [[group.id, stamps] as const];
+    const span = runs.get(group.id)?.span;
+    return span === undefined || ownsAll(group) ? [] : [[group.id, span] as const];
   });
   return entries.length === 0 ? null : Object.fromEntries(entries);
 }
@@ -345,7 +347,7 @@ function withOwners(now: Layout, before: Layout): Layout {
 
 function hasCommands(record: JournalRecord): boolean {
   return record.kind === "base" && record.snapshotMetadata.seen.length > 0 ||
-    entriesOf(record).some(({ batches }) => batches.length > 0);
+    entriesOf(record).some(({ batches }) => !batches.every(hasOnlyFences));
 }
 
 export function membersOf({ order, nodes, groups, meta }: Topology, self: NodeId): Members {

@@ -188,7 +188,58 @@ slow.test("a boundary that moves in the restart that upgrades a standalone node 
   expect([await site.read("n1", "user/ada"), await site.ownerOf("user/ada")]).toEqual(["Ada", "second"]);
 });
 
-slow.test("that restart may move a boundary across empty key space, and records the ranges", async () => {
+slow.test("so it is with the merge rr, but not if the key is from an earlier run", async () => {
+  const file = (bound: string): File => ({
+    merge: "rr",
+    groups: [...splitAt(bound).groups!, { name: "all", spans: ["main", "second"] }],
+  });
+  await using site = await Site.start(1, file("x"));
+  await site.cluster.node("n1").kv.put("user/ada", "Ada");
+  expect(reasonOf(await site.edit(file("m"), undefined, asOlder))?.kind).toBe("edited-file");
+  expect(await site.edit(file("x"))).toBeUndefined();
+  await site.cluster.node("n1").kv.put("a", "written in the last run");
+  expect(await site.edit(file("m"), undefined, asOlder)).toBeUndefined();
+});
+
+/** Also leaves the configuration group as 0.4.0 does. */
+async function upgrade(site: Site, file: File): Promise<void> {
+  await site.cluster.at("n1").cluster!.delete(layoutKey);
+  await site.edit(file, undefined, asOlder);
+}
+
+slow.test("a cluster that is edited and upgraded as a whole refuses, if a node wrote such a key in its last run", async () => {
+  await using site = await Site.start(3, splitAt("x"));
+  await site.cluster.node("n2").kv.put("user/ada", "Ada");
+  await upgrade(site, splitAt("m"));
+  const early = await Promise.all(site.cluster.names.map((node) => site.read(node, "user/ada")));
+  expect(early).toEqual(["unavailable", "unavailable", "unavailable"]);
+  const fixture = readFileSync(new URL("../../data/file_layout_1_inferred", import.meta.url), "utf8").trim();
+  expect((await site.cluster.at("n1").cluster!.get(layoutKey))?.text()).toBe(fixture);
+  for (let starts = 0; starts < 2; starts++) {
+    if (starts > 0) await site.edit(splitAt("m"));
+    for (const node of site.cluster.names) {
+      expect(reasonOf(await site.refusalOf(node))?.next).toBe("carillon keys move second --from m");
+    }
+  }
+  await site.edit(splitAt("x"));
+  await site.cluster.ready();
+  await site.cluster.node("n3").kv.put("z", "1");
+  expect([await site.read("n1", "user/ada"), site.crashes.size]).toEqual(["Ada", 0]);
+});
+
+slow.test("a cluster that has run with the edit before its upgrade opens", async () => {
+  await using site = await Site.start(3, splitAt("x"));
+  await site.cluster.node("n2").kv.put("user/ada", "Ada");
+  // No record shows which file this run has had.
+  await site.edit(splitAt("x"));
+  await site.cluster.ready();
+  await site.cluster.sleep(500);
+  await upgrade(site, splitAt("m"));
+  await site.cluster.sleep(6_000);
+  expect([site.crashes.size, (await site.goals("n1"))[0]]).toEqual([0, "keys-hidden"]);
+});
+
+slow.test("the restart that upgrades a standalone node may move a boundary across empty key space, and records the ranges", async () => {
   await using site = await Site.start(1, splitAt("x"));
   await site.cluster.node("n1").kv.put("a", "1");
   expect(await site.edit(splitAt("m"), undefined, asOlder)).toBeUndefined();
@@ -266,6 +317,20 @@ slow.test("an edit may neither remove a group with data, nor all its replicas", 
   expect(await site.edit(second({ learners: ["n3"] }), ["n3"])).toBeUndefined();
   await site.cluster.ready();
   expect(await site.read("n3", "user/ada")).toBe("Ada");
+});
+
+slow.test("an edit may remove a group that an earlier edit has emptied", async () => {
+  const second = { acceptors: ["n4"], learners: ["n1", "n4"] };
+  const main = { acceptors: ["n1", "n2", "n3"] };
+  await using site = await Site.start(4, splitAt("m", main, second));
+  await site.edit(splitAt("m", { ...main, keys: [{}] }, { ...second, keys: [] }));
+  await site.cluster.node("n1").kv.put("user/ada", "Ada", { timeoutMs: 10_000 });
+  await site.cluster.sleep(5_000);
+  expect(site.cluster.at("n1").movingMachines.kvs.get(2)!.machine.moves.hasLeft("m")).toBe(true);
+  site.cluster.kill("n4");
+  expect(await site.edit({ groups: [{ name: "main", keys: [{}], ...main }] }, ["n1"])).toBeUndefined();
+  await site.cluster.ready("n1");
+  expect(await site.read("n1", "user/ada")).toBe("Ada");
 });
 
 slow.test.each([["a proposer", {}], ["no member", { proposers: ["n1", "n2"] }]])(

@@ -286,7 +286,8 @@ test("all learners of a group may be exchanged only while its log is whole", asy
   await used(disk, learning("a"));
   const tools = { disk, crc32: runtime.crc32, log: () => {} };
   const membership = await checkMembers(tools, withMeta(parseTopology(learning("b"))), 1);
-  membership.note({ kind: "accept", group: 1, ballot: 1, entry: { batches: [{}] } as unknown as Entry });
+  const entry = { batches: [{ bytes: new Uint8Array(16) }] } as unknown as Entry;
+  membership.note({ kind: "accept", group: 1, ballot: 1, entry });
   await expect(membership.save(() => true)).rejects.toThrow("none of its replicas");
   await membership.save(() => false);
 });

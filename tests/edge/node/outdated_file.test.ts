@@ -2,6 +2,7 @@
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { reasonOf } from "../../../core/reasons.ts";
+import { logFences } from "../../../edge/cluster/store/fences.ts";
 import { layoutKey } from "../../../edge/cluster/store/shared_layout.ts";
 import { orderAt } from "../../../services/call/order_at.ts";
 import { kvService } from "../../../services/machines/command.ts";
@@ -161,6 +162,35 @@ slow.test(
   }),
 );
 
+slow.test("a range does not return to a group while its owner cannot give it up", async () => {
+  await using site = await Site.start(3, splitAt("x"));
+  await site.edit(splitAt("m"));
+  await site.cluster.node("n1").kv.put(key, "Ada", patient);
+  const range = [{ from: "m", to: "x" }];
+  const undoing = [
+    { group: 1, number: 2, away: [], back: range, isPending: true },
+    { group: 2, number: 1, away: range, back: [], isPending: true },
+  ];
+  const { context, movingMachines } = site.cluster.at("n1");
+  expect(await logFences(context, undoing, {})).toBe(false);
+  expect(movingMachines.kvs.get(1)!.machine.moves.hasLeft(key)).toBe(true);
+});
+
+slow.test("a new node with other ranges than the cluster denies no key after a restart either", async () => {
+  const acceptors = { acceptors: ["n1", "n2", "n3"] };
+  const file = (bound: string): File => splitAt(bound, acceptors, acceptors);
+  await using site = await Site.start(4, file("x"));
+  // As if it had never started.
+  site.cluster.kill("n4");
+  await site.cluster.at("n1").cluster!.delete("journals/4");
+  await site.edit(file("m"), ["n4"], wipe);
+  await site.cluster.sleep(3_000);
+  expect(site.cluster.node("n4").components.node.standing).toBe("trusted");
+  await site.cluster.node("n1").kv.put(key, "Ada");
+  await site.edit(file("m"), ["n4"]);
+  await expectNoWrongAnswer(site, "n4");
+});
+
 slow.test("an empty node follows the stored configuration from its first call", async () => {
   await using site = await Site.start(3, splitAt("x"));
   await site.cluster.node("n1").kv.put(key, "Ada");
@@ -189,6 +219,11 @@ slow.test.each([["the file", false], ["a stored configuration", true]])(
     await cluster.sleep(2_000);
     await site.edit(file("m"), ["n7"], wipe);
     expect(await answersAt(site, "n7")).toEqual(isStored ? rightAnswers : []);
+    if (!isStored) {
+      await expect(cluster.node("n7").kv.get(key, { timeoutMs: 200 })).rejects.toThrow(
+        "to confirm its key ranges",
+      );
+    }
     await site.edit(file("x"), ["n7"], wipe);
     expect(await answersAt(site, "n7")).toEqual(rightAnswers);
   },
