@@ -27,6 +27,8 @@ const silentMs = 1_000;
 const smallChunkBytes = 512;
 /** A watch holds back this much of its existing entries in CBOR. With more, it begins again as server-sent events. */
 const heldBytesMax = 1 << 20;
+/** A stream that had to begin as server-sent events changes to CBOR after this much. Less does not repay a second request. */
+const textBytesMax = 256 << 10;
 /** How long a client that has met such a proxy asks only for server-sent events. The cause may have been the network. */
 const textOnlyMs = 600_000;
 /** An endless item would otherwise exhaust memory. */
@@ -99,11 +101,31 @@ export async function* eventsFrom(
   let hasBegun = continues;
   let brokenSince: number | null = null;
   const backoff = new Backoff(transport.platform, policies.stream);
+  const callFor = (path: string, asksForCbor: boolean, { signal }: Connection): Call => ({
+    method: "GET",
+    path,
+    headers: { accept: asksForCbor ? `${cborType}, ${textType}` : textType, ...headers?.() },
+    signal,
+  });
+  /** Null if the stream cannot resume as CBOR. Its present connection then continues, so the attempt risks nothing. */
+  const openAsCbor = async (): Promise<[Connection, Stream] | null> => {
+    const connection = new Connection(transport, signal);
+    connection.expect();
+    try {
+      return [connection, await transport.open(callFor(path(true)!, true, connection))];
+    } catch {
+      connection.close();
+      return null;
+    } finally {
+      connection.received();
+    }
+  };
+  let successor: [Connection, Stream] | null = null;
   connecting: for (;;) {
     const next = path(opened);
     let broken: CarillonError;
     let openedAt = Infinity;
-    const connection = new Connection(transport, signal);
+    const connection: Connection = successor?.[0] ?? new Connection(transport, signal);
     try {
       if (next === null) {
         throw new CarillonError(
@@ -112,13 +134,11 @@ export async function* eventsFrom(
         );
       }
       const asksForCbor = (hasPosition?.() || startsAsCbor) && clock.mono() >= transport.textOnlyUntil;
-      const callFor = (path: string): Call => ({
-        method: "GET",
-        path,
-        headers: { accept: asksForCbor ? `${cborType}, ${textType}` : textType, ...headers?.() },
-        signal: connection.signal,
-      });
-      const answer = await transport.open(callFor(next));
+      const answer: Stream = successor?.[1] ?? await transport.open(callFor(next, asksForCbor, connection));
+      // The caller does not notice a change to CBOR, so it gets no second `caught-up`.
+      let hidesCaughtUp = successor !== null;
+      let isCaughtUp = false;
+      successor = null;
       connection.opened(answer, catchesUp);
       onOpen?.(answer);
       opened = true;
@@ -128,6 +148,8 @@ export async function* eventsFrom(
       // Until it has a position, the stream can only change to text if it has yielded nothing.
       let holds = isCbor && !hasPosition?.();
       let heldBytes = 0;
+      // A watch does not change, because a restore ends one that has resumed.
+      let textBytesLeft = asksForCbor || catchesUp ? Infinity : textBytesMax;
       let events: StreamEvent[] = [];
       // A node sends the first bytes with the headers.
       if (isCbor) connection.expect();
@@ -140,10 +162,14 @@ export async function* eventsFrom(
             // The first heartbeat only carries the headers.
             if (clock.mono() - openedAt >= waitingCheckMs) void connection.check(idleCheckMs);
           } else if (event === "problem") problem = data;
+          else if (event === "caught-up" && hidesCaughtUp) hidesCaughtUp = false;
           else {
-            if (event === "stalled") void connection.check(waitingCheckMs);
-            else if (event === "caught-up") {
+            if (event === "stalled") {
+              hidesCaughtUp = false;
+              void connection.check(waitingCheckMs);
+            } else if (event === "caught-up") {
               connection.caughtUp();
+              isCaughtUp = true;
               holds = false;
             }
             events.push({ event, data });
@@ -179,9 +205,14 @@ export async function* eventsFrom(
           throw errorOfProblem(problem, false) ?? malformed("its last event is not a problem document");
         }
         if (!hasPosition?.()) continue;
+        if ((textBytesLeft -= chunk.byteLength) < 0 && isCaughtUp) {
+          textBytesLeft = Infinity;
+          successor = clock.mono() < transport.textOnlyUntil ? null : await openAsCbor();
+          if (successor !== null) continue connecting;
+        }
         if (sequence.pending > 0) connection.expect();
         else if (isCbor && !(transport.passesCbor ||= isSmall)) {
-          connection.probeIfSilent(() => callFor(path(true)!));
+          connection.probeIfSilent(() => callFor(path(true)!, true, connection));
         }
       }
       broken = new CarillonError("unreachable", "Cannot continue the stream: the node ended it", {

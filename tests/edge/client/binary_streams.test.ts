@@ -211,7 +211,7 @@ slow.test("without a proxy, a silent stream stays on its connection after one pr
   expect(types).toEqual([cbor, cbor]);
 });
 
-test("deliveries from now are not read as CBOR, since a second attempt would begin later", async () => {
+test("deliveries from now do not begin as CBOR, since a second attempt would begin later", async () => {
   await using served = await serve({ holdsHeaders: true });
   const { node, client, types } = served;
   const heard = take(client.deliveries(["main"]), 1);
@@ -219,6 +219,36 @@ test("deliveries from now are not read as CBOR, since a second attempt would beg
   expect(types).toEqual([text]);
   const { position } = await node.multicast(["main"], "now");
   expect(await heard).toMatchObject([{ position }]);
+});
+
+slow.test.each([
+  ["change to CBOR once they are busy", false, true],
+  ["continue as text if a proxy holds back the change", true, false],
+])("deliveries from now %s, and miss or repeat nothing", async (_, holdsHeaders, readsCbor) => {
+  let cborBytes = 0;
+  async function* chunks(all: AsyncIterable<Uint8Array>) {
+    for await (const chunk of all) {
+      cborBytes += chunk.byteLength;
+      yield chunk;
+    }
+  }
+  await using served = await serve({ chunks, holdsHeaders });
+  const { node, client, types } = served;
+  const heard = (async () => {
+    const events = [];
+    for await (const event of client.deliveries(["main"])) if (events.push(event) > 40) break;
+    return events;
+  })();
+  await until("the stream to open", () => types.length > 0);
+  await elapse(100);
+  const sent: object[] = [{ kind: "caught-up" }];
+  for (let at = 0; at < 40; at++) {
+    sent.push({
+      position: (await node.multicast(["main"], new Uint8Array(10_000).fill(0x80 + at))).position,
+    });
+  }
+  expect(await heard).toMatchObject(sent);
+  expect([types, cborBytes > 100_000]).toEqual([[text, cbor], readsCbor]);
 });
 
 /** Responds with this body, and then ends the stream. */
