@@ -323,6 +323,16 @@ const cluster: readonly Finding[] = [{
     "A client that reads slowly is never disconnected, and keeps the room of its item until it has read it. With 256 MiB, about 24 such clients at different items of 1 MB make all other items of over 64 KiB wait, and a streamed scan with such a first page gets `overloaded`. Computed.",
   harm: "transient",
   evidence: { kind: "code", file: "edge/access/readers.ts", quote: "const burstFactor = 4;" },
+}, {
+  name: "crash-refuses-first-retry",
+  summary:
+    "A client that has seen no recent position resends a write that was never applied, just after its replica has crashed. If the table of idempotency records has turned over since the last checkpoint, the call fails with `compacted` and the outcome `unknown`, because the replica dates those records by their replay. So can the first write of a client whose position is older than the evicted record of a resend. Repeating the call with the same idempotency key succeeds. Found by reading.",
+  harm: "transient",
+  evidence: {
+    kind: "code",
+    file: "services/machines/idempotency/horizon.ts",
+    quote: "The time until it is loaded does not count.",
+  },
 }];
 
 /** Queues, workers and schedules. */
