@@ -55,7 +55,13 @@ export function adviceOn(edit: HarmfulEdit): Parts & { readonly remark: string }
     : `it gives ${
       rangeText(first)
     } to ${owner}, but group "${subject}" stores some, which would be hidden${others}`;
-  const undo = ". Nothing was deleted: an edit moves no data. Restore the previous groups and key ranges " +
+  // Without an edit in its own record, the node may have missed one, and undoing that at its peers would stop them too.
+  const restore = edit.before.nodes === undefined && file.nodes.length > 1
+    ? "If this node's file is outdated, copy the groups and key ranges from the file of a running node, " +
+      "and only restart this one. Otherwise restore"
+    : "Restore";
+  const undo =
+    `. Nothing was deleted: an edit moves no data. ${restore} the previous groups and key ranges ` +
     "in the file of every node, and restart the nodes that had the edit";
   const about = { kind: "edited-file", subject, text } as const;
   if (file.order.merge !== "ts") {
