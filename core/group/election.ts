@@ -185,8 +185,9 @@ export class Election {
    * decisions.
    */
   #leap(): number {
-    const { spec, context, isDurable } = this.#group;
-    if (spec.acceptors.length === 1) return 0;
+    const { spec, context, isDurable, replicas } = this.#group;
+    // A sole acceptor without a replica must find where its history parts from that of the replicas.
+    if (spec.acceptors.length === 1 && !replicas.mayBeBypassed) return 0;
     if (!isDurable && spec.q1 === 1 && this.#seen === 0) return context.incarnation % leapMax;
     return this.#hasBegun ? 0 : context.skippedRounds;
   }

@@ -157,6 +157,7 @@ export class Group {
     this.frontier.quorum = spec.q2;
     this.#adoptMembers();
     this.trimmer.adopt();
+    this.replicas.adopt();
   }
 
   #adoptMembers(): void {

@@ -172,20 +172,40 @@ export class History {
       ).length;
     // The divergent acceptors must form a quorum, and the remaining ones must not.
     const isOutvoted = others >= Math.max(spec.q2, spec.acceptors.length - spec.q2 + 1);
-    if (named !== undefined && !this.isDiverged && replicas.prevail(from, named)) {
+    const parting = named !== undefined && !this.isDiverged && replicas.areAllDivergent(from)
+      ? this.#partingFrom(named)
+      : null;
+    if (parting !== null && this.#hasNoCommandFrom(parting)) {
       MARK: mark?.("recovery: no replica has the history of the acceptors");
-      this.#adoptsFrom = this.#partingFrom(named);
+      this.#adoptsFrom = parting;
       this.yieldTo(from);
     } else if (isOutvoted && (spec !== this.#group.spec || replicas.followQuorum)) this.yieldTo(from);
   }
 
-  /** The first `start` that only one of the histories has, as far as the probe shows. */
-  #partingFrom({ instance, started }: Named): Instance {
+  /** The first `start` that only one of the histories has; null if they may part before those that the probe names. */
+  #partingFrom({ instance, started }: Named): Instance | null {
+    const [oldest] = started;
     const both = [...started, ...this.#group.frontier.started];
+    const isShared = (start: Started): boolean => both.filter((one) => isSameStart(one, start)).length > 1;
+    if (oldest === undefined || oldest.instance > 1 && !isShared(oldest)) return null;
     const unshared = both.filter((start) =>
-      start.instance >= started[0]!.instance && both.filter((one) => isSameStart(one, start)).length === 1
+      start.instance >= oldest.instance && start.instance <= instance && !isShared(start)
     );
-    return Math.min(instance, ...unshared.map((start) => start.instance));
+    return unshared.length === 0 ? null : Math.min(...unshared.map((start) => start.instance));
+  }
+
+  /**
+   * Whether nothing is lost without these entries. An undecided command counts, since a restart forgets decisions, and so does
+   * an unknown entry that has left memory. A rollback must not undo an epoch either: the old acceptors drop their logs.
+   */
+  #hasNoCommandFrom(first: Instance): boolean {
+    const { log, frontier } = this.#group;
+    for (let instance = first; instance <= log.last; instance++) {
+      const kind = log.get(instance)?.kind;
+      if (kind === "batch" || kind === "epoch") return false;
+      if (kind === undefined && !frontier.started.some((start) => start.instance === instance)) return false;
+    }
+    return true;
   }
 
   /** This node has diverged from all replicas, so any of their checkpoints will do. They may write no newer one for long. */

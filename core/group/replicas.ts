@@ -4,7 +4,7 @@
  * never be served (docs/design/journal.md#acceptors-without-a-replica).
  */
 import type { Ballot, Instance, NodeId } from "../ids.ts";
-import type { Beat, Named } from "../message.ts";
+import type { Beat } from "../message.ts";
 import { metaId, newcomersOf, replicates } from "../topology.ts";
 import type { Group } from "./group.ts";
 
@@ -12,16 +12,23 @@ export class Replicas {
   readonly #group: Group;
   /** The last beat of each member. Unlike the group's, it includes the divergent ones. */
   readonly #beats = new Map<NodeId, Beat>();
+  /** Number of acceptors without a replica; 0 if these rules do not apply. Every drain needs it. */
+  #withoutReplica = 0;
 
   constructor(group: Group) {
     this.#group = group;
   }
 
-  /** Whether this many acceptors have no replica. */
-  #areAbsentFrom(quorum: number): boolean {
+  /** Called when the roles may have changed. */
+  adopt(): void {
     const { id, spec: { acceptors, learners } } = this.#group;
-    return id !== metaId && learners.length > 0 &&
-      acceptors.filter((node) => !learners.includes(node)).length >= quorum;
+    this.#withoutReplica = id === metaId || learners.length === 0
+      ? 0
+      : acceptors.filter((node) => !learners.includes(node)).length;
+  }
+
+  #areAbsentFrom(quorum: number): boolean {
+    return this.#withoutReplica >= quorum;
   }
 
   /** Whether acceptors may decide an entry without a replica, and lose it. */
@@ -54,11 +61,15 @@ export class Replicas {
   /**
    * Until a replica has synced that the ballot's `start` is decided, all of them may still learn lost entries in its place.
    * So the coordinator orders nothing before that, and the acceptors can abandon the ballot without loss.
+   *
+   * In any layout, an acceptor that does not know of that decision would replace the ballot's commands with lost entries.
+   * So they wait for it, and carry it.
    */
   allowCommands(ballot: Ballot, start: Instance): boolean {
-    const { log, decidedHint, context: { self }, isLearner } = this.#group;
+    const { id, log, decidedHint, context: { self, isAsync }, isLearner } = this.#group;
+    if (isAsync && id !== metaId && log.decided < start) return false;
     if (!this.mayBeBypassed) return true;
-    if (isLearner && log.decided >= start && !decidedHint.isStartUnsynced) return true;
+    if (isLearner && !decidedHint.isStartUnsynced) return true;
     return this.#all.some((node) => {
       const beat = node === self ? null : this.#group.beatOf(node);
       return beat?.logBallot === ballot && Math.min(beat.decided, beat.voted) >= start;
@@ -82,12 +93,10 @@ export class Replicas {
     });
   }
 
-  /** Whether this node has no replica, and all replicas have another history, as the sender of this probe does. */
-  prevail(from: NodeId, named: Named): boolean {
-    const { history: { divergent }, epochs, isLearner, forced, spec } = this.#group;
+  /** Whether this node has no replica, and all replicas have another history, as this member does. */
+  areAllDivergent(from: NodeId): boolean {
+    const { history: { divergent }, isLearner, forced, spec } = this.#group;
     if (!this.mayBeBypassed || isLearner || forced.isOwn || !replicates(spec, from)) return false;
-    // A rollback must not undo a recovery, nor return to acceptors that have dropped their logs.
-    const isSameEpoch = (named.started.at(-1)?.ballot ?? 0) > epochs.start.ballot;
-    return isSameEpoch && this.#all.every((node) => divergent.includes(node));
+    return this.#all.every((node) => divergent.includes(node));
   }
 }

@@ -20,6 +20,7 @@ import {
 } from "./readiness.ts";
 import { version } from "../version.ts";
 import { survivalsNow } from "../cluster/status/survivals.ts";
+import { recoverCommand } from "../cluster/recovery/recovery.ts";
 
 export interface StatusSources extends NotReadySources {
   readonly position: Version;
@@ -371,28 +372,47 @@ function replaying(sources: NotReadySources): NotReadyReason[] {
 function divergence(sources: NotReadySources): NotReadyReason[] {
   const { self, topology, view } = sources;
   const nodeName = nameOf(topology.nodes);
-  return topology.groups.flatMap(({ id, name, acceptors, q2 }) => {
+  return topology.groups.flatMap(({ id, name, acceptors, learners, q2 }) => {
     const { divergent = [], isDiverged = false } = view.groups.find(({ group }) => group === id) ?? {};
     const silent = view.peers.filter(({ suspected }) => suspected).map(({ node }) => node);
     const agreeing = acceptors.filter((node) =>
       node === self || !divergent.includes(node) && !silent.includes(node)
     );
-    if (divergent.length === 0 || !isDiverged && agreeing.length >= q2) return [];
+    const withoutReplica = acceptors.filter((node) => !learners.includes(node));
+    const opposed = (nodes: readonly NodeId[]): number =>
+      nodes.filter((node) => divergent.includes(node)).length;
+    // See core/group/replicas.ts.
+    const isUnserved = learners.length > 0 && withoutReplica.length >= q2 &&
+      (withoutReplica.includes(self)
+        ? opposed(learners) === learners.length
+        : opposed(learners) === 0 && opposed(withoutReplica) >= q2);
+    if (divergent.length === 0 || !isDiverged && !isUnserved && agreeing.length >= q2) return [];
     if (!isDiverged && !acceptors.includes(self) && !ownGroups(sources).some((group) => group.id === id)) {
       return [];
     }
     const others = `group ${name}: ${divergent.map(nodeName).join(" and ")} ${
       divergent.length === 1 ? "has" : "have"
     } diverged from this node`;
-    return [
-      {
-        kind: "diverged",
-        subject: name,
-        text: isDiverged
-          ? `${others}; they are a quorum, so this node rolls back and resumes from their checkpoint`
-          : `${others}, and neither side is a quorum: start the other nodes, and the group continues with the majority's history`,
-      },
-    ];
+    const reason = (
+      rest: string,
+    ): NotReadyReason[] => [{ kind: "diverged", subject: name, text: others + rest }];
+    if (isDiverged) {
+      const why = isUnserved && withoutReplica.includes(self)
+        ? "no replica has its history"
+        : "they are a quorum";
+      return reason(`; ${why}, so this node rolls back and resumes from their checkpoint`);
+    }
+    if (!isUnserved) {
+      return reason(
+        ", and neither side is a quorum: start the other nodes, and the group continues with the majority's history",
+      );
+    }
+    const names = withoutReplica.map(nodeName);
+    return reason(
+      ", and no reachable replica has the acceptors' history: start the replicas that are down, or remove them if they are lost. " +
+        "Only if that does not help, give up the acceptors' writes since the histories parted: " +
+        `stop ${names.join(", ")} for good, and run at a replica: carillon ${recoverCommand(names, [])}`,
+    );
   });
 }
 

@@ -37,7 +37,11 @@ function cutPower(cluster: Cluster, nodes: readonly string[]): void {
 }
 
 /** Ends with r1 running, and all other nodes down. */
-async function loseWrites(count: number, checkpointMs = 500): Promise<Story> {
+async function loseWrites(
+  count: number,
+  checkpointMs = 500,
+  meanwhile?: (cluster: Cluster) => Promise<void>,
+): Promise<Story> {
   const voters = ["v1", "v2", "v3"].slice(0, count);
   const topology = withMeta(parseTopology({
     nodes: [...voters, ...replicas].map((name) => ({ name })),
@@ -61,6 +65,7 @@ async function loseWrites(count: number, checkpointMs = 500): Promise<Story> {
     await cluster.sleep(1_000);
   }
   const heal = cluster.partition(["r1"]);
+  await meanwhile?.(cluster);
   stall(cluster, voters);
   for (const key of ["a", "b", "unsynced"]) await cluster.node("r2").kv.put(key, "kept");
   await cluster.sleep(1_500);
@@ -175,4 +180,89 @@ slow.test("acceptors keep their history while a replica that may have it is away
   await cluster.open("r1");
   expect(await served(cluster, "new")).toEqual(["kept", "kept"]);
   expect(await cluster.node("r2").kv.get("unsynced")).toBeNull();
+});
+
+/** r1 follows the new history through `act`, loses its disk, and gets the old history from r2. */
+async function loseNewHistory(
+  { cluster, voters }: Story,
+  act: () => Promise<unknown> = () => cluster.node("r1").kv.put("new", "synced"),
+): Promise<void> {
+  await cluster.open(...voters);
+  await until("r1 reads", () => cluster.node("r1").kv.get("old").catch(() => null), 30_000);
+  await act();
+  await cluster.sleep(1_000);
+  await cluster.restart(voters);
+  await until("r1 reads again", () => cluster.node("r1").kv.get("old").catch(() => null), 30_000);
+  const reconnect = cluster.cut(voters, replicas);
+  await cluster.restart(["r1"], () => cluster.machine("r1").disk.wipe());
+  await cluster.open("r2");
+  await until(
+    "r1 has the old history",
+    () => viewAt(cluster, "r1").decided === viewAt(cluster, "r2").decided,
+    30_000,
+  );
+  await cluster.sleep(1_000);
+  reconnect();
+  await cluster.sleep(5_000);
+  for (const node of voters) {
+    expect(viewAt(cluster, node)).toMatchObject({ isDiverged: false, abandoned: null, voting: true });
+    expect(viewAt(cluster, node).divergent).toHaveLength(replicas.length);
+  }
+}
+
+slow.test.each([1, 3])(
+  "acceptors keep synced writes that no replica has, until an operator decides (%d)",
+  async (count) => {
+    await using story = await loseWrites(count);
+    const { cluster, voters } = story;
+    await loseNewHistory(story);
+    const command = `recover --lose ${voters.join(",")}`;
+    for (const node of ["v1", "r2"]) {
+      const { stdout, stderr } = await cluster.carillon(node, ["status"]);
+      expect(stdout + stderr).toContain(`carillon ${command}`);
+    }
+    cluster.kill(...voters);
+    await cluster.sleep(3_000);
+    expect(await cluster.carillon("r2", command.split(" "))).toMatchObject({ code: 0 });
+    expect(await served(cluster, "unsynced")).toEqual(["kept", "kept"]);
+  },
+);
+
+slow.test("a sole acceptor that has lost a ballot keeps the synced writes of its next one", async () => {
+  await using story = await loseWrites(1, 500, async (cluster) => {
+    const reconnect = cluster.cut(["v1"], ["r2"]);
+    await cluster.restart(["v1"]);
+    await cluster.sleep(1_000);
+    stall(cluster, ["v1"]);
+    reconnect();
+    await until("r2 reads", () => cluster.node("r2").kv.get("old").catch(() => null), 30_000);
+  });
+  await loseNewHistory(story);
+});
+
+slow.test(
+  "acceptors adopt the history of one replica once the other is removed",
+  reaching(adopted, async () => {
+    await using story = await loseWrites(3);
+    const { cluster } = story;
+    const reconnect = await electUnseen(story);
+    cluster.kill("r1");
+    await cluster.open("r2");
+    reconnect();
+    await cluster.sleep(5_000);
+    expect(viewAt(cluster, "v1")).toMatchObject({ isDiverged: false, abandoned: null });
+    expect(await cluster.carillon("r2", ["nodes", "remove", "r1"])).toMatchObject({ code: 0 });
+    const { kv } = cluster.node("r2");
+    await until("r2 serves", () => kv.put("after", "").catch(() => null), 40_000);
+    expect((await kv.get("unsynced"))?.text()).toBe("kept");
+  }),
+);
+
+slow.test("acceptors do not return to a history that lacks their epoch", async () => {
+  await using story = await loseWrites(3);
+  const { cluster } = story;
+  await loseNewHistory(story, async () => {
+    await cluster.carillon("v1", ["groups", "set", "main", "--acceptors", "v2,v1,v3"]);
+    await until("the epoch begins", () => viewAt(cluster, "r1").epoch === 1);
+  });
 });
