@@ -31,42 +31,86 @@ type ServeConnection = (
 ) => Deno.HttpServer;
 
 /** It is not a public interface. */
-const serveConnection: ServeConnection | undefined = Reflect.get(Deno, Reflect.get(Deno, "internal"))
-  ?.serveHttpOnConnection;
+const internal: { serveHttpOnConnection?: ServeConnection } | undefined = Reflect.get(
+  Deno,
+  Reflect.get(Deno, "internal"),
+);
+
+/** A hosting platform sets it to redirect `Deno.serve`, which needs no permission to read it. */
+const addressVariable = "DENO_SERVE_ADDRESS";
 
 /** A response whose stream has failed ends within this time, unless its client stalls. */
 const endingMs = 100;
 /** The pause after a failure to accept, as when no file descriptor is left. */
 const acceptPauseMs = 20;
 
-/** Null if only `Deno.serve` will do. */
-export function serveConnections({ host, port, tls }: Address, handlers: Handlers): DenoServer | null {
-  // A hosting platform sets the variable to redirect `Deno.serve`.
-  if (serveConnection === undefined || process.env["DENO_SERVE_ADDRESS"]) return null;
+/** `serveAll` starts a plain `Deno.serve`, for where nothing else will do. */
+export function serveConnections(
+  address: Address,
+  handlers: Handlers,
+  serveAll: (address: Address, handlers: Handlers) => DenoServer,
+): DenoServer {
+  if (internal?.serveHttpOnConnection === undefined || mayBeRedirected()) return serveAll(address, handlers);
+  const { host, port, tls } = address;
   const listener = tls === undefined
     ? Deno.listen({ hostname: host, port })
     : Deno.listenTls({ hostname: host, port, ...tls, alpnProtocols: ["h2", "http/1.1"] });
   const connections = new Set<Connection>();
   let isListening = true;
-  const accepting = (async () => {
-    while (isListening) {
-      try {
-        const connection = new Connection(await listener.accept(), handlers);
-        connections.add(connection);
-        void connection.closed.then(() => connections.delete(connection));
-      } catch {
-        if (isListening) await new Promise((resolve) => setTimeout(resolve, acceptPauseMs));
-      }
-    }
-  })();
-  const stop = async (closesAll: boolean): Promise<void> => {
+  const bound = { ...address, port: listener.addr.port };
+  const free = (): void => {
     if (isListening) listener.close();
     isListening = false;
-    await accepting;
-    if (closesAll) connections.forEach((connection) => connection.close());
-    await Promise.all([...connections].map(({ closed }) => closed));
   };
-  return { port: listener.addr.port, retire: () => stop(false), cut: () => stop(true) };
+  /** Resolves to the server that has taken over the port, if any. */
+  const accepting = (async (): Promise<DenoServer | null> => {
+    while (isListening) {
+      const socket = await listener.accept().catch(() => null);
+      if (socket === null) {
+        if (isListening) await pause();
+        continue;
+      }
+      try {
+        const connection = new Connection(socket, handlers);
+        connections.add(connection);
+        void connection.closed.then(() => connections.delete(connection));
+      } catch (error) {
+        closeQuietly(socket);
+        // Any other error is of this connection alone, as when its client has left.
+        if (!(error instanceof TypeError) || !isListening) continue;
+        // This Deno has changed its internal function. It frees the port in a later tick.
+        free();
+        await pause();
+        return serveAll(bound, handlers);
+      }
+    }
+    return null;
+  })();
+  const stop = async (how: "retire" | "cut"): Promise<void> => {
+    free();
+    const successor = await accepting;
+    if (how === "cut") connections.forEach((connection) => connection.close());
+    await Promise.all([successor?.[how](), ...[...connections].map(({ closed }) => closed)]);
+  };
+  return { port: bound.port, retire: () => stop("retire"), cut: () => stop("cut") };
+}
+
+/** Reading the variable without the permission would throw or prompt. */
+function mayBeRedirected(): boolean {
+  return Deno.permissions.querySync?.({ name: "env", variable: addressVariable }).state !== "granted" ||
+    Boolean(process.env[addressVariable]);
+}
+
+function pause(): Promise<void> {
+  return new Promise((resolve) => setTimeout(resolve, acceptPauseMs));
+}
+
+function closeQuietly(socket: Deno.Conn): void {
+  try {
+    socket.close();
+  } catch {
+    // Deno's server has taken it.
+  }
 }
 
 class Connection {
@@ -86,7 +130,9 @@ class Connection {
       answer.then((response) => this.#onResponse(request, response, info), () => this.#onEnd(false));
       return answer;
     };
-    this.closed = serveConnection!(socket, signal, handle, onError, () => {}).finished.catch(() => {});
+    this.closed = internal!.serveHttpOnConnection!(socket, signal, handle, onError, () => {}).finished.catch(
+      () => {},
+    );
   }
 
   close(): void {

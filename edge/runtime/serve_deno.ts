@@ -37,7 +37,7 @@ function listen(address: Address, fetch: Fetch): Replaceable {
   };
   return {
     host: address.host,
-    ...serveConnections(address, handlers) ?? serveAll(address, handlers),
+    ...serveConnections(address, handlers, serveAll),
     // Deno does not show when it has sent a response. It keeps idle connections until their clients close them.
     closeIdle: () => {},
     // Not with `server.shutdown()`: after that, nothing could end the connections that are still open.

@@ -5,7 +5,7 @@ import { connect } from "node:net";
 import type { HttpServer, Runtime } from "../../edge/runtime.ts";
 import { markStreamed } from "../../edge/runtime/streamed.ts";
 import { elapse, until } from "../harness/until.ts";
-import { equal, test } from "./check.ts";
+import { equal, ok, test } from "./check.ts";
 
 interface Source {
   readonly controller: ReadableStreamDefaultController<Uint8Array>;
@@ -82,5 +82,32 @@ export function stalls(runtime: Runtime): void {
       session.destroy();
       await server.close();
     }
+  });
+
+  if (runtime.name !== "deno") return;
+  const deno = Reflect.get(globalThis, "Deno");
+
+  test("stalls: the port still serves on a Deno whose internal function has changed", async () => {
+    const internal = deno[deno.internal];
+    const { serveHttpOnConnection } = internal;
+    internal.serveHttpOnConnection = (_: unknown, signal: { add(): void }) => signal.add();
+    const server = await runtime.serveHttp({ host: "127.0.0.1", port: 0 }, () => new Response("served"));
+    try {
+      const text = (): Promise<string> =>
+        fetch(`http://${server.host}:${server.port}`).then((response) => response.text(), String);
+      await until("it responds", async () => await text() === "served");
+    } finally {
+      internal.serveHttpOnConnection = serveHttpOnConnection;
+      await server.close();
+    }
+  });
+
+  test("stalls: the server needs no permission to read the environment", async () => {
+    const program = `import { serveHttp } from "${import.meta.resolve("../../edge/runtime/serve_deno.ts")}";
+      await (await serveHttp({ host: "127.0.0.1", port: 0 }, () => new Response())).close();`;
+    const { success, stderr } = await new deno.Command(deno.execPath(), {
+      args: ["run", "-A", "--deny-env", `data:text/javascript,${encodeURIComponent(program)}`],
+    }).output();
+    ok(success, new TextDecoder().decode(stderr));
   });
 }
