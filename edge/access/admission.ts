@@ -21,6 +21,8 @@ export interface AdmissionLimits extends StreamLimits {
   readonly renewalsMax: number;
   /** What clients have yet to read of all streams. */
   readonly streamBytes: number;
+  /** The most that the HTTP server keeps for one stream, beyond that. */
+  readonly serverBufferBytes: number;
 }
 
 export const defaultAdmissionLimits: AdmissionLimits = {
@@ -30,6 +32,7 @@ export const defaultAdmissionLimits: AdmissionLimits = {
   requestBytesMax: 64 << 20,
   renewalsMax: 1_024,
   streamBytes: queuedBytesMax,
+  serverBufferBytes: 0,
   streamsMax: 4_096,
   watchesMax: 1_000_000,
   watchStreamsMax: 100_000,
@@ -103,7 +106,7 @@ export class Admission {
     this.#usual = this.#limits = { ...defaultAdmissionLimits, ...limits };
     this.#room = this.#limits.requestsMax;
     this.#open = new OpenStreams(this.#usual);
-    this.readers = new Readers(clock, this.#usual.streamBytes);
+    this.readers = new Readers(clock, this.#usual.streamBytes, this.#usual.serverBufferBytes);
   }
 
   /**

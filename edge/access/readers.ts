@@ -1,7 +1,7 @@
 /**
  * The memory that all streams of a node hold for their clients (docs/design/store.md#what-streams-hold). A large item is
  * reserved before it is read. When room is short, stalled clients are dropped, the longest stalled first. A client that reads
- * is never dropped: streams wait for room instead, in turn.
+ * is never dropped: streams wait for room instead, in turn. The exception is `limitServerBuffers`.
  */
 import { type StreamRoom, unreservedBytes } from "../../services/call/stream_room.ts";
 import { every, type Timers } from "../util/timer.ts";
@@ -33,6 +33,10 @@ const encodedBytesMax = 1 << 20;
 export class Readers {
   /** All that the rooms count. */
   bytes = 0;
+  /** The most that the HTTP server may be keeping for all streams, apart from that. */
+  handedBytes = 0;
+  /** The same for one stream, however much it has been handed. */
+  readonly serverBufferBytes: number;
   readonly clock: Timers;
   readonly #limitBytes: number;
   readonly #rooms = new Set<ReaderRoom>();
@@ -48,7 +52,8 @@ export class Readers {
   /** When the event loop was last blocked. No client could read meanwhile. */
   #blockedAt = -Infinity;
 
-  constructor(clock: Timers, limitBytes: number = queuedBytesMax) {
+  constructor(clock: Timers, limitBytes: number = queuedBytesMax, serverBufferBytes: number = 0) {
+    this.serverBufferBytes = serverBufferBytes;
     this.clock = clock;
     this.#limitBytes = limitBytes;
   }
@@ -74,6 +79,23 @@ export class Readers {
 
   isHeld(item: object): boolean {
     return this.#holders.has(item);
+  }
+
+  /**
+   * For when memory is short: drops streams until the server can be keeping at most `bytesMax` for the rest. Its buffers fill
+   * before a stall shows, so clients that read may be dropped too. The oldest unfinished items go last, so that some get through.
+   */
+  limitServerBuffers(bytesMax: number): void {
+    if (this.handedBytes <= bytesMax) return;
+    const now = this.clock.mono();
+    const stalled = ({ stalledSince }: ReaderRoom): number => Number(now - stalledSince >= readingMs);
+    const holders = [...this.#rooms].filter(({ handedBytes }) => handedBytes > 0).sort((a, b) =>
+      stalled(b) - stalled(a) || b.handedBytes - a.handedBytes || b.heldSince - a.heldSince || 0
+    );
+    for (const { reader } of holders) {
+      if (this.handedBytes <= bytesMax) return;
+      reader?.drop();
+    }
   }
 
   // ── Called by `ReaderRoom` ───────────────────────────────────────────────────────────────────────────────
@@ -165,6 +187,10 @@ export class ReaderRoom implements StreamRoom {
   reader: Reader | null = null;
   /** What it waits for. */
   wanted = 0;
+  /** False if the stream does not pass through the runtime's HTTP server. */
+  isServed = true;
+  /** Its part of `Readers.handedBytes`. */
+  handedBytes = 0;
   readonly growth: number;
   readonly #readers: Readers;
   #reserved = 0;
@@ -251,6 +277,11 @@ export class ReaderRoom implements StreamRoom {
     const change = queued - this.#queued;
     this.#queued = queued;
     this.#readers.add(change);
+    const handed = Math.min(spent, this.#readers.serverBufferBytes - this.handedBytes);
+    if (handed > 0 && this.isServed && this.reader !== null) {
+      this.handedBytes += handed;
+      this.#readers.handedBytes += handed;
+    }
     if (spent > 0 && this.#reserved > 0) this.#setReserved(Math.max(0, this.#reserved - spent), 0);
   }
 
@@ -284,6 +315,7 @@ export class ReaderRoom implements StreamRoom {
     this.#isClosed = true;
     this.#readers.setWaiting(this, false);
     this.#readers.remove(this);
+    this.#readers.handedBytes -= this.handedBytes;
     this.#wait?.resolve();
     this.releaseAll();
     this.#readers.add(-this.#reserved - this.#margin - this.#queued);
@@ -303,6 +335,7 @@ export class ReaderRoom implements StreamRoom {
  */
 export function peerRoom(readers: Readers, signal: AbortSignal): StreamRoom {
   const room = readers.open(1);
+  room.isServed = false;
   room.reader = {
     get stalledSince(): number {
       return room.heldSince;

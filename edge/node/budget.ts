@@ -42,6 +42,8 @@ export interface Budget {
   readonly laneBytes: number;
   /** What clients have yet to read of large responses. */
   readonly responseBytes: number;
+  /** What the HTTP server may keep for all streams while memory is short. */
+  readonly serverBuffersBytes: number;
   /** Requests with invalid tokens that wait for their refusal. */
   readonly refusalBytes: number;
   readonly core: Partial<Limits>;
@@ -79,10 +81,6 @@ export function budgetOf(
   const pendingBytes = share(32 * each, core.pendingBytes, 4);
   // A restore builds the new index beside the old one.
   const keyBytes = Math.floor(Math.max(bytes / 8, (bytes - workingBytes) / 2));
-  // Any stream may become busy, and then the server's buffers cannot be limited. Watches and other streams each get half of the spare memory.
-  const bufferedStreams = Math.floor(
-    Math.max(bytes / 8, (bytes - workingBytes * 3 / 4) / 2) / (resources.streamBufferBytes ?? 0),
-  );
   return {
     bytes,
     source,
@@ -99,6 +97,7 @@ export function budgetOf(
     laneBytes: Math.min(payloadBytesMax, 2 * pendingBytes),
     // The largest page, in base64.
     responseBytes: share(16, responseBytesMax, 24),
+    serverBuffersBytes: Math.floor(bytes / 8),
     refusalBytes: share(32, delayedBytesMax),
     core: {
       pendingBytes,
@@ -133,10 +132,11 @@ export function budgetOf(
       requestsMax: share(512 << 10, admission.requestsMax),
       requestBytesMax: share(32, admission.requestBytesMax, 8),
       streamBytes: share(32, admission.streamBytes),
-      streamsMax: share(256 << 10, Math.min(admission.streamsMax, bufferedStreams)),
+      serverBufferBytes: resources.streamBufferBytes ?? 0,
+      streamsMax: share(256 << 10, admission.streamsMax),
       renewalsMax: share(1 << 20, admission.renewalsMax),
       watchesMax: watches ?? share(4 << 10, admission.watchesMax),
-      watchStreamsMax: watches ?? share(128 << 10, Math.min(admission.watchStreamsMax, bufferedStreams)),
+      watchStreamsMax: watches ?? share(128 << 10, admission.watchStreamsMax),
     },
     forwarding: { growthBytes: share(64, growthBytesMax), heldBytes: share(16, heldBytesMax) },
   };

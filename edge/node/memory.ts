@@ -82,6 +82,7 @@ export class NodeMemory {
       residentBytes,
       arrayBytes: runtime.arrayBytes,
       collect: () => runtime.giveMemoryBack(),
+      onShort: () => admission.readers.limitServerBuffers(budget.serverBuffersBytes),
       onPressure(isOn): void {
         admission.restrict(isOn);
         if (isOn) dropCaches();

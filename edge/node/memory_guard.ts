@@ -29,6 +29,8 @@ export interface MemoryGuardOptions {
   /** Collects garbage, and returns freed memory to the system. */
   readonly collect: () => void;
   readonly onPressure: (isOn: boolean) => void;
+  /** Called at every look while collections leave the process near its budget. This begins before the pressure does. */
+  readonly onShort?: () => void;
 }
 
 export class MemoryGuard {
@@ -79,6 +81,7 @@ export class MemoryGuard {
       this.#restsUntil = now + Math.max(restMsMin, restFactor * (clock.now().mono - now));
     }
     this.#least = Math.min(this.#least, resident);
+    if (this.#least >= collectAbove * budgetBytes) this.#options.onShort?.();
     const isUnderPressure = this.#least > pressureAbove * budgetBytes;
     if (isUnderPressure !== this.isUnderPressure) onPressure(this.isUnderPressure = isUnderPressure);
     const waitMs = Math.min(Math.max((this.#threshold - resident) / bytesPerMs, pollMsMin), pollMsMax);

@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import type { AdvisoryOn } from "../../../core/advisory.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { Admission } from "../../../edge/access/admission.ts";
+import { peerRoom, type ReaderRoom } from "../../../edge/access/readers.ts";
 import { memoryFindings } from "../../../edge/cli/doctor/memory.ts";
 import { tenantFindings } from "../../../edge/cli/doctor/tenants.ts";
 import { budgetOf } from "../../../edge/node/budget.ts";
@@ -98,14 +99,44 @@ test("a large budget keeps the defaults, and a setting overrides its part of a s
   }
 });
 
-test("a server with large buffers gets fewer streams, unless the option sets their number", () => {
+test("a server's buffers cost streams only while memory is short, and only those that were handed much", async () => {
+  let residentBytes = 100 * mebibyte;
   const resources = { ...runtime.resources, streamBufferBytes: 256 << 10 };
-  const limits = (megabytes: number, watches?: number): number[] => {
-    const { watchStreamsMax, streamsMax } = budgetOf(megabytes, 1, resources, watches).admission;
-    return [watchStreamsMax, streamsMax];
-  };
-  expect([limits(128), limits(256), limits(1_024), limits(256, 5_000)])
-    .toEqual([[64, 64], [128, 128], [1_664, 1_664], [5_000, 128]]);
+  const budget = budgetOf(256, 1, resources);
+  expect(budget.admission.watchStreamsMax).toBe(2_048);
+  const clock = new ManualClock();
+  const { readers } = new Admission(runtime.clock, budget.admission);
+  new MemoryGuard({
+    clock,
+    budgetBytes: budget.bytes,
+    residentBytes: () => residentBytes,
+    collect: () => {},
+    onPressure: () => {},
+    onShort: () => readers.limitServerBuffers(budget.serverBuffersBytes),
+  }).start();
+  const dropped: Record<string, number> = {};
+  const streams = (kind: string, count: number, stalledSince = Infinity) =>
+    Array.from({ length: count }, () => {
+      const room = readers.open();
+      room.reader = { stalledSince, drop: () => (dropped[kind] = (dropped[kind] ?? 0) + 1, room.close()) };
+      return room;
+    });
+  const rooms = [streams("idle", 1_024), streams("sending", 100), streams("busy", 100)] as const;
+  for (const room of rooms[0]) room.count(0, 1 << 10);
+  const item = {};
+  for (const room of rooms[1]) room.hold(item, mebibyte);
+  for (const room of rooms[2]) room.count(0, mebibyte);
+  for (const room of streams("stalled", 10, -Infinity)) room.count(0, 128 << 10);
+  // A shared source and a stream to another node have no buffer in the server.
+  const [source, peer] = [readers.open(), peerRoom(readers, new AbortController().signal)];
+  for (const room of [source, peer]) room.hold({}, mebibyte);
+  await clock.pass(1_000);
+  expect(dropped).toEqual({});
+  residentBytes = 180 * mebibyte;
+  await clock.pass(1_000);
+  expect([dropped, readers.handedBytes]).toEqual([{ stalled: 10, busy: 76 }, 32 * mebibyte]);
+  for (const room of [...rooms.flat(), source, peer as ReaderRoom]) room.close();
+  expect(readers.handedBytes).toBe(0);
 });
 
 test("the guard collects near the budget, and restricts admission only if that does not help", async () => {

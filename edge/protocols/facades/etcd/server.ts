@@ -306,6 +306,7 @@ export class EtcdServer {
   /** It lasts until the client has read what is queued, which may be after the call. */
   #roomFor(exchange: Exchange): StreamRoom {
     const room = this.#facade.options.access.admission.readers.open(1);
+    room.isServed = false;
     let blocked: object | null = null;
     let sinceMs = Infinity;
     room.reader = {
