@@ -305,6 +305,7 @@ export class EditedFile {
     this.#mayRefuse = false;
     this.#report([]);
     if (topology.edit !== undefined) await this.#accept();
+    await membership?.confirm();
     await this.#dropLeft(left, options);
     return true;
   }
@@ -332,12 +333,12 @@ export class EditedFile {
     ranges: readonly Reassigned[],
     options: CallOptions,
   ): Promise<boolean> {
-    const { topology, file, node } = this.#options;
+    const { topology, file, node, membership } = this.#options;
     const held = this.#holding(ranges);
     if (JSON.stringify(held.edit!.ranges) !== JSON.stringify(topology.edit?.ranges)) {
       this.#runWith(held);
       // Otherwise its next start would follow the file, and no fence stops a file that the cluster never had.
-      if (node.orderer.startedEmpty) await this.#revert(before);
+      if (node.orderer.startedEmpty || membership?.isUnconfirmed) await this.#revert(before);
     }
     // First, because such a peer may still write the keys in their former group.
     const outdated = await this.#peerWithOtherFile(options);

@@ -46,12 +46,16 @@ export class FirstRoutes {
   readonly #startedAt: Millis;
   /** What each waiting request is for, in the order of the calls. */
   readonly #waiting = new Map<number, () => string>();
+  readonly #hasRestarted: boolean;
   #isKnown = false;
+  /** After a restart, the local replica has no ranges. It may only be behind. */
+  #lacksLayout = false;
   #isLearning = false;
   #isAsking = false;
 
-  /** Call before the node serves. */
-  constructor(context: Context, kv: Kv, view: () => NodeView) {
+  /** Call before the node serves. `hasRestarted`: it began empty in an earlier run, which ended before the check. */
+  constructor(context: Context, kv: Kv, view: () => NodeView, hasRestarted: boolean) {
+    this.#hasRestarted = hasRestarted;
     this.#context = context;
     this.#kv = kv;
     this.#view = view;
@@ -68,7 +72,8 @@ export class FirstRoutes {
   /** Whether the routes are known without asking another node. */
   async checkLocally(): Promise<boolean> {
     if (!this.#isKnown && !this.#context.orderer.isUnreliable(metaId)) await this.#check("local");
-    return this.#isKnown;
+    // A new cluster may have crashed before it recorded any ranges. Its nodes then confirm each other.
+    return this.#isKnown || this.#lacksLayout;
   }
 
   async #learn(): Promise<void> {
@@ -78,7 +83,9 @@ export class FirstRoutes {
       try {
         if (!orderer.isUnreliable(metaId)) await this.#check("local");
         else if (orderer.coordinatorOf(metaId) !== 0) await this.#check("linearizable");
-        else if (!this.#isAsking) this.#askPeers().catch(this.#onFailure);
+        const needsPeer = this.#lacksLayout ||
+          orderer.isUnreliable(metaId) && orderer.coordinatorOf(metaId) === 0;
+        if (needsPeer && !this.#isKnown && !this.#isAsking) this.#askPeers().catch(this.#onFailure);
       } catch (error) {
         this.#onFailure(error);
       }
@@ -96,6 +103,8 @@ export class FirstRoutes {
     if (!await this.#adopt()) return;
     if ("version" in topology) return this.#open();
     const owners = layoutOf(topology).groups.map(({ id, name, keys }) => ({ id, name, keys }));
+    this.#lacksLayout = shared === null && this.#hasRestarted && orderer.coordinatorOf(metaId) === 0;
+    if (this.#lacksLayout) return;
     if (shared === null) {
       // `EditedFile` will record these.
       if (topology.edit === undefined && await previousRangesAt(this.#context)?.find(this.#kv, options)) {

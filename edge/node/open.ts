@@ -169,9 +169,10 @@ export async function openNode(
     node.cluster.reportTo((event) => local.tell(event));
     more.onAssembled?.(local);
     const { services, access } = local.components;
-    const mayBeWrong = node.standing !== "trusted" || membership?.needsPeers;
+    const isUnconfirmed = node.standing === "trusted" && membership?.isUnconfirmed === true;
+    const mayBeWrong = node.standing !== "trusted" || membership?.needsPeers || isUnconfirmed;
     if (mayBeWrong && topology.nodes.length > 1 && services.cluster !== null) {
-      new FirstRoutes(services.context, services.cluster, node.wholeView);
+      new FirstRoutes(services.context, services.cluster, node.wholeView, isUnconfirmed);
     }
     await local.begin();
     if (crashed.error !== null) throw crashed.error;

@@ -60,12 +60,14 @@ export interface Members {
   readonly groups: readonly Group[];
   /** The acceptors of the configuration group, derived from the configuration file. 0.1.1 does not record them. */
   readonly meta?: readonly NodeId[];
-  /** Releases before 0.5.0 ignore this and the next two, and drop them if they rewrite the file. */
+  /** Releases before 0.5.0 ignore this and the next three, and drop them if they rewrite the file. */
   readonly layout?: Layout;
   /** The replicas that edits have dropped. */
   readonly formerRoles?: FormerRoles;
   /** In place of `layout`, until a file is accepted. */
   readonly lastRun?: LastRun;
+  /** The directory began empty, and `layout` has yet to be compared with that of the cluster. */
+  readonly isUnconfirmed?: true;
 }
 
 /** The membership record of a directory, after it has been validated against the configuration. */
@@ -77,6 +79,10 @@ export interface Membership {
   readonly formerRoles: FormerRoles;
   /** An earlier release has last run this node, and its peers may show an edit of the ranges. `save` then records none. */
   readonly needsPeers: boolean;
+  /** At this start, no run had compared the ranges of the directory's first file with those of the cluster. */
+  readonly isUnconfirmed: boolean;
+  /** Records that this has happened. */
+  confirm(): Promise<void>;
   /** With `needsPeers`, after `save`: what the node's last writes show of its previous file. Null if they fit this one. */
   previousOwners(): readonly Owner[] | null;
   /**
@@ -154,10 +160,12 @@ export async function checkMembers(
   /** The record whose names are kept until a replacement is complete. */
   let named = found;
   const retained = (): Members => named === null ? wanted : withOldNames(wanted, named, self);
+  let isUnconfirmed = found === null ? file.nodes.length > 1 : found.isUnconfirmed === true;
+  const stored = (): Members => ({ ...retained(), ...isUnconfirmed && { isUnconfirmed: true } });
   let writing: Promise<unknown> = Promise.resolve();
   const write = (): Promise<void> => {
     const written = writing.then(() =>
-      disk.replace(membersFile, checkedText({ format, ...retained() }, crc32))
+      disk.replace(membersFile, checkedText({ format, ...stored() }, crc32))
     );
     writing = written.catch(() => {});
     return written;
@@ -178,6 +186,12 @@ export async function checkMembers(
     edit,
     formerRoles,
     needsPeers,
+    isUnconfirmed,
+    confirm: async () => {
+      if (!isUnconfirmed) return;
+      isUnconfirmed = false;
+      await tryToWrite();
+    },
     previousOwners: () => lastCommands?.previousOwners() ?? null,
     lastRun: () => wanted.lastRun ?? null,
     note: (record) => {
@@ -199,7 +213,7 @@ export async function checkMembers(
       // A refused start is a run too, so the next one needs the record.
       const lastRun = needsRun ? found.lastRun ?? lastRunOf(runs, layout) : null;
       if (lastRun !== null) wanted = { ...recordOf(file, undefined), lastRun };
-      if (!same(retained(), found)) await tryToWrite();
+      if (!same(stored(), found)) await tryToWrite();
     },
     accept: () => {
       wanted = recordOf(file, layout);
@@ -388,7 +402,7 @@ async function read({ disk, crc32, log }: Tools): Promise<Members | null> {
       }, and this version reads format ${format}; start the newer version`,
     );
   }
-  const { order, groups, meta, layout, formerRoles, lastRun } = facts as unknown as Members;
+  const { order, groups, meta, layout, formerRoles, lastRun, isUnconfirmed } = facts as unknown as Members;
   return {
     order,
     groups,
@@ -396,6 +410,7 @@ async function read({ disk, crc32, log }: Tools): Promise<Members | null> {
     ...layout && { layout },
     ...formerRoles && { formerRoles },
     ...lastRun && { lastRun },
+    ...isUnconfirmed && { isUnconfirmed },
   };
 }
 

@@ -1,9 +1,10 @@
 /** A node that has missed an edit of the key ranges, or has begun empty, must not route keys by its own file. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { reasonOf } from "../../../core/reasons.ts";
 import { logFences } from "../../../edge/cluster/store/fences.ts";
 import { layoutKey } from "../../../edge/cluster/store/shared_layout.ts";
+import { EditedFile } from "../../../edge/node/edited_file.ts";
 import { orderAt } from "../../../services/call/order_at.ts";
 import { kvService } from "../../../services/machines/command.ts";
 import { encodePut } from "../../../services/machines/kv/command.ts";
@@ -187,6 +188,23 @@ slow.test("a new node with other ranges than the cluster denies no key after a r
   await site.cluster.sleep(3_000);
   expect(site.cluster.node("n4").components.node.standing).toBe("trusted");
   await site.cluster.node("n1").kv.put(key, "Ada");
+  await site.edit(file("m"), ["n4"]);
+  await expectNoWrongAnswer(site, "n4");
+});
+
+slow.test("a new node that stops before it has compared its ranges compares them at its next start", async () => {
+  const acceptors = { acceptors: ["n1", "n2", "n3"] };
+  const file = (bound: string): File => splitAt(bound, acceptors, acceptors);
+  await using site = await Site.start(4, file("x"));
+  site.cluster.kill("n4");
+  await site.cluster.at("n1").cluster!.delete("journals/4");
+  await site.cluster.node("n1").kv.put(key, "Ada");
+  {
+    using _ = spyOn(EditedFile.prototype, "start").mockImplementation(() => {});
+    await site.edit(file("m"), ["n4"], wipe);
+    await site.cluster.sleep(3_000);
+  }
+  expect(site.cluster.node("n4").components.node.standing).toBe("trusted");
   await site.edit(file("m"), ["n4"]);
   await expectNoWrongAnswer(site, "n4");
 });
