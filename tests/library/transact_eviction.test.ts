@@ -218,6 +218,8 @@ slow.test.each(["ts", "rr"])("an HTTP caller marks its resends, under the merge 
   });
   expect(await batch.json()).toMatchObject({ error: unknown });
   expect((await append("new", "yes")).status).toBe(400);
+  const unkeyed = { method: "POST", body: "unkeyed", headers: { "carillon-resend": "0" } };
+  expect((await fetch(`${cluster.url("n1")}/v1/logs/audit/records`, unkeyed)).status).toBe(400);
   // Without the header, it is a first attempt.
   expect(await (await append("evicted")).json()).toMatchObject({ first: 3 });
 });

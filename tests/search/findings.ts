@@ -333,6 +333,28 @@ const cluster: readonly Finding[] = [{
     file: "services/machines/idempotency/horizon.ts",
     quote: "The time until it is loaded does not count.",
   },
+}, {
+  name: "doctor-misreads-refused-edit",
+  summary:
+    "While a node holds back a range because its edited file is refused, `doctor` at that node also reports that no group owns those keys, and advises giving them back in the files. The row above it names the real cause. Reproduced: restart one of three nodes with a moved boundary, and write into that range through another.",
+  harm: "usability",
+  evidence: {
+    kind: "code",
+    file: "edge/cluster/check/key_ownership.ts",
+    quote: "give it that range again in the configuration files",
+  },
+}, {
+  name: "heartbeat-fills-slow-queue",
+  summary:
+    "A stream's own heartbeat can fill the last bytes of its queue. A client that has just resumed reading can then still get `slow-reader`, and has to resume. Found by reading.",
+  harm: "transient",
+  evidence: { kind: "code", file: "edge/protocols/http/streams/streams.ts", quote: "stopBeat = every(" },
+}, {
+  name: "fence-awaits-repair",
+  summary:
+    "A fence for a range that already hides keys stays pending. Until `recover --repair`, a wiped node or a later harmless edit is refused for that range. Found by reading.",
+  harm: "usability",
+  evidence: { kind: "code", file: "edge/cluster/store/fences.ts", quote: "export async function logFences(" },
 }];
 
 /** Queues, workers and schedules. */

@@ -219,15 +219,27 @@ const structuredString =
 
 /**
  * The timeout and the `Idempotency-Key`. The draft of that header requires double quotes, but many clients omit them,
- * so both forms are accepted.
+ * so both forms are accepted. `isBatch`: the calls in the body have the keys.
  */
-export function writeOptions(request: Request, query: Query, limits: HttpLimits): Mutable<IdempotentOptions> {
+export function writeOptions(
+  request: Request,
+  query: Query,
+  limits: HttpLimits,
+  isBatch: boolean = false,
+): Mutable<IdempotentOptions> {
   const options: Mutable<IdempotentOptions> = carrying(
     callOptions(request, query, limits),
     admittedOf(request)?.effects,
   );
   const text = request.headers.get("idempotency-key");
-  if (text === null) return options;
+  if (text === null) {
+    if (isBatch || (request.headers.get("carillon-resend") ?? "no") === "no") return options;
+    throw badRequest(
+      'Cannot use the header "carillon-resend" without "idempotency-key": nothing would identify the earlier attempts. ' +
+        "This request wrote nothing. Send the same Idempotency-Key with every attempt",
+      { header: "carillon-resend" },
+    );
+  }
   const quoted = structuredString.exec(text);
   if (quoted === null && text.startsWith('"')) {
     throw badRequest(

@@ -50,7 +50,7 @@ const replaced: Readonly<Record<string, Counted>> = {
 export const batchRoutes: Routes = { "POST /v1/batch": route({ ...batchDescription, isBatch: true, serve }) };
 
 async function serve({ server, limits, request, query }: RouteCall): Promise<Reply> {
-  const { timeoutMs = limits.timeoutMs, strict = false } = writeOptions(request, query, limits);
+  const { timeoutMs = limits.timeoutMs, strict = false } = writeOptions(request, query, limits, true);
   const isCbor = isCborBody(request);
   const body = await readBody(request, limits.batchBodyBytesMax);
   const calls = isCbor ? callsOfCbor(body) : callsOfJson(body);
