@@ -123,7 +123,8 @@ function isFromOlderClient(headers: Headers): boolean {
 /** Whether a request that has delivered no bytes looks like one without a body. */
 function isBodiless(request: Request): boolean {
   const { headers } = request;
-  if (wasArriving(request)) return false;
+  // Before 2.9, even an absent body may look as if it was arriving.
+  if (wasArriving(request) && !/^2\.[0-8]\./.test(Reflect.get(globalThis, "Deno").version.deno)) return false;
   // HTTP/2 has the host in `:authority`.
   return headers.has("host") || typeOf(request) === "" && !takesValue(request);
 }
