@@ -355,6 +355,16 @@ const cluster: readonly Finding[] = [{
     "A fence for a range that already hides keys stays pending. Until `recover --repair`, a wiped node or a later harmless edit is refused for that range. Found by reading.",
   harm: "usability",
   evidence: { kind: "code", file: "edge/cluster/store/fences.ts", quote: "export async function logFences(" },
+}, {
+  name: "async-lost-entries-replace-ballot",
+  summary:
+    "With `async`, an acceptor that does not know its ballot's start to be decided replaces its log with a returning node's lost entries. Commands carry that decision, with three exceptions: the coordinator has `sync` or is older than 0.5.0; the command overtook the start, which then came from a peer that lacks the decision; or the ballot adopted the command, and the power failure erased an election that had dropped it. A synced write can then be rolled back. Found by reading.",
+  harm: "lost data",
+  evidence: {
+    kind: "code",
+    file: "core/group/catchup.ts",
+    quote: "acceptor.learn(message.promised, known, fresh);",
+  },
 }];
 
 /** Queues, workers and schedules. */

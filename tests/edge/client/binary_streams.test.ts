@@ -234,13 +234,12 @@ slow.test.each([
   }
   await using served = await serve({ chunks, holdsHeaders });
   const { node, client, types } = served;
+  const events: object[] = [];
   const heard = (async () => {
-    const events = [];
     for await (const event of client.deliveries(["main"])) if (events.push(event) > 40) break;
     return events;
   })();
-  await until("the stream to open", () => types.length > 0);
-  await elapse(100);
+  await until("the stream to begin", () => events.length > 0);
   const sent: object[] = [{ kind: "caught-up" }];
   for (let at = 0; at < 40; at++) {
     sent.push({
