@@ -14,7 +14,8 @@ export interface Owner {
 
 /** The groups are in the file's order, and omit those that span others. */
 export interface Layout {
-  readonly nodes: readonly NodeId[];
+  /** Absent if the groups are from the cluster, and not from a file of this node. */
+  readonly nodes?: readonly NodeId[];
   readonly groups: readonly (Owner & { readonly learners: readonly NodeId[]; readonly isSpanned?: true })[];
 }
 
@@ -24,7 +25,7 @@ export interface Reassigned extends KeyRange {
   readonly target?: GroupId;
 }
 
-export function layoutOf({ nodes, groups }: Topology): Layout {
+export function layoutOf({ nodes, groups }: Topology): Required<Layout> {
   const spanned = new Set(groups.flatMap(({ spans }) => spans));
   return {
     nodes: nodes.map(({ id }) => id),

@@ -222,7 +222,6 @@ export async function checkMembers(
     revert: (owners, unused) => {
       const groups = owners.map((owner) => ({ ...owner, learners: [] }));
       wanted = recordOf({ ...file, groups: file.groups.filter(({ id }) => !unused.includes(id)) }, {
-        ...layout,
         groups,
       });
       return tryToWrite();
@@ -356,7 +355,7 @@ function withOwners(now: Layout, before: Layout): Layout {
   const groups = before.groups.flatMap(({ id, keys }) =>
     now.groups.filter((group) => group.id === id).map((group) => ({ ...group, keys }))
   );
-  return { nodes: before.nodes, groups };
+  return { ...before, groups };
 }
 
 function hasCommands(record: JournalRecord): boolean {

@@ -12,9 +12,14 @@ slow.test.each(["kept", "wiped"])(
     await site.edit(splitAt("m"), ["n1", "n2"]);
     await site.cluster.node("n1").kv.put("user/ada", "Ada", { timeoutMs: 10_000 });
     await site.edit(splitAt("x"), ["n3"], disk === "wiped" ? wipe : undefined);
-    expect(String(await site.refusalOf("n3"))).toContain(
-      "If this node's file is outdated, copy the groups and key ranges from the file of a running node, and only restart this one. Otherwise restore",
-    );
+    const advice =
+      "If this node's file is outdated, copy the groups and key ranges from the file of a running node, and only restart this one. Otherwise restore";
+    expect(String(await site.refusalOf("n3"))).toContain(advice);
+    // A supervisor restarts the node before an operator reads its log.
+    for (let starts = 0; starts < 2; starts++) {
+      await site.edit(splitAt("x"), ["n3"]);
+      expect(String(await site.refusalOf("n3"))).toContain(advice);
+    }
     await site.edit(splitAt("m"), ["n3"]);
     await site.cluster.ready();
     expect(await site.read("n3", "user/ada")).toBe("Ada");
