@@ -113,7 +113,10 @@ describe.each(described.map((what) => [what.operation.id, what] as const))("%s",
       const level = name === "carillon-position" ? { query: { consistency: "session" } } : {};
       const accept = name === "last-event-id" ? { accept: "text/event-stream" } : {};
       const example = exampleOf(what, name, parameter);
-      await send(name, example, { ...level, headers: { ...accept, [name]: example } }, "fine");
+      const key = name === "carillon-resend" && "idempotency-key" in headers
+        ? { "idempotency-key": `${what.operation.id} again` }
+        : {};
+      await send(name, example, { ...level, headers: { ...accept, ...key, [name]: example } }, "fine");
       for (const value of wrongValues(parameter)) {
         await send(name, value, { ...level, headers: { [name]: value } }, expect.stringMatching(/^400 /));
       }
