@@ -56,7 +56,7 @@ export interface CallHead {
   readonly own?: true | undefined;
   /** See `Resends.token`. Releases before 0.5.0 omit and ignore it. */
   readonly resend?: string;
-  /** See `beganOf`. From command level 6. */
+  /** See `beganOf`. Releases before 0.5.0 omit and ignore it. */
   readonly began?: number | undefined;
 }
 
