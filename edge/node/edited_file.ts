@@ -261,12 +261,8 @@ export class EditedFile {
       this.#onUnchecked("the configuration group has no coordinator");
       return false;
     }
-    const stored = kv && await readLayout(kv, options);
-    const previous = kv && stored === null && !this.#isOverridden && await this.#previous.find(kv, options);
-    if (previous) await writeLayout(kv, { ...previous, isChecked: false, formerRoles: {} }, null, options);
-    if (previous) return false;
-    const applies = (stored?.inferredFor ?? this.ownership) === this.ownership;
-    const shared = applies ? stored : { ...stored!, groups: [] };
+    const stored = kv && await this.#sharedLayout(kv, options);
+    const shared = stored === null || this.#applies(stored) ? stored : { ...stored, groups: [] };
     const formerRoles = joinedRoles(shared?.formerRoles ?? {}, this.#former);
     // A node that was down or is empty has yet to adopt the stored configuration, which overrides its file.
     const isOverridden = this.#isOverridden || Boolean(await kv?.get(documentKey, options));
@@ -308,6 +304,23 @@ export class EditedFile {
     await membership?.confirm();
     await this.#dropLeft(left, options);
     return true;
+  }
+
+  /** Until an upgraded cluster has accepted a file, this first records what the nodes show of the previous ranges. */
+  async #sharedLayout(kv: Kv, options: CallOptions): ReturnType<typeof readLayout> {
+    const stored = await readLayout(kv, options);
+    if (this.#isOverridden || stored !== null && this.#applies(stored)) return stored;
+    const previous = await this.#previous.find(kv, options);
+    if (previous === null) return stored;
+    const layout = { ...previous, isChecked: false, formerRoles: stored?.formerRoles ?? {} };
+    await writeLayout(kv, layout, stored, options);
+    const written = await readLayout(kv, options);
+    if (written === null || this.#applies(written)) return written;
+    throw new CarillonError("joining", "a peer is checking a file with other key ranges");
+  }
+
+  #applies({ inferredFor = this.ownership }: Previous): boolean {
+    return inferredFor === this.ownership;
   }
 
   /** Whether some fences can be logged, and may not have been. */

@@ -1,7 +1,7 @@
 /** What a node's journal shows of an edit of its key ranges, if it has no record of them (docs/design/placement.md#edited-files). */
 import type { JournalRecord } from "../../../core/effects.ts";
 import { type Batch, eachCommand } from "../../../core/entry.ts";
-import { type GroupId, type NodeId, origin } from "../../../core/ids.ts";
+import { type GroupId, type NodeId, type Origin, origin, originNode } from "../../../core/ids.ts";
 import { incarnationIn } from "../../../core/incarnations.ts";
 import { withoutRange, withRange } from "../../../core/key_ranges.ts";
 import { metaId, type Topology } from "../../../core/topology.ts";
@@ -23,38 +23,51 @@ export class LastCommands {
   readonly #self: NodeId;
   readonly #partitions: Partitions;
   readonly #reader = new Reader();
-  /** The ranges of the file to which the last run has written in another group. */
-  readonly #former = new Map<Partition, GroupId>();
+  /** For each run, the ranges of the file to which it has written in another group. */
+  readonly #former = new Map<Origin, Map<Partition, GroupId>>();
+  readonly #recorded: number | undefined;
   #incarnation = 0;
 
-  constructor(file: Topology, self: NodeId) {
+  /** `recorded`: what `lastIncarnation` was at an earlier start. A refused start is a run too, and has written nothing. */
+  constructor(file: Topology, self: NodeId, recorded: number | undefined) {
+    this.#recorded = recorded;
     this.#file = file;
     this.#self = self;
     this.#partitions = new Partitions(file);
   }
 
+  /** The last run before the upgrade. */
+  get lastIncarnation(): number {
+    return this.#recorded ?? this.#incarnation;
+  }
+
   /** Call with every record, and its batches. */
   note(record: JournalRecord, batches: readonly Batch[]): void {
-    if (record.kind === "life" && !this.#isAlias(record.incarnation)) {
-      this.#incarnation = record.incarnation;
-      this.#former.clear();
-    }
+    if (record.kind === "life" && !this.#isAlias(record.incarnation)) this.#incarnation = record.incarnation;
     if (!("group" in record) || record.group === metaId) return;
     for (const batch of batches) {
-      if (batch.origin !== origin(this.#self, this.#incarnation)) continue;
+      if (originNode(batch.origin) !== this.#self) continue;
       eachCommand(batch.bytes, (command) => {
         const key = this.#keyOf(command);
         const range = key === null ? undefined : this.#partitions.around(key);
-        if (range !== undefined && range.group !== record.group) this.#former.set(range, record.group);
+        if (range === undefined || range.group === record.group) return;
+        this.#former.set(
+          batch.origin,
+          (this.#former.get(batch.origin) ?? new Map()).set(range, record.group),
+        );
       });
     }
   }
 
   /** Null if nothing shows an edit. A key stands for its whole range, since the previous boundaries are unknown. */
   previousOwners(): Owner[] | null {
-    if (this.#former.size === 0) return null;
+    // After a rollback, the earlier release has had the latest run.
+    const former = [this.lastIncarnation, this.#incarnation].flatMap((incarnation) => [
+      ...this.#former.get(origin(this.#self, incarnation)) ?? [],
+    ]);
+    if (former.length === 0) return null;
     return layoutOf(this.#file).groups.map(({ id, name, keys }) => {
-      for (const [{ from, to }, group] of this.#former) {
+      for (const [{ from, to }, group] of former) {
         const range = { from: binaryText(from), to: to === null ? null : binaryText(to) };
         keys = group === id ? withRange(keys, range) : withoutRange(keys, range);
       }

@@ -60,12 +60,14 @@ export interface Members {
   readonly groups: readonly Group[];
   /** The acceptors of the configuration group, derived from the configuration file. 0.1.1 does not record them. */
   readonly meta?: readonly NodeId[];
-  /** Releases before 0.5.0 ignore this and the next three, and drop them if they rewrite the file. */
+  /** Releases before 0.5.0 ignore this and the next four, and drop them if they rewrite the file. */
   readonly layout?: Layout;
   /** The replicas that edits have dropped. */
   readonly formerRoles?: FormerRoles;
   /** In place of `layout`, until a file is accepted. */
   readonly lastRun?: LastRun;
+  /** Likewise for a node of a cluster: its last run before the upgrade, whose writes show its previous file. */
+  readonly lastIncarnation?: number;
   /** The directory began empty, and `layout` has yet to be compared with that of the cluster. */
   readonly isUnconfirmed?: true;
 }
@@ -179,7 +181,9 @@ export async function checkMembers(
   const writers = new Set<NodeId>();
   const [used, trimmed] = [new Set<GroupId>(), new Set<GroupId>()];
   const needsRun = found !== null && found.layout === undefined && edit === null && file.nodes.length === 1;
-  const lastCommands = needsPeers && edit === null ? new LastCommands(file, self) : null;
+  const lastCommands = needsPeers && edit === null
+    ? new LastCommands(file, self, found.lastIncarnation)
+    : null;
   const runs = new Map<GroupId, Run>();
   return {
     file,
@@ -213,6 +217,7 @@ export async function checkMembers(
       // A refused start is a run too, so the next one needs the record.
       const lastRun = needsRun ? found.lastRun ?? lastRunOf(runs, layout) : null;
       if (lastRun !== null) wanted = { ...recordOf(file, undefined), lastRun };
+      if (lastCommands !== null) wanted = { ...wanted, lastIncarnation: lastCommands.lastIncarnation };
       if (!same(stored(), found)) await tryToWrite();
     },
     accept: () => {
@@ -401,7 +406,8 @@ async function read({ disk, crc32, log }: Tools): Promise<Members | null> {
       }, and this version reads format ${format}; start the newer version`,
     );
   }
-  const { order, groups, meta, layout, formerRoles, lastRun, isUnconfirmed } = facts as unknown as Members;
+  const { order, groups, meta, layout, formerRoles, lastRun, lastIncarnation, isUnconfirmed } =
+    facts as unknown as Members;
   return {
     order,
     groups,
@@ -409,6 +415,7 @@ async function read({ disk, crc32, log }: Tools): Promise<Members | null> {
     ...layout && { layout },
     ...formerRoles && { formerRoles },
     ...lastRun && { lastRun },
+    ...lastIncarnation !== undefined && { lastIncarnation },
     ...isUnconfirmed && { isUnconfirmed },
   };
 }

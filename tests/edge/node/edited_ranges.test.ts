@@ -227,6 +227,37 @@ slow.test("a cluster that is edited and upgraded as a whole refuses, if a node w
   expect([await site.read("n1", "user/ada"), site.crashes.size]).toEqual(["Ada", 0]);
 });
 
+slow.test("a node that restarts before it has a quorum still shows the writes from before its upgrade", async () => {
+  await using site = await Site.start(3, splitAt("x"));
+  await site.cluster.node("n2").kv.put("user/ada", "Ada");
+  await site.cluster.at("n1").cluster!.delete(layoutKey);
+  await site.cluster.stop("n1", "n3");
+  await site.edit(splitAt("m"), ["n2"], asOlder);
+  await site.cluster.sleep(15_000);
+  await site.cluster.stop("n2");
+  await site.edit(splitAt("m"), undefined, (directory) => {
+    if (directory !== site.cluster.directory("n2")) asOlder(directory);
+  });
+  for (const node of site.cluster.names) {
+    expect(reasonOf(await site.refusalOf(node))?.next).toBe("carillon keys move second --from m");
+  }
+});
+
+slow.test("a cluster that has refused one edit at its upgrade refuses another that hides the key", async () => {
+  await using site = await Site.start(3, splitAt("x"));
+  await site.cluster.node("n2").kv.put("user/ada", "Ada");
+  await upgrade(site, splitAt("m"));
+  for (const node of site.cluster.names) await site.refusalOf(node);
+  await site.edit(splitAt("p"));
+  for (const node of site.cluster.names) {
+    expect(reasonOf(await site.refusalOf(node))?.next).toBe("carillon keys move second --from p");
+  }
+  await site.edit(splitAt("x"));
+  await site.cluster.ready();
+  await site.cluster.node("n3").kv.put("z", "1");
+  expect([await site.read("n1", "user/ada"), site.crashes.size]).toEqual(["Ada", 0]);
+});
+
 slow.test("a cluster that has run with the edit before its upgrade opens", async () => {
   await using site = await Site.start(3, splitAt("x"));
   await site.cluster.node("n2").kv.put("user/ada", "Ada");
