@@ -350,6 +350,22 @@ const cluster: readonly Finding[] = [{
   harm: "transient",
   evidence: { kind: "code", file: "edge/protocols/http/streams/streams.ts", quote: "stopBeat = every(" },
 }, {
+  name: "queued-accepts-delay-catch-up",
+  summary:
+    "What a coordinator sends while its HTTP/2 link to a returning replica connects stays on that link. The replica then makes progress, so it does not fetch, which would be faster. Reproduced in simulation: 30 MB that are written in that moment take 98 round trips of 160 ms instead of under 30.",
+  harm: "transient",
+  evidence: { kind: "code", file: "core/group/catchup.ts", quote: "log.last !== this.#behindAt" },
+}, {
+  name: "compacted-fences-keep-group",
+  summary:
+    "An edit cannot remove a group that has only ever logged fences, once the journal is compacted. The error names the command that removes it. Found by reading.",
+  harm: "usability",
+  evidence: {
+    kind: "code",
+    file: "edge/storage/journal/members.ts",
+    quote: "snapshotMetadata.seen.length > 0",
+  },
+}, {
   name: "fence-awaits-repair",
   summary:
     "A fence for a range that already hides keys stays pending. Until `recover --repair`, a wiped node or a later harmless edit is refused for that range. Found by reading.",
