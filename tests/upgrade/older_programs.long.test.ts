@@ -45,6 +45,11 @@ const differentFrom020: Readonly<Record<string, string>> = {
     "the records are the same, but the reconnect has one more parameter",
 };
 
+const differentFrom030: Readonly<Record<string, string>> = {
+  "a stream resumes after the last event when its connection breaks, at the same node":
+    "the records are the same, but a tail that accepts CBOR has the parameter `follow`",
+};
+
 const releases = [{
   commit: "d04397d",
   tests: ["edge/client", "edge/client_again", "edge/open", "chaos/once", "chaos/watch"],
@@ -65,7 +70,7 @@ const releases = [{
     "library/state_machine/versions",
     "library/transact_writes",
   ]),
-  different: {},
+  different: differentFrom030,
 }, {
   commit: "1c42a026",
   tests: sample(6, [
@@ -81,6 +86,7 @@ const releases = [{
     "library/transact_writes",
   ]),
   different: {
+    ...differentFrom030,
     "each partition stores only its own command, and exchanged values reach all":
       "the results are the same, but it counts the log's records, which now include notes of the exchanges",
   },
