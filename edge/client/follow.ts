@@ -50,8 +50,10 @@ export interface FollowOptions {
    * `opened`: there has been a connection.
    */
   readonly path: (opened: boolean) => string | null;
-  /** Whether `path` has a position to resume from. Otherwise only a stream that `catchesUp` is read as CBOR. */
+  /** Whether `path` has a position to resume from. Otherwise only a stream that `startsAsCbor` is read as CBOR. */
   readonly hasPosition?: () => boolean;
+  /** Without a position, it yields nothing until it has caught up. */
+  readonly startsAsCbor?: boolean;
   readonly signal: AbortSignal | undefined;
   /** The stream fails after this long without an event or a stable connection. Default 30 000. */
   readonly retryForMs?: number;
@@ -97,11 +99,11 @@ export async function* eventsFrom(
   const { path, hasPosition, signal, headers, onOpen, onBegin, onReconnect, catchesUp = false } = options;
   const { continues = false, retryForMs = defaultRetryForMs } = options;
   let opened = false;
-  let startsAsCbor = catchesUp;
+  let { startsAsCbor } = options;
   let hasBegun = continues;
   let brokenSince: number | null = null;
   const backoff = new Backoff(transport.platform, policies.stream);
-  const callFor = (path: string, asksForCbor: boolean, { signal }: Connection): Call => ({
+  const callFor = (path: string, asksForCbor: boolean | undefined, { signal }: Connection): Call => ({
     method: "GET",
     path,
     headers: { accept: asksForCbor ? `${cborType}, ${textType}` : textType, ...headers?.() },

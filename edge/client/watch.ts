@@ -70,6 +70,8 @@ export function remoteWatch(
             path,
             onOpen,
             hasPosition: () => after !== undefined,
+            // Entries that are held back are lost with the turn, and the next turn may be too short as well.
+            startsAsCbor: !hasGivenWay,
             signal: connection.signal,
             onReconnect: reconnects,
             continues: hasGivenWay && told,
