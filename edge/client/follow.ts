@@ -114,13 +114,16 @@ export async function* eventsFrom(
     const connection = new Connection(transport, signal);
     connection.expect();
     try {
-      return [connection, await transport.open(callFor(path(true)!, true, connection))];
-    } catch {
-      connection.close();
-      return null;
-    } finally {
+      const answer = await transport.open(callFor(path(true)!, true, connection));
+      const chunks = ifResumed(answer);
+      const { done } = await chunks.next();
       connection.received();
+      if (!done) return [connection, { ...answer, chunks: () => chunks }];
+    } catch {
+      // The present connection reports its own failure.
     }
+    connection.close();
+    return null;
   };
   let successor: [Connection, Stream] | null = null;
   connecting: for (;;) {
@@ -249,6 +252,26 @@ export async function* eventsFrom(
     if (next === null || clock.mono() - brokenSince > retryForMs) throw broken;
     onReconnect?.(broken);
     await transport.pause(backoff.nextMs(broken), signal);
+  }
+}
+
+/**
+ * Yields nothing unless the first item shows that deliveries have resumed. The status does not: a node that reads several
+ * groups at other nodes reports `compacted` later. The caller discards the first result, after which all chunks follow.
+ */
+async function* ifResumed(answer: Answer): AsyncGenerator<Uint8Array> {
+  const parser = new SequenceParser(true);
+  const held: Uint8Array[] = [];
+  let first: unknown;
+  for await (const chunk of answer.chunks()) {
+    held.push(chunk);
+    if (!first) {
+      parseCbor(parser, chunk, (event) => first ||= event);
+      if (first === "problem" || first === "stalled") return;
+      if (!first) continue;
+      yield chunk;
+    }
+    yield* held.splice(0);
   }
 }
 

@@ -250,6 +250,30 @@ slow.test.each([
   expect([types, cborBytes > 100_000]).toEqual([[text, cbor], readsCbor]);
 });
 
+test.each([
+  ["a problem", { code: "compacted", detail: "Cannot continue: the messages are no longer retained" }],
+  ["a stall", { kind: "stalled", group: "main", forMs: 1_000 }],
+])("deliveries from now continue as text if the change to CBOR begins with %s", async (_, item) => {
+  let isClosed = false;
+  await using served = await serve({
+    async *chunks(chunks) {
+      try {
+        for await (const _ of chunks) yield* [encodeSequence([null]), encodeSequence([item])];
+      } finally {
+        isClosed = true;
+      }
+    },
+  });
+  const { node, client, types } = served;
+  const stream = client.deliveries(["main"])[Symbol.asyncIterator]();
+  await stream.next();
+  for (const value of [new Uint8Array(300_000), "next", "last"]) {
+    const { position } = await node.multicast(["main"], value);
+    expect((await stream.next()).value).toMatchObject({ position });
+  }
+  expect([types, isClosed]).toEqual([[text, cbor], true]);
+});
+
 /** Responds with this body, and then ends the stream. */
 function mock(body: Uint8Array<ArrayBuffer> | string): ReturnType<typeof startServer> {
   const headers = {
