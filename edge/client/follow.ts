@@ -369,6 +369,8 @@ class Connection {
   close(): void {
     this.#cancelPoll();
     this.received();
+    // The body may not have been read.
+    this.#cancel();
     this.#caller?.removeEventListener("abort", this.#cancel);
   }
 

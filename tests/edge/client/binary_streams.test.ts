@@ -302,6 +302,21 @@ test("deliveries from now that begin with a stall report their start position", 
   expect(seen).toEqual(["stalled", position(8), "caught-up"]);
 });
 
+test("a stream whose `onBegin` throws closes its response", async () => {
+  const [port] = await freePorts(1);
+  await using _node = await open({ http: { host: "127.0.0.1", port: port! } });
+  await using client = await open(`http://127.0.0.1:${port}`, { send: byFetch });
+  const streams = async () => /^carillon_streams (\d+)/m.exec(await client.admin.metrics())![1];
+  const before = await streams();
+  const onBegin = (): never => {
+    throw new Error("The program has failed");
+  };
+  await expect(take(client.deliveries(["main"], { after: "start", onBegin }), 1)).rejects.toThrow(
+    "has failed",
+  );
+  await until("the stream has ended", async () => await streams() === before);
+});
+
 test("a problem in CBOR has the facts that it has in JSON", async () => {
   await using node = await mock(encodeSequence([{ code: "forbidden", absent: undefined, empty: null }]));
   await using client = await open(node.url);
