@@ -366,6 +366,28 @@ const cluster: readonly Finding[] = [{
     quote: "snapshotMetadata.seen.length > 0",
   },
 }, {
+  name: "return-awaits-next-item",
+  summary:
+    "On a client, `return()` of a tail, a watch or deliveries does not resolve while a `next()` waits for an item. It does on an embedded node. Aborting the stream's `signal` ends both. Reproduced.",
+  harm: "usability",
+  evidence: { kind: "code", file: "edge/client/follow.ts", quote: "export async function* eventsFrom(" },
+}, {
+  name: "slow-start-passes-as-proxy",
+  summary:
+    "If a first watch gets its entries but no `caught-up` for 3 s, as behind a parked transaction, the client blames a proxy. It calls `onReconnect`, and reads server-sent events for ten minutes. So it does if deliveries take that long to resume as CBOR. Found by reading.",
+  harm: "transient",
+  evidence: { kind: "code", file: "edge/client/follow.ts", quote: "const owedMs = 3_000;" },
+}, {
+  name: "deno-fallback-binds-once",
+  summary:
+    "If a later Deno changes its internal server function, the node binds its port again for `Deno.serve`. If that fails, the rejection is unhandled. Found by reading.",
+  harm: "transient",
+  evidence: {
+    kind: "code",
+    file: "edge/runtime/deno_connections.ts",
+    quote: "return serveAll(bound, handlers);",
+  },
+}, {
   name: "fence-awaits-repair",
   summary:
     "A fence for a range that already hides keys stays pending. Until `recover --repair`, a wiped node or a later harmless edit is refused for that range. Found by reading.",
