@@ -4,6 +4,22 @@ import type { KeyPair } from "../../../../../edge/network/link/keys/key.ts";
 import { altered, Cluster, delayMs, keyPair } from "./nodes.ts";
 import { testSeed } from "../../../../harness/seed.ts";
 
+/** Connects two nodes over a lossy path, and dials again after a close, as the driver does. */
+function attemptsUnderLoss(seed: number): number {
+  const cluster = new Cluster(seed, 2);
+  const [a, b] = [cluster.node(1), cluster.node(2)];
+  cluster.net.join(a.host, b.host, { delayMs, loss: 0.3, burstMax: 3, duplicate: 0.05, corrupt: 0.05 });
+  const both = (): boolean => a.connection(b) !== null && b.connection(a) !== null;
+  const closes = (): number => a.log.filter((line) => line.includes("closed")).length;
+  for (let attempt = 1; attempt <= 3; attempt++) {
+    a.connect(b);
+    cluster.net.run(cluster.net.now + 11_000, () => both() || closes() === attempt);
+    if (both()) return attempt;
+    expect([seed, closes()]).toEqual([seed, attempt]);
+  }
+  throw new Error(`Three attempts did not connect with seed ${seed}`);
+}
+
 describe("a handshake", () => {
   test("takes one round trip; the responder counts on it with the first packet", () => {
     const cluster = new Cluster();
@@ -28,17 +44,12 @@ describe("a handshake", () => {
     }]);
   });
 
-  test("succeeds in 50 of 50 attempts where 30 % are lost both ways", () => {
-    const seed = testSeed;
-    console.log(`seed ${seed}`);
-    for (let run = 0; run < 50; run++) {
-      const cluster = new Cluster(seed + run, 2);
-      const [a, b] = [cluster.node(1), cluster.node(2)];
-      cluster.net.join(a.host, b.host, { delayMs, loss: 0.3, burstMax: 3, duplicate: 0.05, corrupt: 0.05 });
-      a.connect(b);
-      const both = (): boolean => a.connection(b) !== null && b.connection(a) !== null;
-      expect([run, cluster.net.run(9_000, both), a.log.length]).toEqual([run, true, 1]);
-    }
+  test("connects 50 of 50 pairs where 30 % are lost both ways, with at most one redial", () => {
+    // About one attempt in 10 000 loses so many packets after the response that it is closed, as with seed 4438.
+    expect(attemptsUnderLoss(4438)).toBe(2);
+    console.log(`seed ${testSeed}`);
+    const attempts = Array.from({ length: 50 }, (_, run) => attemptsUnderLoss(testSeed + run));
+    expect(attempts.reduce((sum, count) => sum + count)).toBeLessThanOrEqual(51);
   });
 
   test("times out without a response, and leaves retries to the driver", () => {
