@@ -8,6 +8,7 @@ import { scanBytesOf, type ServiceLimits } from "../limits.ts";
 import { executed, readable } from "../call/blocked.ts";
 import { rangeClaim } from "../machines/parking/claims.ts";
 import { parseCount } from "../call/parse.ts";
+import { pageBytes } from "../call/read_gate.ts";
 import { ready, within } from "../call/ready.ts";
 import { arrived } from "./arrived.ts";
 import { parseAt, type Past, scanAt, type Snapshot, waitingFor } from "./at.ts";
@@ -113,7 +114,7 @@ async function readPage(
   let needsCheck = false;
   for (let rest: KeyRange = scan;;) {
     const limit = scan.limit - entries.length;
-    const turn = keysOnly ? null : context.readGate.pass(Math.min(bytes, limit * machine.largestBytes));
+    const turn = keysOnly ? null : context.readGate.pass(pageBytes(bytes, limit, machine.largestBytes));
     if (turn !== null) await turn;
     const arrival = arrived(context, hosted, rest, options, what);
     if (arrival !== null) await arrival;

@@ -200,6 +200,28 @@ test("large reads are spread over ticks, in order", async () => {
   expect(ticks).toEqual([]);
 });
 
+test.each(["watch", "tail"])("large first pages are spread over ticks: %s", async (kind) => {
+  await using node = await open({ memoryMb: 256 });
+  const value = new Uint8Array(900_000);
+  const log = node.log("large");
+  await log.create();
+  await Promise.all([node.kv.put("large", value), log.append(value)]);
+  const stop = new AbortController();
+  const { signal } = stop;
+  let reads = 0;
+  const inFirstTick = Promise.withResolvers<number>();
+  await Promise.all(Array.from({ length: 40 }, async () => {
+    const stream = kind === "watch"
+      ? node.kv.watch({ key: "large" }, { signal })
+      : log.tail({ from: 0, signal });
+    await stream[Symbol.asyncIterator]().next();
+    if (++reads === 1) runtime.clock.after(0, () => inFirstTick.resolve(reads));
+  }));
+  stop.abort();
+  // A tick admits five of them, for a 64th of the budget. The next tick was due before this count.
+  expect(await inFirstTick.promise).toBeLessThanOrEqual(10);
+});
+
 const limits = { keyBytes: 100, parkedBytes: 10, recordBytes: 20, wholeRecordBytes: 300, valueBytes: 400 };
 const empty: StateBytes = {
   keys: 0,
