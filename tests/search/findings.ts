@@ -388,6 +388,12 @@ const cluster: readonly Finding[] = [{
     quote: "return serveAll(bound, handlers);",
   },
 }, {
+  name: "deno-outgrows-small-limit",
+  summary:
+    "On Deno with a limit of 256 MiB, 300 stalled watchers of 900 kB values take the node to 215 to 250 MiB, and got it killed in 1 of 37 runs. Deno starts at a higher level than the other runtimes, and its server's buffers can fill between two looks of the memory guard. Reproduced; the cause is unconfirmed.",
+  harm: "transient",
+  evidence: { kind: "code", file: "edge/runtime/deno.ts", quote: "streamBufferBytes: 256 << 10" },
+}, {
   name: "fence-awaits-repair",
   summary:
     "A fence for a range that already hides keys stays pending. Until `recover --repair`, a wiped node or a later harmless edit is refused for that range. Found by reading.",
