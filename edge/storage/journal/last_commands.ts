@@ -25,6 +25,8 @@ export class LastCommands {
   readonly #reader = new Reader();
   /** For each run, the ranges of the file to which it has written in another group. */
   readonly #former = new Map<Origin, Map<Partition, GroupId>>();
+  /** The runs that have written keys. */
+  readonly #writers = new Set<Origin>();
   readonly #recorded: number | undefined;
   #incarnation = 0;
 
@@ -36,9 +38,10 @@ export class LastCommands {
     this.#partitions = new Partitions(file);
   }
 
-  /** The last run before the upgrade. */
+  /** The last run before the upgrade. One that has written since the record was made is that of a rollback. */
   get lastIncarnation(): number {
-    return this.#recorded ?? this.#incarnation;
+    const hasWritten = this.#writers.has(origin(this.#self, this.#incarnation));
+    return hasWritten ? this.#incarnation : this.#recorded ?? this.#incarnation;
   }
 
   /** Call with every record, and its batches. */
@@ -49,7 +52,9 @@ export class LastCommands {
       if (originNode(batch.origin) !== this.#self) continue;
       eachCommand(batch.bytes, (command) => {
         const key = this.#keyOf(command);
-        const range = key === null ? undefined : this.#partitions.around(key);
+        if (key === null) return;
+        this.#writers.add(batch.origin);
+        const range = this.#partitions.around(key);
         if (range === undefined || range.group === record.group) return;
         this.#former.set(
           batch.origin,
@@ -61,11 +66,8 @@ export class LastCommands {
 
   /** Null if nothing shows an edit. A key stands for its whole range, since the previous boundaries are unknown. */
   previousOwners(): Owner[] | null {
-    // After a rollback, the earlier release has had the latest run.
-    const former = [this.lastIncarnation, this.#incarnation].flatMap((incarnation) => [
-      ...this.#former.get(origin(this.#self, incarnation)) ?? [],
-    ]);
-    if (former.length === 0) return null;
+    const former = this.#former.get(origin(this.#self, this.lastIncarnation));
+    if (former === undefined) return null;
     return layoutOf(this.#file).groups.map(({ id, name, keys }) => {
       for (const [{ from, to }, group] of former) {
         const range = { from: binaryText(from), to: to === null ? null : binaryText(to) };

@@ -181,9 +181,7 @@ export async function checkMembers(
   const writers = new Set<NodeId>();
   const [used, trimmed] = [new Set<GroupId>(), new Set<GroupId>()];
   const needsRun = found !== null && found.layout === undefined && edit === null && file.nodes.length === 1;
-  const lastCommands = needsPeers && edit === null
-    ? new LastCommands(file, self, found.lastIncarnation)
-    : null;
+  const lastCommands = needsPeers ? new LastCommands(file, self, found.lastIncarnation) : null;
   const runs = new Map<GroupId, Run>();
   return {
     file,
@@ -196,7 +194,7 @@ export async function checkMembers(
       isUnconfirmed = false;
       await tryToWrite();
     },
-    previousOwners: () => lastCommands?.previousOwners() ?? null,
+    previousOwners: () => edit === null ? lastCommands?.previousOwners() ?? null : null,
     lastRun: () => wanted.lastRun ?? null,
     note: (record) => {
       if (found === null) return writersOf(record).forEach((writer) => writers.add(writer));

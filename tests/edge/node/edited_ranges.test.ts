@@ -11,12 +11,12 @@ import { hurried, kindsWith } from "../storage/checkpoints/erasure_kit.ts";
 import { type File, Site, splitAt, whole } from "./edit_kit.ts";
 
 /** Leaves what 0.4.0 records. */
-function asOlder(directory: string): void {
+function asOlder(directory: string, kept = {}): void {
   const { layout: _, formerRoles: __, ...rest } = readCheckedText(
     readFileSync(`${directory}/members`),
     runtime.crc32,
   )!;
-  writeFileSync(`${directory}/members`, checkedText(rest, runtime.crc32));
+  writeFileSync(`${directory}/members`, checkedText({ ...rest, ...kept }, runtime.crc32));
 }
 
 test("a node refuses a boundary that would hide a key, and its advice moves the key", async () => {
@@ -256,6 +256,34 @@ slow.test("a cluster that has refused one edit at its upgrade refuses another th
   await site.cluster.ready();
   await site.cluster.node("n3").kv.put("z", "1");
   expect([await site.read("n1", "user/ada"), site.crashes.size]).toEqual(["Ada", 0]);
+});
+
+slow.test("a refused new group at an upgrade does not let the next edit hide the key", async () => {
+  await using site = await Site.start(3, splitAt("x"));
+  await site.cluster.node("n2").kv.put("user/ada", "Ada");
+  const { groups = [] } = splitAt("x", { keys: [{ to: "m" }] });
+  await upgrade(site, { groups: [...groups, { name: "third", keys: [{ from: "m", to: "x" }] }] });
+  for (const node of site.cluster.names) await site.refusalOf(node);
+  await site.edit(splitAt("m"));
+  for (const node of site.cluster.names) {
+    expect(reasonOf(await site.refusalOf(node))?.kind).toBe("edited-file");
+  }
+  await site.edit(splitAt("x"));
+  await site.cluster.ready();
+  expect(await site.read("n1", "user/ada")).toBe("Ada");
+});
+
+slow.test("the writes of a rollback count at every later attempt to upgrade", async () => {
+  await using site = await Site.start(3, splitAt("x"));
+  await site.cluster.node("n2").kv.put("user/ada", "Ada");
+  // An earlier attempt has named a run before that of the write, and the earlier release has kept the field.
+  await site.cluster.at("n1").cluster!.delete(layoutKey);
+  await site.edit(splitAt("m"), undefined, (directory) => asOlder(directory, { lastIncarnation: 0 }));
+  for (const node of site.cluster.names) await site.refusalOf(node);
+  await site.edit(splitAt("p"));
+  for (const node of site.cluster.names) {
+    expect(reasonOf(await site.refusalOf(node))?.next).toBe("carillon keys move second --from p");
+  }
 });
 
 slow.test("a cluster that has run with the edit before its upgrade opens", async () => {
