@@ -22,7 +22,6 @@ import type {
   Value,
 } from "./api.ts";
 import { replayed } from "./call/idempotency.ts";
-import { pageBytes } from "./call/read_gate.ts";
 import { logClaim } from "./machines/parking/claims.ts";
 import { parseCount } from "./call/parse.ts";
 import { declareSchedule, deleteSchedule, listSchedules } from "./queue/schedule/calls.ts";
@@ -135,7 +134,9 @@ export class OneLog implements Omit<Log, "create" | "retain" | "delete" | "tail"
     }
     const { first: oldest, next } = machine.extent(log.name);
     const meanBytes = machine.roughBytes(log.name) / Math.max(next - oldest, 1);
-    const turn = context.readGate.pass(pageBytes(bytes, Math.min(limit, next - from), meanBytes));
+    const usualBytes = Math.min(bytes, Math.min(limit, next - from) * meanBytes);
+    // A page may exceed its size by one record.
+    const turn = context.readGate.pass(Math.max(usualBytes, machine.largeBytesAt(log.name, from)));
     if (turn !== null) await turn;
     // While this waited, the log may have been deleted, or trimmed beyond `from`.
     if (machine.isDeleted(log.name)) throw deleted(this.name);

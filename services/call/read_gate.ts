@@ -6,11 +6,6 @@
 /** Smaller reads are bounded well enough by the number of concurrent requests. */
 export const gatedBytes: number = 16 << 10;
 
-/** What a page of up to `count` items may copy. It has its first item even if that exceeds `bytesMax`. */
-export function pageBytes(bytesMax: number, count: number, itemBytes: number): number {
-  return Math.min(Math.max(bytesMax, itemBytes), count * itemBytes);
-}
-
 export class ReadGate {
   readonly #bytesMax: number;
   readonly #after: (ms: number, callback: () => void) => unknown;

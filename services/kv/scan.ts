@@ -8,12 +8,12 @@ import { scanBytesOf, type ServiceLimits } from "../limits.ts";
 import { executed, readable } from "../call/blocked.ts";
 import { rangeClaim } from "../machines/parking/claims.ts";
 import { parseCount } from "../call/parse.ts";
-import { pageBytes } from "../call/read_gate.ts";
 import { ready, within } from "../call/ready.ts";
 import { arrived } from "./arrived.ts";
 import { parseAt, type Past, scanAt, type Snapshot, waitingFor } from "./at.ts";
 import { formatCursor, parseCursor } from "./cursor.ts";
 import { type KeyRange, parseBound, prefixEnd } from "../machines/keys.ts";
+import type { KvMachine } from "../machines/kv/machine.ts";
 import type { Stored } from "../machines/kv/outcome.ts";
 import { bytesOf, type Entries, mergedPage } from "./merged_page.ts";
 import { needsTrace, readFormer, type Trace, traceMoves } from "./moved_past.ts";
@@ -114,7 +114,7 @@ async function readPage(
   let needsCheck = false;
   for (let rest: KeyRange = scan;;) {
     const limit = scan.limit - entries.length;
-    const turn = keysOnly ? null : context.readGate.pass(pageBytes(bytes, limit, machine.largestBytes));
+    const turn = keysOnly ? null : context.readGate.pass(copiedBytes(machine, rest, reverse, limit, bytes));
     if (turn !== null) await turn;
     const arrival = arrived(context, hosted, rest, options, what);
     if (arrival !== null) await arrival;
@@ -175,6 +175,22 @@ async function readPage(
     // Many keys were examined, so yield to other requests.
     await pause(context, options);
   }
+}
+
+/** About what a page copies. Its last entry may exceed `bytes` by far, so a small page among large values is measured. */
+function copiedBytes(
+  machine: KvMachine,
+  range: KeyRange,
+  reverse: boolean,
+  limit: number,
+  bytes: number,
+): number {
+  const { largestBytes } = machine;
+  if (largestBytes <= bytes) return Math.min(bytes, limit * largestBytes);
+  if (reverse) return largestBytes;
+  let sum = 0;
+  for (const [, size] of machine.sizes(range, limit)) if ((sum += size) >= bytes) break;
+  return sum;
 }
 
 /** The part of its range that a scan has seen when it stops at this key. */

@@ -306,6 +306,11 @@ export class LogMachine implements Machine {
     return this.#logs.get(name)?.roughBytes ?? 0;
   }
 
+  /** See `Records.largeBytesAt`. */
+  largeBytesAt(name: string, offset: number): number {
+    return this.#logs.get(name)?.largeBytesAt(offset) ?? 0;
+  }
+
   /** See `Records.longTypeBytes`. */
   longTypeBytes(name: string): number {
     return this.#logs.get(name)?.longTypeBytes ?? 0;

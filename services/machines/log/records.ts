@@ -173,6 +173,11 @@ export class Records {
     return run === undefined ? this.#tail.major(offset) : offset === run.first ? run.begin : run.major;
   }
 
+  /** About the size of a large record in the run of this offset, which a read from there may include. Otherwise 0. */
+  largeBytesAt(offset: number): number {
+    return Math.max(0, (this.#runAt(offset)?.payload ?? 0) - runBytes);
+  }
+
   /** All runs, then the in-memory records one by one, with their total payload size. */
   get pieces(): { readonly pieces: Iterable<Piece>; readonly bytes: number; readonly next: number } {
     const bytes = this.#first >= this.#tail.first ? this.roughBytes : this.#payload;

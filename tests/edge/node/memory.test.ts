@@ -200,26 +200,38 @@ test("large reads are spread over ticks, in order", async () => {
   expect(ticks).toEqual([]);
 });
 
+/** Opens 40 streams. Returns how many have an item by the tick after the first of them. */
+async function firstItemsInOneTick(stream: (signal: AbortSignal) => AsyncIterable<unknown>): Promise<number> {
+  const stop = new AbortController();
+  const counted = Promise.withResolvers<number>();
+  let reads = 0;
+  await Promise.all(Array.from({ length: 40 }, async () => {
+    await stream(stop.signal)[Symbol.asyncIterator]().next();
+    if (++reads === 1) runtime.clock.after(0, () => counted.resolve(reads));
+  }));
+  stop.abort();
+  return await counted.promise;
+}
+
 test.each(["watch", "tail"])("large first pages are spread over ticks: %s", async (kind) => {
   await using node = await open({ memoryMb: 256 });
   const value = new Uint8Array(900_000);
   const log = node.log("large");
   await log.create();
+  // The mean size of the records is small.
+  await Promise.all(Array.from({ length: 1_000 }, () => log.append("small")));
   await Promise.all([node.kv.put("large", value), log.append(value)]);
-  const stop = new AbortController();
-  const { signal } = stop;
-  let reads = 0;
-  const inFirstTick = Promise.withResolvers<number>();
-  await Promise.all(Array.from({ length: 40 }, async () => {
-    const stream = kind === "watch"
-      ? node.kv.watch({ key: "large" }, { signal })
-      : log.tail({ from: 0, signal });
-    await stream[Symbol.asyncIterator]().next();
-    if (++reads === 1) runtime.clock.after(0, () => inFirstTick.resolve(reads));
-  }));
-  stop.abort();
-  // A tick admits five of them, for a 64th of the budget. The next tick was due before this count.
-  expect(await inFirstTick.promise).toBeLessThanOrEqual(10);
+  const stream = (signal: AbortSignal) =>
+    kind === "watch" ? node.kv.watch({ key: "large" }, { signal }) : log.tail({ from: 1_000, signal });
+  // A tick admits five of them, for a 64th of the budget. The next tick was due before the count.
+  expect(await firstItemsInOneTick(stream)).toBeLessThanOrEqual(10);
+});
+
+test("a large value does not delay the first pages of other keys' watches", async () => {
+  await using node = await open({ memoryMb: 256 });
+  await Promise.all([node.kv.put("large", new Uint8Array(900_000)), node.kv.put("small", "1")]);
+  const watch = (signal: AbortSignal) => node.kv.watch({ key: "small" }, { signal });
+  expect(await firstItemsInOneTick(watch)).toBe(40);
 });
 
 const limits = { keyBytes: 100, parkedBytes: 10, recordBytes: 20, wholeRecordBytes: 300, valueBytes: 400 };
