@@ -13,9 +13,10 @@ function attemptsUnderLoss(seed: number): number {
   const closes = (): number => a.log.filter((line) => line.includes("closed")).length;
   for (let attempt = 1; attempt <= 3; attempt++) {
     a.connect(b);
-    cluster.net.run(cluster.net.now + 11_000, () => both() || closes() === attempt);
+    cluster.net.run(cluster.net.now + 9_000, () => both() || closes() === attempt);
+    // Each attempt logs that it has connected, and a failed one also its close.
+    expect([seed, a.log.length]).toEqual([seed, 2 * attempt - Number(both())]);
     if (both()) return attempt;
-    expect([seed, closes()]).toEqual([seed, attempt]);
   }
   throw new Error(`Three attempts did not connect with seed ${seed}`);
 }
@@ -45,7 +46,7 @@ describe("a handshake", () => {
   });
 
   test("connects 50 of 50 pairs where 30 % are lost both ways, with at most one redial", () => {
-    // About one attempt in 10 000 loses so many packets after the response that it is closed, as with seed 4438.
+    // About one attempt in 5 000 loses so many packets after the response that it is closed, as with seed 4438.
     expect(attemptsUnderLoss(4438)).toBe(2);
     console.log(`seed ${testSeed}`);
     const attempts = Array.from({ length: 50 }, (_, run) => attemptsUnderLoss(testSeed + run));
