@@ -23,10 +23,8 @@ export class LastCommands {
   readonly #self: NodeId;
   readonly #partitions: Partitions;
   readonly #reader = new Reader();
-  /** For each run, the ranges of the file to which it has written in another group. */
+  /** For each run that has written keys, the ranges of the file to which it has written in another group. */
   readonly #former = new Map<Origin, Map<Partition, GroupId>>();
-  /** The runs that have written keys. */
-  readonly #writers = new Set<Origin>();
   readonly #recorded: number | undefined;
   #incarnation = 0;
 
@@ -38,9 +36,9 @@ export class LastCommands {
     this.#partitions = new Partitions(file);
   }
 
-  /** The last run before the upgrade. One that has written since the record was made is that of a rollback. */
+  /** The last run before the upgrade. If the latest run has written keys, a rollback has outdated `recorded`. */
   get lastIncarnation(): number {
-    const hasWritten = this.#writers.has(origin(this.#self, this.#incarnation));
+    const hasWritten = this.#former.has(origin(this.#self, this.#incarnation));
     return hasWritten ? this.#incarnation : this.#recorded ?? this.#incarnation;
   }
 
@@ -53,13 +51,10 @@ export class LastCommands {
       eachCommand(batch.bytes, (command) => {
         const key = this.#keyOf(command);
         if (key === null) return;
-        this.#writers.add(batch.origin);
+        let ranges = this.#former.get(batch.origin);
+        if (ranges === undefined) this.#former.set(batch.origin, ranges = new Map());
         const range = this.#partitions.around(key);
-        if (range === undefined || range.group === record.group) return;
-        this.#former.set(
-          batch.origin,
-          (this.#former.get(batch.origin) ?? new Map()).set(range, record.group),
-        );
+        if (range !== undefined && range.group !== record.group) ranges.set(range, record.group);
       });
     }
   }
@@ -67,7 +62,7 @@ export class LastCommands {
   /** Null if nothing shows an edit. A key stands for its whole range, since the previous boundaries are unknown. */
   previousOwners(): Owner[] | null {
     const former = this.#former.get(origin(this.#self, this.lastIncarnation));
-    if (former === undefined) return null;
+    if (former === undefined || former.size === 0) return null;
     return layoutOf(this.#file).groups.map(({ id, name, keys }) => {
       for (const [{ from, to }, group] of former) {
         const range = { from: binaryText(from), to: to === null ? null : binaryText(to) };

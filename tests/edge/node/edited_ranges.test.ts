@@ -201,6 +201,12 @@ slow.test("so it is with the merge rr, but not if the key is from an earlier run
   expect(await site.edit(file("m"), undefined, asOlder)).toBeUndefined();
 });
 
+async function expectAllToAdviseMove(site: Site, from: string): Promise<void> {
+  for (const node of site.cluster.names) {
+    expect(reasonOf(await site.refusalOf(node))?.next).toBe(`carillon keys move second --from ${from}`);
+  }
+}
+
 /** Also leaves the configuration group as 0.4.0 does. */
 async function upgrade(site: Site, file: File): Promise<void> {
   await site.cluster.at("n1").cluster!.delete(layoutKey);
@@ -217,9 +223,7 @@ slow.test("a cluster that is edited and upgraded as a whole refuses, if a node w
   expect((await site.cluster.at("n1").cluster!.get(layoutKey))?.text()).toBe(fixture);
   for (let starts = 0; starts < 2; starts++) {
     if (starts > 0) await site.edit(splitAt("m"));
-    for (const node of site.cluster.names) {
-      expect(reasonOf(await site.refusalOf(node))?.next).toBe("carillon keys move second --from m");
-    }
+    await expectAllToAdviseMove(site, "m");
   }
   await site.edit(splitAt("x"));
   await site.cluster.ready();
@@ -238,9 +242,7 @@ slow.test("a node that restarts before it has a quorum still shows the writes fr
   await site.edit(splitAt("m"), undefined, (directory) => {
     if (directory !== site.cluster.directory("n2")) asOlder(directory);
   });
-  for (const node of site.cluster.names) {
-    expect(reasonOf(await site.refusalOf(node))?.next).toBe("carillon keys move second --from m");
-  }
+  await expectAllToAdviseMove(site, "m");
 });
 
 slow.test("a cluster that has refused one edit at its upgrade refuses another that hides the key", async () => {
@@ -249,9 +251,7 @@ slow.test("a cluster that has refused one edit at its upgrade refuses another th
   await upgrade(site, splitAt("m"));
   for (const node of site.cluster.names) await site.refusalOf(node);
   await site.edit(splitAt("p"));
-  for (const node of site.cluster.names) {
-    expect(reasonOf(await site.refusalOf(node))?.next).toBe("carillon keys move second --from p");
-  }
+  await expectAllToAdviseMove(site, "p");
   await site.edit(splitAt("x"));
   await site.cluster.ready();
   await site.cluster.node("n3").kv.put("z", "1");
@@ -281,9 +281,7 @@ slow.test("the writes of a rollback count at every later attempt to upgrade", as
   await site.edit(splitAt("m"), undefined, (directory) => asOlder(directory, { lastIncarnation: 0 }));
   for (const node of site.cluster.names) await site.refusalOf(node);
   await site.edit(splitAt("p"));
-  for (const node of site.cluster.names) {
-    expect(reasonOf(await site.refusalOf(node))?.next).toBe("carillon keys move second --from p");
-  }
+  await expectAllToAdviseMove(site, "p");
 });
 
 slow.test("a cluster that has run with the edit before its upgrade opens", async () => {
