@@ -390,9 +390,41 @@ const cluster: readonly Finding[] = [{
 }, {
   name: "deno-outgrows-small-limit",
   summary:
-    "On Deno with a limit of 256 MiB, 300 stalled watchers of 900 kB values take the node to 215 to 250 MiB, and got it killed in 2 of 24 runs. Deno starts at a higher level than the other runtimes, and its server's buffers can fill between two looks of the memory guard. Reproduced; the cause is unconfirmed.",
+    "On Deno with a limit of 256 MiB, 300 stalled watchers of 900 kB values take the node to 215 to 250 MiB, and got it killed in 2 of 24 runs. Deno uses more memory when idle than the other runtimes, and its server's buffers can fill between two polls of the memory guard. Reproduced; the cause is unconfirmed.",
   harm: "transient",
   evidence: { kind: "code", file: "edge/runtime/deno.ts", quote: "streamBufferBytes: 256 << 10" },
+}, {
+  name: "deno-ends-watch-without-position",
+  summary:
+    "While memory is short, a node on Deno ends the busiest streams even if their clients read. A watch that is still reading the existing entries cannot resume, and may fail with `unreachable`. Found by reading.",
+  harm: "transient",
+  evidence: { kind: "code", file: "edge/access/readers.ts", quote: "limitServerBuffers(bytesMax: number)" },
+}, {
+  name: "read-gate-misses-later-record",
+  summary:
+    "The read gate looks for a large record only in the run of a page's first offset. Many readers that begin just before that run can each copy the record in one tick. Found by reading.",
+  harm: "transient",
+  evidence: { kind: "code", file: "services/log.ts", quote: "machine.largeBytesAt(log.name, from)" },
+}, {
+  name: "loss-passes-as-wrong-address",
+  summary:
+    "Under 30 % loss, about one UDP connection in 5 000 is closed a few seconds after its handshake, and the reason blames the node's address. The driver dials again. tests/edge/network/link/udp/handshake.test.ts reproduces it, and allows one redial in 50 for it.",
+  harm: "transient",
+  evidence: {
+    kind: "code",
+    file: "edge/network/link/udp/connection.ts",
+    quote: "it may know this node by another address",
+  },
+}, {
+  name: "empty-nodes-confirm-wrong-file",
+  summary:
+    "Two nodes that began empty with the same wrong key ranges, and restarted before their check, confirm each other while the configuration group has no coordinator. They cannot tell this from a new cluster that crashed before it recorded its ranges. Until that group returns, keys can read as absent there. Found by reading.",
+  harm: "wrong answer",
+  evidence: {
+    kind: "code",
+    file: "edge/node/first_routes.ts",
+    quote: "return this.#isKnown || this.#lacksLayout;",
+  },
 }, {
   name: "fence-awaits-repair",
   summary:
@@ -536,6 +568,12 @@ const jobs: readonly Finding[] = [{
 
 /** State machines, the SQLite adapter and tenants. */
 const applications: readonly Finding[] = [{
+  name: "older-library-repeat-is-refused",
+  summary:
+    'With `cluster.merge = "rr"`, a library of 0.4.0 that repeats a state machine call which one of 0.5.0 has made to several partitions gets `key-reused`, although the command is stored. The newer library gives the call a unique id, which the older one does not send.',
+  harm: "broken program",
+  evidence: { kind: "code", file: "edge/state_machine/sender.ts", quote: "await this.#makeUnique(call);" },
+}, {
   name: "forgotten-version-rewrites-the-past",
   summary:
     "A lone replica with changed code and an unchanged `rulesVersion` replays acknowledged commands with other effects, without an error. A rollback then overwrites the last correct SQLite file. Reproduced.",
