@@ -52,7 +52,7 @@ export interface FollowOptions {
   readonly path: (opened: boolean) => string | null;
   /** Whether `path` has a position to resume from. Otherwise only a stream that `startsAsCbor` is read as CBOR. */
   readonly hasPosition?: () => boolean;
-  /** Without a position, it yields nothing until it has caught up. */
+  /** Ask for CBOR even without a position. Events are then held back until `caught-up`. */
   readonly startsAsCbor?: boolean;
   readonly signal: AbortSignal | undefined;
   /** The stream fails after this long without an event or a stable connection. Default 30 000. */
@@ -256,8 +256,8 @@ export async function* eventsFrom(
 }
 
 /**
- * Yields nothing unless the first item shows that deliveries have resumed. The status does not: a node that reads several
- * groups at other nodes reports `compacted` later. The caller discards the first result, after which all chunks follow.
+ * Ends without a result unless the first item shows that deliveries have resumed. Otherwise the first result is only a signal,
+ * and all chunks follow it. Status 200 is no proof: a node that reads groups at other nodes reports `compacted` in the body.
  */
 async function* ifResumed(answer: Answer): AsyncGenerator<Uint8Array> {
   const parser = new SequenceParser(true);

@@ -177,7 +177,7 @@ async function readPage(
   }
 }
 
-/** About what a page copies. Its last entry may exceed `bytes` by far, so a small page among large values is measured. */
+/** Estimates the bytes that a page copies. If one value can exceed `bytes`, a forward scan sums the actual sizes. */
 function copiedBytes(
   machine: KvMachine,
   range: KeyRange,

@@ -173,7 +173,7 @@ export class Records {
     return run === undefined ? this.#tail.major(offset) : offset === run.first ? run.begin : run.major;
   }
 
-  /** About the size of a large record in the run of this offset, which a read from there may include. Otherwise 0. */
+  /** Estimates the size of a large record in the run that contains this offset; 0 if it has none. */
   largeBytesAt(offset: number): number {
     return Math.max(0, (this.#runAt(offset)?.payload ?? 0) - runBytes);
   }
