@@ -9,8 +9,10 @@ export interface Claim {
   readonly values: readonly number[];
   readonly bound: "≥" | "≤";
   readonly threshold: number;
-  /** The measured cause of a miss, in a sentence or two. Shown unless every round holds. */
+  /** The measured reason for the verdict, in a sentence or two that are true whichever way it goes. */
   readonly cause: string;
+  /** What a failure means, in a few words for the summary: "we batch", or "we are slower". */
+  readonly miss?: string;
 }
 
 export interface Verdict extends Claim {
@@ -24,6 +26,14 @@ export function verdict(claim: Claim): Verdict {
     claim.bound === "≥" ? value >= claim.threshold : value <= claim.threshold;
   const values = claim.values.filter((value) => !Number.isNaN(value));
   return { ...claim, tested: values.length, held: values.filter(holds).length };
+}
+
+export type Outcome = "holds" | "fails" | "undecided" | "not tested";
+
+/** Rounds on both sides of the threshold decide nothing. */
+export function outcomeOf({ held, tested }: Verdict): Outcome {
+  if (tested === 0) return "not tested";
+  return held === tested ? "holds" : held === 0 ? "fails" : "undecided";
 }
 
 /** Divides round by round, so that a slow period of the machine cancels out. */
