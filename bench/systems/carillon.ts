@@ -38,6 +38,7 @@ export async function startCarillon(
   link: LinkDriver = "auto",
   nodes = 3,
   security: Security = {},
+  env: Readonly<Record<string, string>> = {},
 ): Promise<System> {
   const tls = security.tls ? await testAuthority() : undefined;
   const root = security.token ? crypto.randomUUID() : undefined;
@@ -46,7 +47,7 @@ export async function startCarillon(
     ...{ parent, durability, link, nodes, command: fastestCommand() },
     ...tls && { tls },
     async beforeStart(all) {
-      if (root !== undefined) all.forEach((node) => node.env = { CARILLON_LISTEN_TOKEN: root });
+      all.forEach((node) => node.env = { ...env, ...root && { CARILLON_LISTEN_TOKEN: root } });
       if (!security.etcd) return;
       etcdPorts = await freePorts(nodes);
       all.forEach((node, at) =>

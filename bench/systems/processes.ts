@@ -126,6 +126,8 @@ export interface Servers {
   /** Removed when the servers stop. */
   readonly directory: string;
   readonly commands: readonly (readonly string[])[];
+  /** Environment variables in addition to those of this process. */
+  readonly env?: Readonly<Record<string, string>>;
   readonly endpoints: readonly Endpoint[];
   /** Whether the server of an endpoint is ready; may throw while it is not. */
   ready(endpoint: Endpoint): Promise<boolean>;
@@ -138,10 +140,10 @@ export interface Restartable extends System {
 
 /** Starts servers from their command lines, and waits until all are ready. */
 export async function startServers(
-  { name, directory, commands, endpoints, ready }: Servers,
+  { name, directory, commands, env, endpoints, ready }: Servers,
 ): Promise<Restartable> {
   const spawn = (command: readonly string[]) =>
-    Bun.spawn([...command], { stdout: "ignore", stderr: "ignore" });
+    Bun.spawn([...command], { env: { ...process.env, ...env }, stdout: "ignore", stderr: "ignore" });
   const processes = commands.map(spawn);
   const kill = () => {
     for (const process of processes) process.kill("SIGKILL");

@@ -11,6 +11,12 @@ import { freePorts, scratchDirectory, startServers, type System } from "./proces
 const java = "/usr/bin/java";
 const classes = ["zookeeper", "log4j-1.2", "slf4j-log4j12"].map((name) => `/usr/share/java/${name}.jar`);
 
+/** Its npm client is no dependency of the project. programs/application.ts loads it from here. */
+export const zookeeperClient = {
+  install: "npm install --prefix dist/bench/zookeeper node-zookeeper-client@1.1.3",
+  path: join(import.meta.dirname!, "../../dist/bench/zookeeper/node_modules/node-zookeeper-client"),
+} as const;
+
 export const zookeeper: Contender = {
   name: "zookeeper",
   debian: "zookeeper",
@@ -26,7 +32,10 @@ export const zookeeper: Contender = {
   },
 };
 
-async function startZooKeeper(parent: string): Promise<System> {
+export async function startZooKeeper(
+  parent: string,
+  env: Readonly<Record<string, string>> = {},
+): Promise<System> {
   const directory = await scratchDirectory(parent);
   const ports = await freePorts(9);
   const servers = [1, 2, 3].map((id) => `server.${id}=127.0.0.1:${ports[id + 2]}:${ports[id + 5]}`);
@@ -56,6 +65,7 @@ async function startZooKeeper(parent: string): Promise<System> {
     name: "zookeeper",
     directory,
     commands,
+    env,
     endpoints: ports.slice(0, 3).map((port) => ({ host: "127.0.0.1", port })),
     ready: async (endpoint) => {
       await openSession(endpoint, () => {});
