@@ -1,14 +1,17 @@
 /** Appends to a log, compared with NATS JetStream and ZooKeeper. */
-import { fill, measure as measureLoad, type Sample as Measured } from "../load/measure.ts";
+import { existsSync } from "node:fs";
+import { type Application, startApplication } from "../load/application.ts";
+import { fill, measure as measureLoad } from "../load/measure.ts";
 import type { Operation, Work } from "../protocols/request.ts";
 import { lineChart, type Point } from "../report/chart.ts";
 import { mean, median, sum } from "../report/statistics.ts";
 import { count } from "../report/table.ts";
-import { carillon } from "../systems/carillon.ts";
+import { carillon, startCarillon } from "../systems/carillon.ts";
 import type { Contender } from "../systems/contender.ts";
 import { nats } from "../systems/nats.ts";
 import { syncDisk, type System } from "../systems/processes.ts";
-import { zookeeper } from "../systems/zookeeper.ts";
+import { checkDelayed, type SlowSyncs, slowSyncs, syncDelayMs } from "../systems/slow_syncs.ts";
+import { startZooKeeper, zookeeper, zookeeperClient } from "../systems/zookeeper.ts";
 import {
   duration,
   type Experiment,
@@ -21,23 +24,52 @@ import {
   table,
 } from "./experiment.ts";
 import { type Lineup, Peers, titleOf } from "./peers.ts";
-import { ratios, verdict } from "./verdict.ts";
+import { ratios, type Verdict, verdict } from "./verdict.ts";
 
-interface Sample extends Measured {
-  readonly system: string;
+const recordBytes = 1_024;
+const [ours, synced] = [titleOf(carillon), titleOf(zookeeper)];
+const loads = [1, 10, 200];
+
+/** `plain` and `delayed` send each record as a request of its own. */
+const ways = {
+  plain: "single requests",
+  delayed: `single requests, syncs ${syncDelayMs} ms slower`,
+  npm: "npm clients",
+} as const;
+
+interface Row {
+  readonly way: keyof typeof ways;
   readonly clients: number;
+}
+
+const rows: readonly Row[] = [
+  ...loads.map((clients) => ({ way: "plain", clients } as const)),
+  ...loads.map((clients) => ({ way: "delayed", clients } as const)),
+  ...[1, 200].map((clients) => ({ way: "npm", clients } as const)),
+];
+
+interface Slice {
+  readonly perSecond: number;
+  readonly p50Ms: number;
+  readonly p99Ms: number;
+  /** The CPU time of all nodes for an append. */
+  readonly nodesMicros: number;
+  readonly failed: number;
+}
+
+interface Sample extends Row, Slice {
+  readonly system: string;
   readonly round: number;
 }
 
-type Field = "operationsPerSecond" | "p50Ms" | "p99Ms" | "systemMicros";
-
 interface Data {
-  readonly clients: readonly number[];
   readonly rounds: number;
   readonly warmUpMs: number;
   /** ZooKeeper's additional warm-up. */
   readonly compileMs: number;
-  readonly measureMs: number;
+  readonly sliceMs: number;
+  /** Of a row that decides a finding. The others have one for each node. */
+  readonly slices: number;
   readonly lineup: Lineup;
   readonly samples: readonly Sample[];
 }
@@ -45,164 +77,237 @@ interface Data {
 export const log: Experiment<Data> = {
   name: "log",
   title: "Log",
-  seconds: { full: 180, quick: 50 },
+  seconds: { full: 400, quick: 90 },
   paper:
     `With 1 to 200 clients that append 1 KB and wait for the sync, the log has a higher throughput and a lower latency than BookKeeper at
 every load.`,
   method:
-    `Three nodes of each system take turns under one closed-loop generator, which sends each 1 KB record as a request of its own,
-so Carillon's client does not batch here. A record is an append to one log, a publish to a stream, or a sequential node. ZooKeeper stands in for
-BookKeeper as the system that syncs on a majority. A single client calls each node in turn, because the leader responds sooner.
-The clusters stay up through all rounds, so the tree that ZooKeeper writes to its snapshots keeps growing.`,
+    `A record of 1 KB is an append to one log, a publish to a stream, or a sequential node, on three nodes of each system. ZooKeeper stands in for
+BookKeeper as the system that syncs on a majority. The systems take turns in short slices, and stay up through all rounds, so ZooKeeper's snapshots keep growing.
+One closed-loop generator sends each record as a request of its own. A single client calls each node in turn, because the leader responds sooner.
+The paper's disks were slower, so these loads are repeated with ${syncDelayMs} ms added to every sync, one rotation at 7 200 rpm. NATS has no such rows, because it acknowledges without syncing.
+The npm clients (ours, \`nats\` and \`node-zookeeper-client\`) run on Node.js with their defaults, and choose their node anew in each slice.`,
   measure,
   report,
 };
 
+interface Subject {
+  readonly contender: Contender;
+  readonly system: System;
+  /** Null if its npm client is not installed. */
+  readonly application: Application | null;
+}
+
+const workOf = ({ dialect, transport }: Contender, operation: Operation): Work => (
+  { dialect, transport, operation, valueBytes: recordBytes }
+);
+
+function start(contender: Contender, dir: string, { env }: SlowSyncs): Promise<System> {
+  if (contender === carillon) return startCarillon(dir, "sync", "auto", 3, {}, env);
+  return contender === zookeeper ? startZooKeeper(dir, env) : contender.start(dir);
+}
+
 async function measure(settings: Settings): Promise<Data> {
-  const { dir, ms, say } = settings;
+  const { dir, ms, say, quick } = settings;
   const plan = {
-    clients: [1, 10, 200],
     rounds: settings.rounds,
-    warmUpMs: ms(10, 1.5),
+    warmUpMs: ms(4, 1),
     compileMs: ms(60, 12),
-    measureMs: ms(2, 1),
+    sliceMs: ms(0.6, 0.3),
+    slices: quick ? 3 : 6,
   };
-  const workOf = ({ dialect, transport }: Contender, operation: Operation): Work => (
-    { dialect, transport, operation, valueBytes: 1_024 }
-  );
+  const leadMs = ms(0.2, 0.1);
   const run = (system: System, work: Work, clients: number, measureMs: number, first = 0) =>
-    measureLoad(system, { work, clients, connections: 1, keys: 1, warmUpMs: ms(0.5, 0.2), measureMs }, first);
+    measureLoad(system, { work, clients, connections: 1, keys: 1, warmUpMs: leadMs, measureMs }, first);
+  const slice = async (subject: Subject, { way, clients }: Row, turn: number): Promise<Slice> => {
+    if (way === "npm") {
+      const appends = { operation: "append", load: { calls: clients } } as const;
+      await subject.application!.run({ ...appends, forMs: leadMs, reconnect: "npm" });
+      const { done, p50Ms, p99Ms, nodesMicros } = await subject.application!.run({
+        ...appends,
+        forMs: plan.sliceMs,
+      });
+      return { perSecond: done, p50Ms, p99Ms, nodesMicros, failed: 0 };
+    }
+    const { operationsPerSecond: perSecond, p50Ms, p99Ms, systemMicros, failures } = await run(
+      subject.system,
+      workOf(subject.contender, "append"),
+      clients,
+      plan.sliceMs,
+      turn,
+    );
+    if (way === "delayed" && perSecond > 0) checkDelayed(titleOf(subject.contender), p50Ms);
+    return { perSecond, p50Ms, p99Ms, nodesMicros: systemMicros, failed: sum(Object.values(failures)) };
+  };
+
   const peers = new Peers(settings);
+  const syncs = await slowSyncs(dir);
   await using stack = new AsyncDisposableStack();
-  const running: [Contender, System][] = [];
+  const subjects: Subject[] = [];
   for (const contender of [carillon, nats, zookeeper]) {
     await peers.attempt(contender, async () => {
       say(`starting and warming up ${titleOf(contender)}`);
-      const system = stack.adopt(await contender.start(dir), (system) => system.stop());
+      const system = stack.adopt(await start(contender, dir, syncs), (system) => system.stop());
       if (contender === zookeeper) {
         // It keeps every record in memory and in each snapshot, so a long warm-up with appends would slow it down.
         await fill(system, workOf(contender, "insert"), 1, 1);
         await run(system, workOf(contender, "put"), 64, plan.compileMs);
       }
       await run(system, workOf(contender, "append"), 64, plan.warmUpMs);
-      running.push([contender, system]);
+      const library = contender === zookeeper ? zookeeperClient.path : "";
+      if (library !== "" && !existsSync(library)) {
+        peers.lineup.absent.push(
+          `ZooKeeper's npm client is left out. Install it with \`${zookeeperClient.install}\`.`,
+        );
+        return void subjects.push({ contender, system, application: null });
+      }
+      const application = stack.use(await startApplication(system, "node", recordBytes, library));
+      await application.run({ operation: "append", load: { calls: 64 }, forMs: plan.warmUpMs / 2 });
+      subjects.push({ contender, system, application });
     });
   }
+
+  /** How many slices a system gets in a round. */
+  const slicesOf = ({ contender, application }: Subject, { way, clients }: Row): number => {
+    if (way === "npm") return application === null ? 0 : 3;
+    if (contender === nats) return way === "delayed" ? 0 : 3;
+    return way === "delayed" || clients === 1 ? plan.slices : 3;
+  };
   const samples: Sample[] = [];
   for (let round = 0; round < plan.rounds; round++) {
-    for (const clients of plan.clients) {
-      for (const [contender, system] of inTurns(running, round)) {
-        const firsts = clients === 1 ? [...system.endpoints.keys()] : [round];
-        await peers.attempt(contender, async () => {
-          await syncDisk(dir);
-          for (const first of firsts) {
-            const sample = await run(
-              system,
-              workOf(contender, "append"),
-              clients,
-              plan.measureMs / firsts.length,
-              first,
-            );
-            samples.push({ system: titleOf(contender), clients, round, ...sample });
-            say(`${titleOf(contender)}, ${clients} clients: ${count(sample.operationsPerSecond)}/s`);
-          }
-        });
+    for (const row of rows) {
+      say(`${ways[row.way]}, ${callers(row.clients)}`);
+      syncs.delay(row.way === "delayed" ? syncDelayMs : 0);
+      for (let turn = 0; turn < plan.slices; turn++) {
+        for (const subject of inTurns(subjects, round + turn).filter((one) => turn < slicesOf(one, row))) {
+          await peers.attempt(subject.contender, async () => {
+            await syncDisk(dir);
+            samples.push({
+              system: titleOf(subject.contender),
+              round,
+              ...row,
+              ...await slice(subject, row, turn),
+            });
+          });
+        }
       }
     }
   }
   return { ...plan, lineup: peers.lineup, samples };
 }
 
-function report({ samples, lineup, ...plan }: Data): Report {
-  const [ours, synced] = [titleOf(carillon), titleOf(zookeeper)];
-  const systems = [...new Set(samples.map(({ system }) => system))];
-  const everyRound = Array.from({ length: plan.rounds }, (_, round) => round);
-  const of = (system: string, clients: number, field: Field): number[] =>
-    everyRound.map((round) => {
-      const some = samples.filter((one) =>
-        one.system === system && one.clients === clients && one.round === round &&
-        (one.operations > 0 || field === "operationsPerSecond")
-      );
-      return some.length === 0 ? NaN : mean(some.map((one) => one[field]));
-    });
-  const against = (peer: string, clients: number, field: Field): number[] =>
-    ratios(of(ours, clients, field), of(peer, clients, field));
+const callers = (clients: number): string => clients === 1 ? "one caller" : `${clients} callers`;
+
+/** For each round, the mean of its slices. NaN where the system has none. */
+function figuresOf({ samples, rounds }: Data, system: string, row: Row, field: keyof Slice): number[] {
+  return Array.from({ length: rounds }, (_, round) => {
+    const some = samples.filter((one) =>
+      one.system === system && one.way === row.way && one.clients === row.clients && one.round === round &&
+      (one.perSecond > 0 || field === "perSecond")
+    );
+    return some.length === 0 ? NaN : mean(some.map((one) => one[field]));
+  });
+}
+
+function against(data: Data, peer: string, row: Row, field: keyof Slice): number[] {
+  return ratios(figuresOf(data, ours, row, field), figuresOf(data, peer, row, field));
+}
+
+function verdicts(data: Data, way: "plain" | "delayed"): Verdict[] {
+  const variant = way === "delayed" ? ` (syncs ${syncDelayMs} ms slower)` : "";
   /** The claim's test at the load where Carillon does worst. */
-  const worst = (field: Field, pick: (...values: number[]) => number) => {
-    const all = plan.clients.map((clients) => against(synced, clients, field));
+  const worst = (field: keyof Slice, pick: (...values: number[]) => number) => {
+    const all = loads.map((clients) => against(data, synced, { way, clients }, field));
     const medians = all.map(median);
-    const clients = plan.clients[Math.max(0, medians.indexOf(pick(...medians)))]!;
-    const both = (field: Field): string =>
-      [ours, synced].map((system) => figure(median(of(system, clients, field)))).join(" against ");
+    const clients = loads[Math.max(0, medians.indexOf(pick(...medians)))]!;
+    const both = (field: keyof Slice): string =>
+      [ours, synced].map((system) => figure(median(figuresOf(data, system, { way, clients }, field)))).join(
+        " against ",
+      );
+    const byLoad = `The ratio is ${medians.map(figure).join(", ")} with ${loads.join(", ")} callers.`;
     return {
-      values: everyRound.map((round) => pick(...all.map((one) => one[round]!))),
-      cause: `That is with ${clients === 1 ? "one client" : `${clients} clients`}, where the nodes use ${
-        both("systemMicros")
-      } µs of CPU time for an append, and the median latency is ${both("p50Ms")} ms.`,
+      values: all[0]!.map((_, round) => pick(...all.map((one) => one[round]!))),
+      cause: `${byLoad} With ${callers(clients)}, ${
+        field === "p50Ms"
+          ? `the median is ${both("p50Ms")} ms`
+          : `the nodes use ${both("nodesMicros")} µs of CPU time for an append`
+      }.`,
+      miss: `we are slower with ${
+        new Intl.ListFormat("en-GB").format(
+          loads.filter((load, at) => load === clients || pick(medians[at]!, 1) !== 1).map(callers),
+        )
+      }`,
     } as const;
   };
+  return [
+    verdict({
+      claim: `Higher throughput at every load${variant}`,
+      what: "Carillon ÷ ZooKeeper, at the worst load",
+      ...worst("perSecond", Math.min),
+      bound: "≥",
+      threshold: 1,
+    }),
+    verdict({
+      claim: `Lower latency at every load${variant}`,
+      what: "median latency, Carillon ÷ ZooKeeper, at the worst load",
+      ...worst("p50Ms", Math.max),
+      bound: "≤",
+      threshold: 1,
+    }),
+  ];
+}
+
+function report(data: Data): Report {
+  const { samples, lineup, ...plan } = data;
+  const systems = [...new Set(samples.map(({ system }) => system))];
+  const of = (system: string, row: Row, field: keyof Slice): number[] => figuresOf(data, system, row, field);
   const failed = systems.map((system) =>
-    `${system} ${
-      sum(samples.filter((one) => one.system === system).flatMap(({ failures }) => Object.values(failures)))
-    }`
+    `${system} ${count(sum(samples.filter((one) => one.system === system).map(({ failed }) => failed)))}`
   );
   return {
-    run: `${rounds(plan.rounds, plan.measureMs)}, after ${
-      duration(plan.warmUpMs)
-    } of warm-up. ZooKeeper first gets ${duration(plan.compileMs)} of overwrites${
+    run: `${
+      rounds(plan.rounds, plan.slices * plan.sliceMs)
+    } for the rows that decide a finding, in slices of ${
+      duration(plan.sliceMs)
+    }; the others have three slices. ZooKeeper first gets ${duration(plan.compileMs)} of overwrites${
       plan.compileMs < 60_000
         ? ", too little for its JIT compiler, so its figures are understated"
         : " for its JIT compiler"
     }. Failed requests: ${failed.join(", ")}.`,
     lineup,
     comparisons: systems.filter((name) => name !== ours).flatMap((peer) =>
-      [plan.clients[0]!, plan.clients.at(-1)!].map((clients) => ({
-        load: `rate of appends, ${clients === 1 ? "one caller" : `${clients} callers`}`,
+      rows.filter(({ way, clients }) => way !== "delayed" && clients !== 10).map((row) => ({
+        load: `rate of appends, ${callers(row.clients)}${row.way === "npm" ? ", npm clients" : ""}`,
         peer,
-        values: against(peer, clients, "operationsPerSecond"),
+        values: against(data, peer, row, "perSecond"),
       }))
     ),
-    verdicts: [
-      verdict({
-        claim: "Higher throughput at every load",
-        what: "Carillon ÷ ZooKeeper, at the worst load",
-        ...worst("operationsPerSecond", Math.min),
-        bound: "≥",
-        threshold: 1,
-      }),
-      verdict({
-        claim: "Lower latency at every load",
-        what: "median latency, Carillon ÷ ZooKeeper, at the worst load",
-        ...worst("p50Ms", Math.max),
-        bound: "≤",
-        threshold: 1,
-      }),
-    ],
+    verdicts: [...verdicts(data, "plain"), ...verdicts(data, "delayed")],
     body: [
       {
         name: "latency",
         svg: lineChart({
-          title: `1 KB appends with ${plan.clients.join(", ")} clients`,
+          title: `1 KB appends as single requests, with ${loads.join(", ")} callers`,
           x: { label: "appends per second" },
           y: { label: "median latency, ms", isLog: true },
           series: systems.map((name) => ({
             name,
-            points: plan.clients.map((
-              clients,
-            ): Point => [of(name, clients, "operationsPerSecond"), of(name, clients, "p50Ms")]),
+            points: rows.filter(({ way }) => way === "plain").map((
+              row,
+            ): Point => [of(name, row, "perSecond"), of(name, row, "p50Ms")]),
           })),
         }),
       },
       table(
-        ["clients", ...systems.flatMap((name) => [`${name}, per second`, "p50 / p99 ms"])],
-        plan.clients.map((clients) => [
-          String(clients),
+        ["load", "callers", ...systems.flatMap((name) => [`${name}, per second`, "p50 / p99 ms"])],
+        rows.map((row) => [
+          ways[row.way],
+          String(row.clients),
           ...systems.flatMap((name) => [
-            ranged(of(name, clients, "operationsPerSecond")),
-            `${figure(median(of(name, clients, "p50Ms")))} / ${figure(median(of(name, clients, "p99Ms")))}`,
+            ranged(of(name, row, "perSecond")),
+            `${figure(median(of(name, row, "p50Ms")))} / ${figure(median(of(name, row, "p99Ms")))}`,
           ]),
         ]),
-        0,
       ),
     ],
   };

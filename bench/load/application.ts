@@ -18,7 +18,7 @@ export interface Application extends Disposable {
   run(run: Run): Promise<Measured>;
 }
 
-/** Resolves once the application has written its 10 000 keys. `library`: a module to use in place of `mod.ts`. */
+/** Resolves once the application has written its 10 000 keys. `library`: a module to use in place of `mod.ts`, or ZooKeeper's client. */
 export async function startApplication(
   system: System,
   runtime: typeof applicationRuntimes[number],

@@ -1,17 +1,19 @@
 /**
  * An application that uses one system through its npm client, on any runtime. It reads a `Run` from each line of its
  * input, and responds with a line that has the `Ran`. Arguments: the system, the value size, the path of another
- * build's library or an empty string, and the endpoints.
+ * build's library, of ZooKeeper's client or an empty string, and the endpoints.
  */
 import { Buffer } from "node:buffer";
+import { createRequire } from "node:module";
 import process from "node:process";
 import { createInterface } from "node:readline";
+import { promisify } from "node:util";
 import * as source from "../../mod.ts";
 import { connectPlain } from "../protocols/plain.ts";
 import { percentile } from "../report/statistics.ts";
 
 export interface Run {
-  readonly operation: "put" | "get";
+  readonly operation: "put" | "get" | "append";
   readonly forMs: number;
   /** A closed loop with this many concurrent calls, each paced by `everyMs`, or an open loop at this rate. */
   readonly load: { readonly calls: number; readonly everyMs?: number } | {
@@ -36,9 +38,10 @@ export interface Ran {
 }
 
 interface Store {
-  put(key: string, timeoutMs?: number): Promise<unknown>;
+  put?(key: string, timeoutMs?: number): Promise<unknown>;
   /** Resolves to the value. */
   get?(key: string): Promise<Uint8Array | null | undefined>;
+  append?(): Promise<unknown>;
   close(): unknown;
 }
 
@@ -60,17 +63,31 @@ async function connect(route: NonNullable<Run["reconnect"]>): Promise<Store> {
   }
   if (system === "nats") {
     const connection = await (await import("nats")).connect({ servers: hosts });
-    const bucket = await connection.jetstream().views.kv("bench");
+    const streams = connection.jetstream();
+    const bucket = await streams.views.kv("bench");
     return {
+      append: () => streams.publish("log", value),
       put: (key) => bucket.put(key, value),
       get: async (key) => (await bucket.get(key))?.value,
       close: () => connection.close(),
     };
   }
+  if (system === "zookeeper") {
+    const { createClient, CreateMode } = createRequire(import.meta.url)(library!);
+    const client = createClient(hosts.join(","));
+    await new Promise((resolve) => client.once("connected", resolve).connect());
+    const create = promisify(client.create.bind(client));
+    return {
+      append: () => create("/log/r-", value, CreateMode.PERSISTENT_SEQUENTIAL),
+      close: () => client.close(),
+    };
+  }
   const { open }: typeof source = library ? await import(library) : source;
   const client = await open(hosts.map((host) => `http://${host}`));
   const { kv } = client;
+  const log = client.log("bench");
   return {
+    append: () => log.append(value),
     put: (key, timeoutMs) => timeoutMs === undefined ? kv.put(key, value) : kv.put(key, value, { timeoutMs }),
     get: async (key) => (await kv.get(key))?.bytes(),
     close: () => client.close(),
@@ -93,7 +110,8 @@ async function measure(store: Store, { operation, forMs, load }: Run): Promise<R
     await Promise.all(Array.from({ length: load.calls }, async () => {
       for (let now = startedAt; now < endsAt; now = performance.now()) {
         counts.offered++;
-        if (operation === "put") await store.put(anyKey());
+        if (operation === "put") await store.put!(anyKey());
+        else if (operation === "append") await store.append!();
         else if ((await store.get?.(anyKey()))?.byteLength !== value.byteLength) {
           throw new Error("Cannot find a value");
         }
@@ -115,7 +133,7 @@ async function measure(store: Store, { operation, forMs, load }: Run): Promise<R
       const calledAt = now;
       const succeeded = (): void => (open--, done(calledAt));
       for (; made < due; made++, open++, counts.offered++) {
-        store.put(anyKey(), load.timeoutMs).then(succeeded, failed);
+        store.put!(anyKey(), load.timeoutMs).then(succeeded, failed);
       }
       await new Promise((resolve) => setTimeout(resolve, 1));
     }
@@ -137,9 +155,9 @@ async function measure(store: Store, { operation, forMs, load }: Run): Promise<R
 }
 
 let store = await connect(system === "bare" ? { plain: hosts } : "npm");
-const unwritten = [...keys];
+const unwritten = store.put === undefined ? [] : [...keys];
 await Promise.all(Array.from({ length: 64 }, async () => {
-  while (unwritten.length > 0) await store.put(unwritten.pop()!);
+  while (unwritten.length > 0) await store.put!(unwritten.pop()!);
 }));
 console.log("{}");
 for await (const line of createInterface({ input: process.stdin })) {
