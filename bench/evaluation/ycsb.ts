@@ -39,7 +39,7 @@ import { ratios, type Verdict, verdict } from "./verdict.ts";
 
 const clients = 100;
 const workloads = Object.keys(ycsbWorkloads) as YcsbWorkload[];
-const [independent, withRing] = ["Carillon", "Carillon, global ring"];
+const [ours, partitioned] = [titleOf(carillon), "Carillon, three groups"];
 const [sql, weaker] = [titleOf(mariadb), titleOf(nats)];
 /** The least ratio that counts as comparable. */
 const comparable = 0.8;
@@ -55,9 +55,8 @@ interface Sample {
   readonly perSecond: number;
   /** Reads that found no record, although its insert was acknowledged. */
   readonly stale: number;
-  /** CPU time per operation: of all servers, the busiest one, and the client. */
+  /** CPU time per operation: of all servers, and of the client. */
   readonly serverMicros: number;
-  readonly busiestMicros: number;
   readonly clientMicros: number;
   readonly latency: Partial<Record<YcsbOperation, { readonly p50Ms: number; readonly p99Ms: number }>>;
 }
@@ -66,7 +65,9 @@ interface Data {
   readonly records: number;
   readonly rounds: number;
   readonly warmUpMs: number;
-  readonly measureMs: number;
+  readonly sliceMs: number;
+  /** In a round, of each system that decides a finding. The others have half as many. */
+  readonly slices: number;
   /** In the order of the columns. */
   readonly systems: readonly string[];
   readonly lineup: Lineup;
@@ -76,36 +77,34 @@ interface Data {
 export const ycsb: Experiment<Data> = {
   name: "ycsb",
   title: "Key-value store",
-  seconds: { full: 285, quick: 70 },
+  seconds: { full: 400, quick: 75 },
   paper:
     `Under YCSB with 100 clients and 1 GB of data, a store of three partitions is comparable to one MySQL server, and the global ring
 costs little. Cassandra, which orders nothing, is fastest except at scans.`,
   method:
-    `One Bun process makes ${clients} concurrent calls through each system's own client (Bun's for MariaDB), and the systems run one
-at a time, with new data in each round. A record is ten fields of 100 bytes in one value, which an update replaces with other bytes. Requests are zipfian (0.99), or "latest" in D, and scans
+    `One Bun process makes ${clients} concurrent calls through each system's own client (Bun's for MariaDB). Each round has new servers. The systems take
+turns in short slices, and each slice calls another node, because a leader responds sooner. A record is ten fields of 100 bytes in one value, which an update replaces with other bytes. Requests are zipfian (0.99), or "latest" in D, and scans
 return 1 to 100 records. NATS has no ordered scans, and etcd visits all later keys for each, to count them. MariaDB and each Carillon node get ${cacheMb} MB of cache, enough for all records; their defaults are 128 and 64 MB.
-Carillon has three partitions, each replicated on all three nodes, and its client sends batches to one node. The partitions are independent, or have
-the paper's merge \`rr\` and a global ring. Unlike the paper's, its key-value replicas never wait for that ring, so the ring costs only its skips, which are frequent only in E.`,
+Carillon has one group, as three nodes do by default. A second column splits the keys into the paper's three partitions, but on the same three nodes, where that adds work and no capacity.`,
   measure,
   report,
 };
 
-async function startPartitions({ dir, command }: Settings, hasRing: boolean): Promise<System> {
-  const groups = [0, 1, 2].map((index) => {
-    const acceptors = JSON.stringify([0, 1, 2].map((at) => `n${(index + at) % 3 + 1}`));
-    const [from, to] = [
-      index === 0 ? "" : keyAt(index / 3),
-      index === 2 ? "" : `, to = "${keyAt((index + 1) / 3)}"`,
-    ];
-    return `[groups.p${index}]\nacceptors = ${acceptors}\nkeys = { from = "${from}"${to} }`;
-  });
-  if (hasRing) {
-    groups.push(`[groups.global]\nshape = "ring"\nspans = ["p0", "p1", "p2"]`, `[cluster]\nmerge = "rr"`);
-  }
+/** Three groups on the same nodes, each with another coordinator. */
+const partitions = [0, 1, 2].map((index) => {
+  const acceptors = JSON.stringify([0, 1, 2].map((at) => `n${(index + at) % 3 + 1}`));
+  const [from, to] = [
+    index === 0 ? "" : keyAt(index / 3),
+    index === 2 ? "" : `, to = "${keyAt((index + 1) / 3)}"`,
+  ];
+  return `[groups.p${index}]\nacceptors = ${acceptors}\nkeys = { from = "${from}"${to} }`;
+});
+
+async function startGroups({ dir, command }: Settings, groups?: readonly string[]): Promise<System> {
   const cluster = await RealCluster.start({
     parent: dir,
     command,
-    groups,
+    ...groups && { groups },
     beforeStart(nodes): Promise<void> {
       for (const node of nodes) node.args = [...node.args, "--node.cacheMb", String(cacheMb)];
       return Promise.resolve();
@@ -121,10 +120,22 @@ async function startPartitions({ dir, command }: Settings, hasRing: boolean): Pr
 
 interface Subject {
   readonly name: string;
-  readonly round: number;
+  readonly peer: Peer;
+  readonly slices: number;
   readonly system: System;
-  readonly store: Store;
+  /** One for each node. */
+  readonly stores: readonly Store[];
   readonly requests: YcsbRequests;
+}
+
+/** The sums over the slices of one workload. */
+class Tally {
+  readonly latencies = new Map<YcsbOperation, Histogram>();
+  stale = 0;
+  /** Of all callers. Each counts until its own last response, so that one late response does not stretch a slice. */
+  callerMs = 0;
+  serverMicros = 0;
+  clientMicros = 0;
 }
 
 async function measure(settings: Settings): Promise<Data> {
@@ -132,48 +143,70 @@ async function measure(settings: Settings): Promise<Data> {
   const plan = {
     records: size(30_000, 10_000),
     rounds: settings.rounds,
-    warmUpMs: ms(0.5, 0.3),
-    measureMs: ms(1.5, 1.1),
+    warmUpMs: ms(0.3, 0.15),
+    sliceMs: ms(0.6, 0.15),
+    slices: 6,
   };
   const peers = new Peers(settings);
-  const other = (peer: Peer, connect: (system: System, clients: number) => Promise<Store>) => ({
-    name: titleOf(peer),
-    peer,
-    start: () => peer.start(dir),
-    connect,
-  });
+  const entrant = (
+    peer: Peer,
+    connect: (system: System, clients: number) => Promise<Store>,
+    slices: number,
+  ) => ({ name: titleOf(peer), peer, start: () => peer.start(dir), connect, slices });
   const entrants = [
+    { ...entrant(carillon, carillonStore, plan.slices), start: () => startGroups(settings) },
     {
-      name: independent,
-      peer: carillon,
-      start: () => startPartitions(settings, false),
-      connect: carillonStore,
+      ...entrant(carillon, carillonStore, plan.slices / 2),
+      name: partitioned,
+      start: () => startGroups(settings, partitions),
     },
-    { name: withRing, peer: carillon, start: () => startPartitions(settings, true), connect: carillonStore },
-    other(etcd, etcdStore),
-    other(nats, natsStore),
-    other(mariadb, mariadbStore),
+    entrant(etcd, etcdStore, plan.slices / 2),
+    entrant(nats, natsStore, plan.slices),
+    entrant(mariadb, mariadbStore, plan.slices),
   ];
   const samples: Sample[] = [];
   for (let round = 0; round < plan.rounds; round++) {
-    // One system runs at a time, because an idle one still uses CPU time, above all for skips.
-    for (const { name, peer, start, connect } of inTurns(entrants, round)) {
+    await using stack = new AsyncDisposableStack();
+    const subjects: Subject[] = [];
+    for (const { name, peer, start, connect, slices } of entrants) {
       await peers.attempt(peer, async () => {
         say(`starting and loading ${name}`);
-        await using stack = new AsyncDisposableStack();
         const system = stack.adopt(await start(), (system) => system.stop());
-        const store = stack.use(await connect(system, clients));
-        await load(store, plan.records);
-        await syncDisk(dir);
-        const subject = { name, round, system, store, requests: new YcsbRequests(plan.records) };
-        // YCSB's order: the workloads that add records come last.
-        for (const workload of ["A", "B", "C", "F", "D", "E"] as const) {
-          if (workload === "E" && store.scan === undefined) continue;
-          await run(subject, workload, plan.warmUpMs);
-          samples.push(await run(subject, workload, plan.measureMs));
-          say(`${name}, ${workload}: ${count(samples.at(-1)!.perSecond)}/s`);
+        const stores: Store[] = [];
+        for (const first of system.endpoints.keys()) {
+          stores.push(
+            stack.use(await connect({ ...system, endpoints: inTurns(system.endpoints, first) }, clients)),
+          );
         }
+        await load(stores[0]!, plan.records);
+        subjects.push({ name, peer, slices, system, stores, requests: new YcsbRequests(plan.records) });
       });
+    }
+    // YCSB's order: the workloads that add records come last.
+    for (const workload of ["A", "B", "C", "F", "D", "E"] as const) {
+      const able = subjects.filter(({ stores }) => workload !== "E" || stores[0]!.scan !== undefined);
+      const tallies = new Map(able.map((subject) => [subject, new Tally()]));
+      for (let turn = 0; turn < plan.slices; turn++) {
+        for (
+          const subject of inTurns(able, round + turn).filter(({ slices }) =>
+            turn * slices % plan.slices === 0
+          )
+        ) {
+          await peers.attempt(subject.peer, async () => {
+            const store = subject.stores[turn % subject.stores.length]!;
+            await syncDisk(dir);
+            if (turn === 0) await run(subject, store, workload, plan.warmUpMs, new Tally());
+            await run(subject, store, workload, plan.sliceMs, tallies.get(subject)!);
+          });
+        }
+      }
+      for (const [{ name, peer }, tally] of tallies) {
+        // Leaves out a system that has failed.
+        const summed = await peers.attempt(peer, () => Promise.resolve(summary(tally)));
+        if (summed === null) continue;
+        samples.push({ system: name, round, workload, ...summed });
+        say(`${name}, ${workload}: ${count(summed.perSecond)}/s`);
+      }
     }
   }
   return { ...plan, systems: entrants.map(({ name }) => name), lineup: peers.lineup, samples };
@@ -191,7 +224,7 @@ async function load({ put, putAll }: Store, records: number): Promise<void> {
 }
 
 /** Returns whether the record was found. */
-async function execute({ store, requests }: Subject, request: YcsbRequest): Promise<boolean> {
+async function execute(store: Store, requests: YcsbRequests, request: YcsbRequest): Promise<boolean> {
   const { operation } = request;
   const key = keyOf(request.record);
   if (operation === "scan") return (await store.scan!(key, request.length))[0]?.byteLength === recordBytes;
@@ -204,38 +237,42 @@ async function execute({ store, requests }: Subject, request: YcsbRequest): Prom
   return true;
 }
 
-async function run(subject: Subject, workload: YcsbWorkload, forMs: number): Promise<Sample> {
-  const latencies = new Map<YcsbOperation, Histogram>();
-  let stale = 0;
-  const cpuOfServers = (): number[] => subject.system.pids.map((pid) => cpuSeconds([pid]));
-  const [startedAt, serverCpu, clientCpu] = [performance.now(), cpuOfServers(), process.cpuUsage()];
+async function run(
+  { name, system, requests }: Subject,
+  store: Store,
+  workload: YcsbWorkload,
+  forMs: number,
+  tally: Tally,
+): Promise<void> {
+  const { latencies } = tally;
+  const [serverCpu, clientCpu, startedAt] = [cpuSeconds(system.pids), process.cpuUsage(), performance.now()];
   const loops = Array.from({ length: clients }, async () => {
     for (let now = startedAt; now < startedAt + forMs; now = performance.now()) {
-      const request = subject.requests.next(workload);
-      if (!await execute(subject, request)) stale++;
+      const request = requests.next(workload);
+      if (!await execute(store, requests, request)) tally.stale++;
       else {
         if (!latencies.has(request.operation)) latencies.set(request.operation, new Histogram());
         latencies.get(request.operation)!.record((performance.now() - now) * 1_000);
       }
     }
+    tally.callerMs += performance.now() - startedAt;
   });
   if (await Promise.race([Promise.all(loops), Bun.sleep(forMs + drainMs)]) === undefined) {
-    throw new Error(`Cannot measure ${subject.name}: a request of workload ${workload} got no response`);
+    throw new Error(`Cannot measure ${name}: a request of workload ${workload} got no response`);
   }
-  const done = sum([...latencies.values()].map(({ total }) => total));
-  const { user, system } = process.cpuUsage(clientCpu);
-  const micros = cpuOfServers().map((seconds, at) => (seconds - serverCpu[at]!) * 1e6 / done);
+  tally.clientMicros += sum(Object.values(process.cpuUsage(clientCpu)));
+  tally.serverMicros += (cpuSeconds(system.pids) - serverCpu) * 1e6;
+}
+
+function summary(tally: Tally): Omit<Sample, "system" | "round" | "workload"> {
+  const done = sum([...tally.latencies.values()].map(({ total }) => total));
   return {
-    system: subject.name,
-    round: subject.round,
-    workload,
-    perSecond: done * 1_000 / (performance.now() - startedAt),
-    stale,
-    serverMicros: sum(micros),
-    busiestMicros: Math.max(...micros),
-    clientMicros: (user + system) / done,
+    perSecond: done * 1_000 * clients / tally.callerMs,
+    stale: tally.stale,
+    serverMicros: tally.serverMicros / done,
+    clientMicros: tally.clientMicros / done,
     latency: Object.fromEntries(
-      [...latencies].map((
+      [...tally.latencies].map((
         [operation, one],
       ) => [operation, { p50Ms: one.quantile(0.5) / 1_000, p99Ms: one.quantile(0.99) / 1_000 }]),
     ),
@@ -245,8 +282,7 @@ async function run(subject: Subject, workload: YcsbWorkload, forMs: number): Pro
 type Metric = (sample: Sample) => number;
 
 const rate: Metric = ({ perSecond }) => perSecond;
-/** Operations per second of CPU time at the busiest server. */
-const ratePerCore: Metric = ({ busiestMicros }) => 1e6 / busiestMicros;
+const serversMicros: Metric = ({ serverMicros }) => serverMicros;
 const allMicros: Metric = ({ serverMicros, clientMicros }) => serverMicros + clientMicros;
 
 /** The figures of a run. A list has one for each round, and NaN where the system has none. */
@@ -284,43 +320,53 @@ class Figures {
 }
 
 function verdicts(figures: Figures): Verdict[] {
-  const overall = (above: string, below: string, pick: Metric): string =>
+  const overall = (above: string, below: string, pick: Metric = rate): string =>
     figure(median(figures.overall(above, below, pick)));
-  const perCore = figures.overall(independent, sql, ratePerCore);
+  const byWorkload = (above: string, below: string): string =>
+    workloads.map((workload) => [workload, median(figures.ratios(above, below, workload))] as const)
+      .filter(([, ratio]) => !Number.isNaN(ratio)).map(([workload, ratio]) => `${workload} ${figure(ratio)}`)
+      .join(", ");
   return [
     verdict({
       claim: "Comparable to one SQL server",
       what: "median over A to F of Carillon ÷ MariaDB",
-      values: figures.overall(independent, sql),
+      values: figures.overall(ours, sql),
       bound: "≥",
       threshold: comparable,
       cause:
-        `Three replicas and their client share the cores, and need ${overall(independent, sql, allMicros)} ` +
-        `times the CPU time of MariaDB and its client. For each core of the busiest server, the ratio is ${
-          ranged(perCore)
-        }; but MariaDB can use further cores, and a Carillon node hardly can.`,
+        `The ratios are ${byWorkload(ours, sql)}; with three groups, their median is ${
+          overall(partitioned, sql)
+        }. ` +
+        `Three replicas and their client share the cores, and need ${
+          overall(ours, sql, allMicros)
+        } times the CPU time of one MariaDB and its client.`,
+      miss: "we are slower",
     }),
     verdict({
       claim: "The global ring costs little",
-      what: "median over A to F of global ring ÷ independent",
-      values: figures.overall(withRing, independent),
+      what: "global ring ÷ independent groups",
+      values: [],
       bound: "≥",
       threshold: comparable,
-      cause: `With the merge \`rr\` and the ring, the nodes need ${
-        overall(withRing, independent, (one) => one.serverMicros)
-      } ` +
-        "times the CPU time for each operation.",
+      cause:
+        "A key-value replica [subscribes only to its own group](../design/ordering.md#who-merges), so no YCSB operation would wait for that ring. " +
+        "Appends do: see [Horizontal scaling](#horizontal-scaling).",
     }),
     verdict({
       claim: "A store with weaker guarantees is faster",
       what: "median over A to D and F of NATS ÷ Carillon",
-      values: figures.overall(weaker, independent),
+      values: figures.overall(weaker, ours),
       bound: "≥",
       threshold: 1,
       cause:
-        "Carillon's client batches concurrent calls, and that of NATS sends a message for each. The client of NATS needs " +
-        `${overall(weaker, independent, (one) => one.clientMicros)} times the CPU time, and its servers ` +
-        `${overall(weaker, independent, (one) => one.serverMicros)} times.`,
+        `The ratios are ${byWorkload(weaker, ours)}; with three groups, their median is ${
+          overall(weaker, partitioned)
+        }. ` +
+        "NATS does not sync, but its client sends a message for each call, while ours batches. " +
+        `That client needs ${
+          overall(weaker, ours, (one) => one.clientMicros)
+        } times the CPU time of ours, and its servers ${overall(weaker, ours, serversMicros)} times.`,
+      miss: "we batch",
     }),
   ];
 }
@@ -340,18 +386,18 @@ function report(data: Data): Report {
       (one) => one.latency[operation]?.p99Ms ?? NaN,
     );
   return {
-    run: `${count(plan.records)} records; ${rounds(plan.rounds, plan.measureMs)}, each after ${
-      duration(plan.warmUpMs)
-    } of warm-up.`,
+    run: `${count(plan.records)} records; ${rounds(plan.rounds, plan.slices * plan.sliceMs)}, in slices of ${
+      duration(plan.sliceMs)
+    }. etcd and the three groups get half as many slices.`,
     verdicts: verdicts(figures),
     lineup,
     comparisons: ([["A", "half puts, half gets"], ["C", "gets"], ["E", "short scans"]] as const).flatMap((
       [workload, calls],
     ) =>
-      systems.filter((name) => name !== independent && name !== withRing).map((peer) => ({
+      systems.filter((name) => name !== ours && name !== partitioned).map((peer) => ({
         load: `rate of YCSB ${workload}: ${calls}`,
         peer,
-        values: figures.ratios(independent, peer, workload),
+        values: figures.ratios(ours, peer, workload),
       }))
     ),
     body: [
@@ -381,6 +427,10 @@ function report(data: Data): Report {
             (one) => one.serverMicros,
             (one) => one.clientMicros,
           )
+        ),
+        row(
+          "A, servers' CPU time ÷ NATS",
+          (system) => system === weaker ? "" : ranged(figures.ratios(system, weaker, "A", serversMicros)),
         ),
         latency("read"),
         latency("read-modify-write"),

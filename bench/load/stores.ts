@@ -1,4 +1,4 @@
-/** The key-value interface that YCSB needs, on each system's own client with its default options. */
+/** The key-value interface that YCSB needs, on each system's own client. A client stays at the first endpoint, and otherwise has its defaults. */
 import { open } from "../../mod.ts";
 import { database } from "../systems/mariadb.ts";
 import type { System } from "../systems/processes.ts";
@@ -15,7 +15,7 @@ export interface Store extends AsyncDisposable {
 const hostsOf = ({ endpoints }: System): string[] => endpoints.map(({ host, port }) => `${host}:${port}`);
 
 export async function carillonStore(system: System): Promise<Store> {
-  const client = await open(hostsOf(system).map((host) => `http://${host}`));
+  const client = await open(hostsOf(system).map((host) => `http://${host}`), { nearest: false });
   const { kv } = client;
   return {
     put: (key, value) => kv.put(key, value),
@@ -41,7 +41,7 @@ export async function etcdStore(system: System): Promise<Store> {
 }
 
 export async function natsStore(system: System): Promise<Store> {
-  const connection = await (await import("nats")).connect({ servers: hostsOf(system) });
+  const connection = await (await import("nats")).connect({ servers: hostsOf(system), noRandomize: true });
   const bucket = await connection.jetstream().views.kv("bench");
   return {
     put: (key, value) => bucket.put(key, value),
