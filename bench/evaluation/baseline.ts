@@ -14,6 +14,7 @@ import { Histogram } from "../report/histogram.ts";
 import { median, sum } from "../report/statistics.ts";
 import { count } from "../report/table.ts";
 import { removeDirectory, scratchDirectory, syncDisk } from "../systems/processes.ts";
+import { checkDelayed, slowSyncs, syncDelayMs } from "../systems/slow_syncs.ts";
 import {
   duration,
   type Experiment,
@@ -25,7 +26,7 @@ import {
   type Settings,
   table,
 } from "./experiment.ts";
-import { ratios, verdict } from "./verdict.ts";
+import { ratios, type Verdict, verdict } from "./verdict.ts";
 
 const [smallest, largest] = [512, 32_768];
 const sizes = [smallest, largest];
@@ -33,6 +34,8 @@ const durabilities = ["memory", "async", "sync"] as const;
 const modes = durabilities.flatMap((durability) =>
   (["ring", "star"] as const).map((shape) => ({ durability, shape }))
 );
+/** The slices of each ring and delay in a round. */
+const turns = 6;
 const shares = [0.01, 0.05, 0.1, 0.2, 0.3, 0.4, 0.5, 0.6, 0.7, 0.8, 0.85, 0.9, 0.95, 0.97, 0.98, 0.99];
 
 interface Mode {
@@ -53,25 +56,40 @@ interface Sample extends Mode {
   readonly totalCpu: number;
 }
 
+/** A slice of the comparison of a `sync` with an `async` ring, at ten small messages in flight. */
+interface Slice {
+  readonly round: number;
+  readonly durability: Durability;
+  readonly delayMs: number;
+  readonly p50Ms: number;
+  /** In % of a core. */
+  readonly totalCpu: number;
+  /** Of all nodes. */
+  readonly syncsPerSecond: number;
+}
+
 interface Data {
   readonly rounds: number;
   readonly warmUpMs: number;
   readonly measureMs: number;
   readonly cores: number;
   readonly samples: readonly Sample[];
+  readonly sliceMs: number;
+  readonly slices: readonly Slice[];
 }
 
 export const baseline: Experiment<Data> = {
   name: "baseline",
   title: "Baseline",
-  seconds: { full: 165, quick: 60 },
+  seconds: { full: 205, quick: 70 },
   paper:
     `One ring of three processes orders values of 512 B to 32 KB for ten clients each, without batching. Large values fill the
 network, the coordinator's CPU limits small ones, and latency depends on whether writes are synced.`,
   method:
     `Three processes, compiled like the executable, propose and deliver messages over encrypted links, without HTTP or a
 store. Each keeps ten messages in flight, or 1 MiB for the peak. Batching stays on. Throughput is that of the slowest node.
-The paper's ring is compared with a star, Carillon's default.`,
+The paper's ring is compared with a star, Carillon's default. For the finding on syncs, a \`sync\` and an \`async\` ring take turns in short slices: on this
+disk, and with ${syncDelayMs} ms added to every sync, one rotation of the paper's disks.`,
   measure,
   report,
 };
@@ -80,7 +98,12 @@ interface Nodes extends AsyncDisposable {
   run(load: OrderLoad): Promise<OrderOutcome[]>;
 }
 
-async function startNodes(program: string, parent: string, { durability, shape }: Mode): Promise<Nodes> {
+async function startNodes(
+  program: string,
+  parent: string,
+  { durability, shape }: Mode,
+  variables: Readonly<Record<string, string>> = {},
+): Promise<Nodes> {
   const directory = await scratchDirectory(parent);
   const ports = await freePorts(3);
   const nodes = ports.map((port, index) => {
@@ -94,7 +117,7 @@ async function startNodes(program: string, parent: string, { durability, shape }
       durability,
       data: join(directory, `n${index + 1}`),
     };
-    const env = { ...allocator, ...process.env };
+    const env = { ...allocator, ...process.env, ...variables };
     return Bun.spawn([program, JSON.stringify(plan)], {
       env,
       stdin: "pipe",
@@ -127,14 +150,15 @@ async function startNodes(program: string, parent: string, { durability, shape }
   };
 }
 
-async function measure({ dir, rounds, ms, say }: Settings): Promise<Data> {
+async function measure(settings: Settings): Promise<Data> {
+  const { dir, rounds, ms, say } = settings;
   say("compiling the nodes");
   const program = join(dir, "order_node");
   const source = join(import.meta.dir, "../programs/order_node.ts");
   await run([process.execPath, "build", source, ...compilerFlags(), `--outfile=${program}`]);
-  const plan = { rounds, warmUpMs: ms(0.3, 0.15), measureMs: ms(1.1, 0.5) };
+  const plan = { rounds, warmUpMs: ms(0.3, 0.15), measureMs: ms(0.8, 0.5), sliceMs: ms(0.4, 0.15) };
   // A new process has to fault in its memory, and its links choose their driver after a second.
-  const firstWarmUpMs = ms(2.5, 2);
+  const firstWarmUpMs = ms(2, 2);
   const samples: Sample[] = [];
   for (let round = 0; round < rounds; round++) {
     for (const mode of inTurns(modes, round)) {
@@ -163,7 +187,54 @@ async function measure({ dir, rounds, ms, say }: Settings): Promise<Data> {
       await nodes?.[Symbol.asyncDispose]();
     }
   }
-  return { ...plan, cores: availableParallelism(), samples };
+  const slices = await compareSyncs(program, settings, plan.sliceMs, firstWarmUpMs);
+  return { ...plan, cores: availableParallelism(), samples, slices };
+}
+
+async function compareSyncs(
+  program: string,
+  { dir, rounds, ms, say }: Settings,
+  sliceMs: number,
+  firstWarmUpMs: number,
+): Promise<Slice[]> {
+  const syncs = await slowSyncs(dir);
+  const slice = async (nodes: Nodes, warmUpMs: number, measureMs: number) => {
+    const load = { messageBytes: smallest, window: 10 };
+    await nodes.run({ ...load, warmUpMs, measureMs: 0 });
+    const before = syncs.count();
+    const outcomes = await nodes.run({ ...load, warmUpMs: 0, measureMs });
+    const syncsPerSecond = (syncs.count() - before) / outcomes[0]!.seconds;
+    // The load would continue during the other ring's turn.
+    await nodes.run({ ...load, window: 0, warmUpMs: 3 * syncDelayMs, measureMs: 0 });
+    const { perSecond, ms, totalCpu } = summary(outcomes);
+    return { p50Ms: perSecond > 0 ? ms[shares.indexOf(0.5)]! : NaN, totalCpu, syncsPerSecond };
+  };
+  const slices: Slice[] = [];
+  for (let round = 0; round < rounds; round++) {
+    say("a sync and an async ring in turns");
+    await using stack = new AsyncDisposableStack();
+    const rings = new Map<Durability, Nodes>();
+    for (const durability of ["async", "sync"] as const) {
+      rings.set(
+        durability,
+        stack.use(await startNodes(program, dir, { durability, shape: "ring" }, syncs.env)),
+      );
+    }
+    await Promise.all([...rings.values()].map((nodes) => slice(nodes, firstWarmUpMs, 0)));
+    for (const delayMs of [syncDelayMs, 0]) {
+      syncs.delay(delayMs);
+      for (let turn = 0; turn < turns; turn++) {
+        for (const [durability, nodes] of inTurns([...rings], turn)) {
+          const found = await slice(nodes, ms(0.05, 0.05), sliceMs);
+          if (durability === "sync" && delayMs > 0 && !Number.isNaN(found.p50Ms)) {
+            checkDelayed("the ring", found.p50Ms);
+          }
+          slices.push({ round, durability, delayMs, ...found });
+        }
+      }
+    }
+  }
+  return slices;
 }
 
 function summary(outcomes: readonly OrderOutcome[]): Omit<Sample, keyof Mode | "bytes" | "isPeak"> {
@@ -188,7 +259,37 @@ function summary(outcomes: readonly OrderOutcome[]): Omit<Sample, keyof Mode | "
 const nameOf = ({ durability, shape }: Mode): string => `${durability} ${shape}`;
 const sizeOf = (bytes: number): string => bytes < 1_024 ? `${bytes} B` : `${bytes / 1_024} KB`;
 
-function report({ samples, cores, ...plan }: Data): Report {
+function syncVerdict({ slices, rounds, cores }: Data, delayMs: number): Verdict {
+  const of = (durability: Durability, field: "p50Ms" | "totalCpu" | "syncsPerSecond"): number[] =>
+    Array.from(
+      { length: rounds },
+      (_, round) =>
+        median(
+          slices.filter((one) =>
+            one.round === round && one.durability === durability && one.delayMs === delayMs
+          ).map((one) => one[field]),
+        ),
+    );
+  const [without, synced] = [median(of("async", "p50Ms")), median(of("sync", "p50Ms"))];
+  return verdict({
+    claim: `Syncing determines latency${delayMs === 0 ? "" : ` (syncs ${delayMs} ms slower)`}`,
+    what: "ring, 512 B, ten in flight: median latency of sync ÷ async",
+    values: ratios(of("sync", "p50Ms"), of("async", "p50Ms")),
+    bound: "≥",
+    threshold: 1.5,
+    cause:
+      `The median is ${figure(without)} ms without waiting for syncs, and ${figure(synced)} ms with it. ` +
+      `The acceptors sync in parallel, each ${
+        count(median(of("sync", "syncsPerSecond")) / 3)
+      } times a second, and use ${
+        figure(median(of("sync", "totalCpu")) / cores)
+      } % of the machine's CPU time.`,
+    miss: delayMs === 0 ? "we sync in parallel, on a fast disk" : "we sync in parallel",
+  });
+}
+
+function report(data: Data): Report {
+  const { samples, cores, ...plan } = data;
   /** One figure for each round. */
   const of = (mode: Mode, bytes: number, isPeak: boolean, pick: (sample: Sample) => number): number[] =>
     samples.filter((one) => nameOf(one) === nameOf(mode) && one.bytes === bytes && one.isPeak === isPeak)
@@ -214,7 +315,10 @@ function report({ samples, cores, ...plan }: Data): Report {
     );
   const stalled = samples.filter(({ perSecond }) => perSecond === 0).length;
   return {
-    run: `${rounds(plan.rounds, plan.measureMs)}, each after ${duration(plan.warmUpMs)} of warm-up.` +
+    run:
+      `${rounds(plan.rounds, plan.measureMs)}, each after ${
+        duration(plan.warmUpMs)
+      } of warm-up. The finding on syncs has ${turns} slices of ${duration(plan.sliceMs)} in a round.` +
       (stalled === 0
         ? ""
         : ` In ${stalled} of ${samples.length} measurements a node delivered nothing; they are omitted.`),
@@ -228,9 +332,12 @@ function report({ samples, cores, ...plan }: Data): Report {
         ),
         bound: "≥",
         threshold: 2,
-        cause: `There is no network to fill: at 32 KB the nodes use ${
+        cause: `The ring carries ${light(ring("memory"), smallest, megabytes)} MB/s at 512 B, and ${
+          light(ring("memory"), largest, megabytes)
+        } at 32 KB. There is no network to fill: the nodes then use ${
           light(ring("memory"), largest, busy)
         } % of the machine's CPU time.`,
+        miss: "we are slower with large values",
       }),
       verdict({
         claim: "The coordinator limits small values",
@@ -243,22 +350,10 @@ function report({ samples, cores, ...plan }: Data): Report {
         } values in each entry, so the work is mostly for bytes, and each node of a ring sends the same share. In a star, where it sends most, the ratio is ${
           peak(star("memory"), smallest, lead)
         }.`,
+        miss: "we batch",
       }),
-      verdict({
-        claim: "Syncing determines latency",
-        what: "ring, 512 B, ten in flight: median latency of sync ÷ async",
-        values: ratios(
-          of(ring("sync"), smallest, false, at(0.5)),
-          of(ring("async"), smallest, false, at(0.5)),
-        ),
-        bound: "≥",
-        threshold: 1.5,
-        cause: `All acceptors sync in parallel, and on this disk that raises the median only from ${
-          light(ring("async"), smallest, at(0.5))
-        } to ${light(ring("sync"), smallest, at(0.5))} ms. Without it, the nodes already use ${
-          light(ring("async"), smallest, busy)
-        } % of the machine's CPU time.`,
-      }),
+      syncVerdict(data, 0),
+      syncVerdict(data, syncDelayMs),
     ],
     body: [
       {

@@ -246,22 +246,28 @@ function verdicts({ rounds }: Data): Verdict[] {
     rounds.map((round) => Math.min(...shares(round, from(round), to(round))));
   const at = (label: Label) => (round: Round): number => timeOf(round, label);
   const slice = `lowest throughput over ${duration(sliceMs)} ÷ offered`;
-  const calm = `Before the kill, the lowest throughput was ${
-    ranged(lowest(() => sliceMs, at("K")))
-  } of the offered.`;
-  const crowded =
-    `While the follower recovers, the three nodes and the generator share one disk, and keep the cores ${
-      ranged(rounds.map(({ busy }) => 100 * busy))
-    } % busy.`;
+  const p99 = (from: (round: Round) => number, to: (round: Round) => number): string =>
+    figure(
+      median(
+        rounds.map((round) => Math.max(...between(round, from(round), to(round)).map(({ p99Ms }) => p99Ms))),
+      ),
+    );
+  const afterKill = (round: Round): number => timeOf(round, "K") + 2_000;
+  const acknowledged = sum(
+    rounds.flatMap(({ slices }) => slices.map(({ perSecond }) => perSecond * sliceMs / 1_000)),
+  );
   const reasons = [...new Set(rounds.flatMap(({ lost }) => Object.keys(lost)))];
   return [
     verdict({
       claim: "The kill goes unnoticed",
       what: "throughput in the next 2 s ÷ offered",
-      values: rounds.map((round) => mean(shares(round, timeOf(round, "K"), timeOf(round, "K") + 2_000))),
+      values: rounds.map((round) => mean(shares(round, timeOf(round, "K"), afterKill(round)))),
       bound: "≥",
       threshold: 0.9,
-      cause: calm,
+      cause: `The other two nodes are still a majority. The highest p99 over ${duration(sliceMs)} is ${
+        p99(() => sliceMs, at("K"))
+      } ms before the kill, and ${p99(at("K"), afterKill)} ms in those 2 s.`,
+      miss: "we stall after the kill",
     }),
     verdict({
       claim: "Checkpoints and trims cause only dips",
@@ -271,7 +277,12 @@ function verdicts({ rounds }: Data): Verdict[] {
       ),
       bound: "≥",
       threshold: 0.5,
-      cause: calm,
+      cause: `Checkpoints are written while puts continue, and the p99 reaches ${
+        p99(at("K"), at("S"))
+      } ms. Before the kill, the lowest throughput was ${
+        ranged(lowest(() => sliceMs, at("K")))
+      } of the offered.`,
+      miss: "we stall under load",
     }),
     verdict({
       claim: "Recovery is a bounded disturbance",
@@ -279,7 +290,11 @@ function verdicts({ rounds }: Data): Verdict[] {
       values: lowest(at("S"), () => Infinity),
       bound: "≥",
       threshold: 0.5,
-      cause: crowded,
+      cause:
+        `While the follower recovers, the three nodes and the generator share one disk, and keep the cores ${
+          ranged(rounds.map(({ busy }) => 100 * busy))
+        } % busy. The p99 reaches ${p99(at("S"), () => Infinity)} ms.`,
+      miss: "we slow down during recovery",
     }),
     verdict({
       claim: "The replica recovers under load",
@@ -290,6 +305,7 @@ function verdicts({ rounds }: Data): Verdict[] {
       cause: `Its peers have ${
         ranged(rounds.map(({ dataBytes }) => dataBytes / 1e6))
       } MB of data files to fetch, while the load replaces them.`,
+      miss: "we recover too slowly",
     }),
     verdict({
       claim: "No put fails",
@@ -297,9 +313,12 @@ function verdicts({ rounds }: Data): Verdict[] {
       values: rounds.map(({ lost }) => sum(Object.values(lost))),
       bound: "≤",
       threshold: 0,
-      cause: `They end as ${reasons.map((why) => `\`${why}\``).join(" or ")}; the generator drops puts once ${
-        count(pendingMax)
-      } are waiting.`,
+      cause: `In all rounds, ${count(acknowledged)} puts were acknowledged${
+        reasons.length === 0
+          ? ""
+          : `, and the others ended as ${reasons.map((why) => `\`${why}\``).join(" or ")}`
+      }. The generator drops puts once ${count(pendingMax)} are waiting.`,
+      miss: "we refuse or delay puts",
     }),
   ];
 }
