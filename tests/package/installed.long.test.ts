@@ -102,7 +102,7 @@ describe("the package", () => {
   });
 
   for (const [name, command] of Object.entries({ node: ["node"], bun: [bun], deno: [deno, "run", "-A"] })) {
-    test(`runs the example of the README on ${name}, and the program`, async () => {
+    test(`runs the example of an embedded node on ${name}, and the program`, async () => {
       await user.must("rm", "-rf", "data");
       expect(await user.run(...command, "example.js")).toEqual({ code: 0, stdout: shown, stderr: "" });
       expect(await user.must(...command, "node_modules/.bin/carillon", "version")).toContain(`(${name} `);

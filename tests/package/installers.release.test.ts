@@ -68,7 +68,7 @@ describe("the package", () => {
   });
 
   for (const [name, command] of Object.entries(runtimes)) {
-    test(`runs the example of the README on ${name}, and the program`, async () => {
+    test(`runs the example of an embedded node on ${name}, and the program`, async () => {
       using folder = new Folder({ "package.json": module, "example.js": example });
       await folder.must("npm", "install", tarball);
       expect(await folder.run(...command, "example.js")).toEqual({ code: 0, stdout: shown, stderr: "" });

@@ -5,9 +5,10 @@ import { join } from "node:path";
 import { blocksOf } from "../readme/console.ts";
 import { type Folder, root } from "./kit.ts";
 
-export const example: string = blocksOf(readFileSync(join(root, "README.md"), "utf8"), "ts").find((block) =>
-  block.includes('"@carillon/carillon"')
-)!;
+export const example: string = blocksOf(
+  readFileSync(join(root, "docs/building/embedding.md"), "utf8"),
+  "ts",
+)[0]!;
 export const shown: string = [...example.matchAll(/console\.log\(.*\); \/\/ (.*)$/gm)].map((match) =>
   `${match[1]}\n`
 ).join(

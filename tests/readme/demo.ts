@@ -1,11 +1,14 @@
-/** Types the commands of the README against a demo of three regions. */
+/** Types the commands of the README, and those of First steps for it, against a demo of three regions. */
 import { expect } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { Running } from "../harness/program.ts";
 import { examplesOf, Reader, runInShell } from "./console.ts";
 
-export const readme: string = readFileSync(join(import.meta.dir, "../../README.md"), "utf8");
+const read = (path: string): string => readFileSync(join(import.meta.dir, "../..", path), "utf8");
+
+export const readme: string = read("README.md");
+const firstSteps = read("docs/start/first-steps.md");
 
 /** `environment` selects the curl. The demo runs in `folder`. */
 export async function expectReadmeOutput(
@@ -18,8 +21,8 @@ export async function expectReadmeOutput(
   const { nodes } = demo.first as { readonly nodes: readonly { readonly httpPort: number }[] };
   const documented = ["localhost:4100", "localhost:4110", "localhost:4120"];
   const ports = new Map(documented.map((address, at) => [address, `localhost:${nodes[at]!.httpPort}`]));
-  const examples = examplesOf(readme);
-  expect(examples.length).toBeGreaterThanOrEqual(10);
+  const examples = [readme, firstSteps.slice(firstSteps.indexOf("## Three regions"))].flatMap(examplesOf);
+  expect(examples.length).toBeGreaterThanOrEqual(18);
   const printed = await runInShell(examples, ports, environment);
   expect(printed.length).toBe(examples.length);
   const reader = new Reader();

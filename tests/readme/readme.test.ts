@@ -1,8 +1,9 @@
-/** The commands and the program of the README run against real processes, and print what it shows. */
+/** The README is short, its figures are the measured ones, and its examples print what it shows. */
 import { afterAll, describe, expect, test } from "bun:test";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { runToEnd } from "../../tools/release/run.ts";
 import { slow } from "../harness/slow.ts";
 import { pathWith } from "./commands.ts";
 import { blocksOf, examplesOf, Reader, runInShell } from "./console.ts";
@@ -20,31 +21,70 @@ exhaustiveTest(
   120_000,
 );
 
-describe("the README's program", () => {
-  const program = blocksOf(readme, "ts").find((block) => block.includes("@carillon/carillon"));
-
-  slow.test("prints what its comments show", async () => {
-    if (program === undefined) throw new Error("Cannot find the embedded example in README.md");
-    const file = join(folder, "example.ts");
-    writeFileSync(file, program.replace('"@carillon/carillon"', JSON.stringify(join(root, "mod.ts"))));
-    const run = Bun.spawn([process.execPath, file], {
-      cwd: folder,
-      stdin: "ignore",
-      stdout: "pipe",
-      stderr: "pipe",
-    });
-    const [printed, complaints] = await Promise.all([
-      new Response(run.stdout).text(),
-      new Response(run.stderr).text(),
-    ]);
-    const shown = [...program.matchAll(/console\.log\(.*\); \/\/ (.*)$/gm)].map((match) => match[1]!);
-    expect(shown.length).toBe(3);
-    expect({ printed: printed.trimEnd().split("\n"), complaints, code: await run.exited }).toEqual({
-      printed: shown,
-      complaints: "",
+slow.test("the README's program prints what its comment shows, with each of its commands", async () => {
+  const [program, ...others] = blocksOf(readme, "ts");
+  const commands = readme.match(/(?<=`)(bun|deno) [^`]*example\.ts(?=`)/g)!;
+  expect([others.length, commands.length]).toEqual([0, 2]);
+  symlinkSync(root, join(folder, "carillon"));
+  const PATH = `${join(root, "node_modules/.bin")}:${process.env["PATH"]}`;
+  for (const command of commands) {
+    const cwd = mkdtempSync(join(folder, "project-"));
+    writeFileSync(join(cwd, "example.ts"), program!);
+    expect(await runToEnd(["sh", "-c", command], { cwd, environment: { ...process.env, PATH } })).toEqual({
       code: 0,
+      stdout: `${/; \/\/ (.*)$/m.exec(program!)![1]}\n`,
+      stderr: "",
     });
-  }, 60_000);
+  }
+}, 60_000);
+
+test("the README has at most 1 000 words", () => {
+  expect(readme.match(/\S+/g)!.length).toBeLessThanOrEqual(1_000);
+});
+
+test("the README's npm commands are scripts of the package", () => {
+  const { scripts } = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
+  const named = blocksOf(readme, "sh").join("").match(/(?<=npm (run )?)(?!ci |run )\S+/g)!;
+  expect(named).toEqual(["start", "demo", "test", "example:paper"]);
+  expect(named.filter((name) => !(name in scripts))).toEqual([]);
+});
+
+// tests/bench/report.test.ts checks these pages against the saved results.
+describe("the README repeats from the generated pages", () => {
+  const generated = ["performance", "experiments"]
+    .map((name) => readFileSync(join(root, `docs/reference/${name}.md`), "utf8")).join("\n\n");
+  const section = readme.split(/^## /m).find((text) => text.startsWith("Performance"))!;
+  const version = /\b(\w+) (\d+\.\d+\.\d+)\b/g;
+
+  test("each figure, to two digits", () => {
+    /** The median, the lowest and the highest round. */
+    const figure = (row: string, column: string): number[] =>
+      numbersIn(cellOf(generated, row, column)).map((value) => Number(value.toPrecision(2)));
+    const median = (row: string, column: string): number => figure(row, column)[0]!;
+    const shown = tablesOf(section)[0]!.slice(2).map((
+      [load, text],
+    ) => [load, numbersIn(text!.replace(version, ""))]);
+    expect(Object.fromEntries(shown)).toEqual({
+      "A put in Frankfurt, stored there": [median("Carillon, acceptors at home", "put in fra")],
+      "A put there that survives losing the region": [
+        median("Carillon, acceptors in all regions", "put in fra"),
+        ...figure("etcd", "put in fra").slice(1),
+      ],
+      "Puts of 256 callers": [median("rate of single puts of 256 callers", "÷ etcd")],
+      "Puts through our etcd port": [median("rate of puts through the etcd port, 64 callers", "÷ etcd")],
+      "One caller's appends": [median("rate of appends, one caller", "÷ NATS")],
+      "Short scans": [median("rate of YCSB E: short scans", "÷ MariaDB")],
+    });
+  });
+
+  test("each peer's version", () => {
+    const measured = tablesOf(generated).find(([head]) => head![1] === "acknowledges a write when")!;
+    const shown = [...section.matchAll(version)];
+    expect(shown.length).toBeGreaterThanOrEqual(3);
+    expect(shown.map(([whole]) => whole)).toEqual(
+      shown.map(([, name]) => measured.find(([system]) => system!.startsWith(`${name} `))?.[0] ?? "none"),
+    );
+  });
 });
 
 test("a page that shows something else is noticed", async () => {
@@ -67,3 +107,24 @@ test("a page that shows something else is noticed", async () => {
     wrong(["00000000000000000003"], "00000000000000000123\n"),
   ]).toEqual([true, true, true, true, true]);
 });
+
+/** The cells of each table, without the targets of links. */
+function tablesOf(page: string): string[][][] {
+  return page.replace(/\[([^\]]*)\]\([^)]*\)/g, "$1").match(/(^\|.*\n)+/gm)!.map((table) =>
+    table.trimEnd().split("\n").map((row) => row.split("|").slice(1, -1).map((cell) => cell.trim()))
+  );
+}
+
+function cellOf(page: string, row: string, column: string): string {
+  const cells = tablesOf(page).flatMap(([head, ...rows]) =>
+    rows.find(([label]) => label === row)?.[head!.indexOf(column)] || []
+  );
+  if (cells.length === 1) return cells[0]!;
+  throw new Error(
+    `Cannot check the README: ${cells.length} tables have the row "${row}" and the column "${column}"`,
+  );
+}
+
+function numbersIn(text: string): number[] {
+  return (text.match(/\d+(\s\d{3})*(\.\d+)?/g) ?? []).map((digits) => Number(digits.replace(/\s/g, "")));
+}

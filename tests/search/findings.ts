@@ -792,11 +792,11 @@ const operations: readonly Finding[] = [{
   harm: "usability",
   evidence: { kind: "code", file: "edge/cli/failure.ts", quote: '"carillon doctor" : "carillon status"' },
 }, {
-  name: "readme-overstates-availability",
+  name: "fail-over-omits-one-way-partitions",
   summary:
-    "The README omits that an undecided message to a lost region stops a healthy region's listeners and messages. Its fail-over of under a second omits one-way partitions over a WAN, which took 1.2 to 1.3 s.",
+    "The manual's fail-over of under a second omits one-way partitions over a WAN, which took 1.2 to 1.3 s.",
   harm: "usability",
-  evidence: { kind: "code", file: "README.md", quote: "**Independent regions.**" },
+  evidence: { kind: "code", file: "docs/reference/performance.md", quote: "a pause of under a second" },
 }, {
   name: "cognito-recipe-misses-host",
   summary: "The recipe for Cognito refuses issuers on the host `issuer-cognito-idp`. Found by reading.",

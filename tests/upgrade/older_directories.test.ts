@@ -1,6 +1,6 @@
 /**
  * Directories that release d04397d wrote open without loss. tests/data/d04397d.json holds four of
- * them: `a`, `b` and `c` of the README's three nodes with their file, after a few writes at each, stopped by
+ * them: `a`, `b` and `c` of First steps with their file, after a few writes at each, stopped by
  * SIGTERM; and `alone`, of an embedded node with small checkpoints, closed. Each file is stored without its
  * trailing zeros, deflated.
  */

@@ -59,13 +59,9 @@ test("docs/reference/configuration.md shows a file that works on each of its nod
   }
 });
 
-test("three nodes from nothing, as docs/start/first-steps.md and the README have it", async () => {
+test("three nodes from nothing, as docs/start/first-steps.md has it", async () => {
   const page = readFileSync(join(root, "docs/start/first-steps.md"), "utf8");
   const block = blocksOf(page.slice(page.indexOf("## Three nodes")), "sh").join("");
-  const readme = blocksOf(readFileSync(join(root, "README.md"), "utf8"), "sh").find((text) =>
-    text.includes("carillon init")
-  )!;
-  expect(block).toStartWith(readme);
   const place = join(folder, "three");
   mkdirSync(place);
   const ports = await freePorts(6);

@@ -108,7 +108,7 @@ export function restarts({ stdout }: Done): string[] {
   return [...stdout.matchAll(/^restarting ([\w.-]+)/gm)].map(([, name]) => name!);
 }
 
-/** The configuration of three nodes on one machine, as the README has it, and where users reach them. */
+/** The configuration of three nodes on one machine, as First steps has it, and where users reach them. */
 export function severalOnLoopback(
   ports: readonly number[],
 ): { readonly text: string; readonly urls: string[] } {
