@@ -34,7 +34,7 @@ const durabilities = ["memory", "async", "sync"] as const;
 const modes = durabilities.flatMap((durability) =>
   (["ring", "star"] as const).map((shape) => ({ durability, shape }))
 );
-/** The slices of each ring and delay in a round. */
+/** The slices of each ring and size in a round. Delayed syncs vary less, and get half as many. */
 const turns = 6;
 const shares = [0.01, 0.05, 0.1, 0.2, 0.3, 0.4, 0.5, 0.6, 0.7, 0.8, 0.85, 0.9, 0.95, 0.97, 0.98, 0.99];
 
@@ -56,14 +56,13 @@ interface Sample extends Mode {
   readonly totalCpu: number;
 }
 
-/** A slice of the comparison of a `sync` with an `async` ring, at ten small messages in flight. */
+/** A slice of the comparison of a `sync` with an `async` ring, with ten messages in flight. */
 interface Slice {
   readonly round: number;
   readonly durability: Durability;
+  readonly bytes: number;
   readonly delayMs: number;
   readonly p50Ms: number;
-  /** In % of a core. */
-  readonly totalCpu: number;
   /** Of all nodes. */
   readonly syncsPerSecond: number;
 }
@@ -198,16 +197,16 @@ async function compareSyncs(
   firstWarmUpMs: number,
 ): Promise<Slice[]> {
   const syncs = await slowSyncs(dir);
-  const slice = async (nodes: Nodes, warmUpMs: number, measureMs: number) => {
-    const load = { messageBytes: smallest, window: 10 };
+  const slice = async (nodes: Nodes, messageBytes: number, warmUpMs: number, measureMs: number) => {
+    const load = { messageBytes, window: 10 };
     await nodes.run({ ...load, warmUpMs, measureMs: 0 });
     const before = syncs.count();
     const outcomes = await nodes.run({ ...load, warmUpMs: 0, measureMs });
     const syncsPerSecond = (syncs.count() - before) / outcomes[0]!.seconds;
     // The load would continue during the other ring's turn.
     await nodes.run({ ...load, window: 0, warmUpMs: 3 * syncDelayMs, measureMs: 0 });
-    const { perSecond, ms, totalCpu } = summary(outcomes);
-    return { p50Ms: perSecond > 0 ? ms[shares.indexOf(0.5)]! : NaN, totalCpu, syncsPerSecond };
+    const { perSecond, ms } = summary(outcomes);
+    return { p50Ms: perSecond > 0 ? ms[shares.indexOf(0.5)]! : NaN, syncsPerSecond };
   };
   const slices: Slice[] = [];
   for (let round = 0; round < rounds; round++) {
@@ -220,16 +219,17 @@ async function compareSyncs(
         stack.use(await startNodes(program, dir, { durability, shape: "ring" }, syncs.env)),
       );
     }
-    await Promise.all([...rings.values()].map((nodes) => slice(nodes, firstWarmUpMs, 0)));
-    for (const delayMs of [syncDelayMs, 0]) {
+    await Promise.all([...rings.values()].map((nodes) => slice(nodes, smallest, firstWarmUpMs, 0)));
+    for (const [bytes, delayMs] of sizes.flatMap((bytes) => [[bytes, 0], [bytes, syncDelayMs]] as const)) {
       syncs.delay(delayMs);
-      for (let turn = 0; turn < turns; turn++) {
+      for (let turn = 0; turn < (delayMs === 0 ? turns : turns / 2); turn++) {
         for (const [durability, nodes] of inTurns([...rings], turn)) {
-          const found = await slice(nodes, ms(0.05, 0.05), sliceMs);
+          await syncDisk(dir);
+          const found = await slice(nodes, bytes, ms(0.08, 0.05), sliceMs);
           if (durability === "sync" && delayMs > 0 && !Number.isNaN(found.p50Ms)) {
             checkDelayed("the ring", found.p50Ms);
           }
-          slices.push({ round, durability, delayMs, ...found });
+          slices.push({ round, durability, bytes, delayMs, ...found });
         }
       }
     }
@@ -259,31 +259,33 @@ function summary(outcomes: readonly OrderOutcome[]): Omit<Sample, keyof Mode | "
 const nameOf = ({ durability, shape }: Mode): string => `${durability} ${shape}`;
 const sizeOf = (bytes: number): string => bytes < 1_024 ? `${bytes} B` : `${bytes / 1_024} KB`;
 
-function syncVerdict({ slices, rounds, cores }: Data, delayMs: number): Verdict {
-  const of = (durability: Durability, field: "p50Ms" | "totalCpu" | "syncsPerSecond"): number[] =>
-    Array.from(
-      { length: rounds },
-      (_, round) =>
-        median(
-          slices.filter((one) =>
-            one.round === round && one.durability === durability && one.delayMs === delayMs
-          ).map((one) => one[field]),
-        ),
+function syncVerdict({ slices, rounds }: Data, delayMs: number): Verdict {
+  const everyRound = Array.from({ length: rounds }, (_, round) => round);
+  const of = (durability: Durability, bytes: number, round?: number): Slice[] =>
+    slices.filter((one) =>
+      one.durability === durability && one.bytes === bytes && one.delayMs === delayMs &&
+      one.round === (round ?? one.round)
     );
-  const [without, synced] = [median(of("async", "p50Ms")), median(of("sync", "p50Ms"))];
+  const latencies = (...which: Parameters<typeof of>): number[] => of(...which).map(({ p50Ms }) => p50Ms);
+  /** Each slice is divided by its neighbour in time. */
+  const ratio = (bytes: number, round: number): number =>
+    median(ratios(latencies("sync", bytes, round), latencies("async", bytes, round)));
+  const bySize = sizes.map((bytes) =>
+    `from ${figure(median(latencies("async", bytes)))} to ${figure(median(latencies("sync", bytes)))} ms at ${
+      sizeOf(bytes)
+    }`
+  );
   return verdict({
     claim: `Syncing determines latency${delayMs === 0 ? "" : ` (syncs ${delayMs} ms slower)`}`,
-    what: "ring, 512 B, ten in flight: median latency of sync ÷ async",
-    values: ratios(of("sync", "p50Ms"), of("async", "p50Ms")),
+    what: "ring, ten in flight: median latency of sync ÷ async, at the size where that is lower",
+    values: everyRound.map((round) => Math.min(...sizes.map((bytes) => ratio(bytes, round)))),
     bound: "≥",
     threshold: 1.5,
-    cause:
-      `The median is ${figure(without)} ms without waiting for syncs, and ${figure(synced)} ms with it. ` +
-      `The acceptors sync in parallel, each ${
-        count(median(of("sync", "syncsPerSecond")) / 3)
-      } times a second, and use ${
-        figure(median(of("sync", "totalCpu")) / cores)
-      } % of the machine's CPU time.`,
+    cause: `Waiting for syncs takes the median ${
+      bySize.join(", and ")
+    }. The acceptors sync in parallel, each ${
+      count(median(of("sync", smallest).map(({ syncsPerSecond }) => syncsPerSecond)) / 3)
+    } times a second at ${sizeOf(smallest)}.`,
     miss: delayMs === 0 ? "we sync in parallel, on a fast disk" : "we sync in parallel",
   });
 }
@@ -318,7 +320,9 @@ function report(data: Data): Report {
     run:
       `${rounds(plan.rounds, plan.measureMs)}, each after ${
         duration(plan.warmUpMs)
-      } of warm-up. The finding on syncs has ${turns} slices of ${duration(plan.sliceMs)} in a round.` +
+      } of warm-up. The finding on syncs has slices of ${duration(plan.sliceMs)}: ${turns} in a round, or ${
+        turns / 2
+      } with the delay.` +
       (stalled === 0
         ? ""
         : ` In ${stalled} of ${samples.length} measurements a node delivered nothing; they are omitted.`),

@@ -113,7 +113,7 @@ async function measure(settings: Settings): Promise<Data> {
     rounds: settings.rounds,
     warmUpMs: ms(4, 1),
     compileMs: ms(60, 12),
-    sliceMs: ms(0.6, 0.3),
+    sliceMs: ms(0.8, 0.3),
     slices: quick ? 3 : 6,
   };
   const leadMs = ms(0.2, 0.1);

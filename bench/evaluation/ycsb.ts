@@ -144,7 +144,7 @@ async function measure(settings: Settings): Promise<Data> {
     records: size(30_000, 10_000),
     rounds: settings.rounds,
     warmUpMs: ms(0.3, 0.15),
-    sliceMs: ms(0.6, 0.15),
+    sliceMs: ms(0.7, 0.15),
     slices: 6,
   };
   const peers = new Peers(settings);
