@@ -1,5 +1,7 @@
 /** The first page in a real demo: the buttons work, and the columns show their effects. */
 import { afterAll, beforeAll, expect } from "bun:test";
+import type { Board } from "../../edge/console/api/demo.ts";
+import { until } from "../harness/until.ts";
 import { chromium, inChromium } from "../proxy/browser.ts";
 import { Browser, eventually } from "./browser.ts";
 import { DemoProcess } from "./demo.ts";
@@ -79,6 +81,103 @@ inChromium("a killed node is started again by the repair", async () => {
   expect(page.errors).toEqual([]);
 }, 120_000);
 
+const heard = (): Promise<string[][]> =>
+  page.value(`[...document.querySelectorAll(".received tbody tr")].map((row) =>
+    [...row.cells].map((cell) => cell.textContent.replace(/^\\d+ /, "")))`);
+
+/** Waits for a row of the listeners' table: the groups, and what fra, iad and sin have received. */
+const hasRow = (...row: string[]): Promise<unknown> =>
+  until(`the row ${row}`, async () => (await heard()).some((one) => one.join("|") === row.join("|")));
+
+async function send(text: string, ...groups: string[]): Promise<void> {
+  await page.type(".multicast input[name=text]", text);
+  await page.value(`for (const box of document.querySelectorAll(".multicast [name=group]")) {
+    if (box.checked !== ${JSON.stringify(groups)}.includes(box.value)) box.click();
+  }`);
+  await page.press("Enter");
+}
+
+const post = (path: string, body?: string): Promise<Response> =>
+  fetch(`${demo.url}/v1/demo/${path}`, { method: "POST", body: body ?? null });
+
+inChromium("the demo's own messages go to one region, to two, and to the global group", async () => {
+  await eventually(async () => {
+    const samples = (await heard()).filter((row) => row.some((cell) => /^[a-z]+ \d+$/.test(cell)));
+    const receivers = samples.map((row) => row.slice(1).filter((cell) => /\d$/.test(cell)).length);
+    return [1, 2, 3].every((count) => receivers.includes(count));
+  });
+}, 120_000);
+
+inChromium("a message to two of three groups reaches only their listeners, as text", async () => {
+  const text = "<img src=x> & <b>bold</b>";
+  await send(text, "fra", "sin");
+  await hasRow("fra, sin", text, "–", text);
+  await page.shows(".multicast .ordered", `Ordered “${text}” to fra, sin in`);
+  expect(await page.value(`document.querySelectorAll(".multicast img, .multicast td b").length`)).toBe(0);
+  // Whatever iad receives later, it has not received that one.
+  await send("for all", "global");
+  await hasRow("global", "for all", "for all", "for all");
+  const { messages } = await (await fetch(`${demo.url}/v1/demo/messages`)).json() as Board;
+  expect(Object.keys(messages.find((one) => one.text === text)!.received).sort()).toEqual(["fra", "sin"]);
+});
+
+inChromium("listeners receive concurrent messages in one order", async () => {
+  const targets = ["fra,iad", "iad,fra", "sin,iad", "fra,sin", "global", "sin,fra,iad"];
+  await Promise.all(targets.map((groups) => post(`send?groups=${groups}`, `race ${groups}`)));
+  await eventually(async () =>
+    (await heard()).flat().filter((cell) => cell.startsWith("race ")).length === 14
+  );
+  // The rows are the same for all, and each listener has numbered its messages as they arrived.
+  for (const column of [2, 3, 4]) {
+    const numbers = (await page.texts(`.received td:nth-child(${column}) small`)).map(Number);
+    expect(numbers).toEqual(numbers.map((_, at) => numbers[0]! - at));
+  }
+});
+
+inChromium("an empty message and one to no group are explained, and a long one is shortened", async () => {
+  await send(" ", "fra");
+  await page.shows(".multicast [role=status]", "Cannot send an empty message: type some text");
+  await send("lost");
+  await page.shows(".multicast [role=status]", "choose at least one");
+  await send("🔔".repeat(20_000), "iad");
+  await hasRow("iad", "–", `${"🔔".repeat(200)}…`, "–");
+  expect([await page.text(".multicast [role=status] .problem"), await page.clipped()]).toEqual(["", []]);
+});
+
+inChromium("without a region, the others keep receiving, and a message to it is refused", async () => {
+  await page.click("Cut off", column("sin"));
+  await page.shows(".received [data-region=sin]", "is down");
+  const inFra = async (): Promise<number> => Number(await page.text(".received td:nth-child(2) small"));
+  const before = await inFra();
+  await until("more of the demo's own messages", async () => await inFra() > before + 1, 60_000);
+  await send("too late", "fra", "sin");
+  await page.shows(".multicast .refused", "sin is down, so no group receives it");
+  await send("survives", "global");
+  await hasRow("global", "survives", "survives", "not yet");
+  await page.click("Repair");
+  await hasRow("global", "survives", "survives", "survives");
+  expect((await heard()).flat()).not.toContain("too late");
+}, 120_000);
+
+inChromium("a message that is undecided when its region is lost arrives once, after the repair", async () => {
+  await send("warm", "fra", "sin");
+  await hasRow("fra, sin", "warm", "–", "warm");
+  // Faster than a visitor, so that fra has not noticed the loss.
+  await post("cut?region=sin");
+  await post("send?groups=fra,sin", "undecided");
+  await page.shows(".multicast .unknown", "is unknown: sin did not respond");
+  await page.shows(".received [data-region=fra]", "waits for sin");
+  await send("unaffected", "iad");
+  await hasRow("iad", "–", "unaffected", "–");
+  await page.click("Repair");
+  await hasRow("fra, sin", "undecided", "–", "undecided");
+  await eventually(async () => await page.text(".multicast .unknown") === "");
+  await send("afterwards", "fra", "sin");
+  await hasRow("fra, sin", "afterwards", "–", "afterwards");
+  expect((await heard()).filter((row) => row.includes("undecided")).length).toBe(1);
+  expect(page.errors).toEqual([]);
+}, 120_000);
+
 inChromium("no button is cut off at the edge of its column, on a phone neither", async () => {
   for (const width of [1280, 390]) {
     await page.look({ width, height: 800 });
@@ -89,6 +188,6 @@ inChromium("no button is cut off at the edge of its column, on a phone neither",
       const column = button.closest(".column").getBoundingClientRect();
       return left < column.left || right > column.right || button.scrollWidth > button.clientWidth;
     }).map((button) => button.innerText)`);
-    expect([width, cut]).toEqual([width, []]);
+    expect([width, cut, await page.clipped()]).toEqual([width, [], []]);
   }
 });

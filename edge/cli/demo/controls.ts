@@ -3,6 +3,7 @@
  * terminal keys and the page's routes both use them. Changes are serialized.
  */
 import { CarillonError } from "../../../core/errors.ts";
+import { reworded } from "../../../core/reasons.ts";
 import { type DemoState, type FailOver, nodesToFailOver, type Transfer } from "../../console/api/demo.ts";
 import { didYouMean } from "../../util/suggest.ts";
 import type { Fleet } from "./fleet.ts";
@@ -40,7 +41,10 @@ export class Controls {
   start(): Promise<void> {
     return this.#serialize(async () => {
       await this.#fleet.start();
-      await this.#fleet.ready(Math.max(readyWithinMs, readyMsPerNode * this.#layout.nodes.length));
+      const withinMs = Math.max(readyWithinMs, readyMsPerNode * this.#layout.nodes.length);
+      await this.#fleet.ready(withinMs).catch((error) => {
+        throw failedStart(error, this.#layout);
+      });
     });
   }
 
@@ -130,6 +134,15 @@ export class Controls {
     this.#check("region", name, this.#layout.regions);
   }
 
+  checkGroup(name: string): void {
+    this.#check("group", name, this.#layout.groups.map((group) => group.name));
+  }
+
+  /** Runs `work` while no node is killed, frozen or started. */
+  betweenChanges(work: () => Promise<void>): Promise<void> {
+    return this.#serialize(work);
+  }
+
   #checkNode(name: string): void {
     this.#check("node", name, this.#layout.nodes.map((node) => node.name));
   }
@@ -150,4 +163,17 @@ export class Controls {
     this.#last = result.catch(() => {});
     return result;
   }
+}
+
+/** Adds a command to try. The usual ones would ask a node, and none runs after a failed start. */
+export function failedStart(error: unknown, { nodes, regions }: DemoLayout): unknown {
+  if (!(error instanceof CarillonError)) return error;
+  if (error.code !== "timeout" || nodes.length === 1) {
+    return reworded(error, { next: "carillon demo --help" });
+  }
+  const fewer = nodes.length > regions.length ? regions : regions.slice(0, regions.length > 2 ? 2 : 1);
+  return reworded(error, {
+    next: `carillon demo --regions ${fewer.join(",")} --nodes-per-region 1`,
+    note: "fewer nodes start sooner on a slow machine",
+  });
 }

@@ -92,7 +92,8 @@ async function measureFar(
     3,
     () => carillon.kv.put(`${farRegion}/demo/${near.region}`, "measured", { timeoutMs }),
   );
-  const worldMs = await medianMs(3, () => carillon.multicast(regions, "measured", { timeoutMs }));
+  // The page does not show empty messages.
+  const worldMs = await medianMs(3, () => carillon.multicast(regions, "", { timeoutMs }));
   return { ...near, farPutMs, farRegion, worldMs };
 }
 

@@ -10,6 +10,7 @@ import { Controls } from "./controls.ts";
 import { Fleet } from "./fleet.ts";
 import type { Keeper } from "./keeper.ts";
 import { measure } from "./measure.ts";
+import { Messages } from "./messages.ts";
 import type { DemoPlan } from "./options.ts";
 import { headline, pasteable, Progress, sentenceOf, table } from "./screen.ts";
 import { serveDemo } from "./server.ts";
@@ -35,8 +36,9 @@ export async function play(stage: Stage): Promise<number> {
   const controls = new Controls(plan.layout, fleet, users, (action) => {
     if (output.format === "text") void output.line(sentenceOf(output, action));
   });
+  const messages = new Messages(plan.layout, users, () => fleet.running());
   const httpClient = await newHttpClient(() => false);
-  stage.answerWith(serveDemo(controls, users, httpClient.pass));
+  stage.answerWith(serveDemo(controls, users, messages, httpClient.pass));
   let logsExplain = false;
   try {
     try {
@@ -49,6 +51,7 @@ export async function play(stage: Stage): Promise<number> {
     if (!stop.asked && !stage.call.on("exit-after-ready")) await hold(stage, controls);
     return stop.code;
   } finally {
+    messages.close();
     await users.close();
     await httpClient.close();
     await fleet.stop();

@@ -91,8 +91,9 @@ export function pasteable(layout: DemoLayout): string[] {
       : [],
     `curl ${host(home)}/v1/txn -d '{"ops":[{"sum":"${home}/eur","by":-10},{"sum":"${away}/eur","by":10}]}'`,
     "",
-    `curl -N '${host(home)}/v1/deliveries?groups=${layout.regions.join(",")}'   # the same order here …`,
-    `curl -N '${host(away)}/v1/deliveries?groups=${layout.regions.join(",")}'   # … and here`,
+    `curl -N '${host(home)}/v1/deliveries?groups=${home}'   # a listener of ${home} …`,
+    `curl -N '${host(away)}/v1/deliveries?groups=${away}'   # … and one of ${away}`,
+    `curl -X POST '${host(away)}/v1/multicast?groups=${away}' -d 'to ${away} only'`,
     `curl -X POST '${host(away)}/v1/multicast?groups=${home},${away}' -d 'to both'`,
   ];
 }

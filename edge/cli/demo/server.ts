@@ -4,9 +4,10 @@
  */
 import { runtime } from "#runtime";
 import { CarillonError, factsWithoutReason, unknownAdvice } from "../../../core/errors.ts";
-import type { ShownNode } from "../../console/api/demo.ts";
+import type { ShownNode, WriteTimes } from "../../console/api/demo.ts";
 import { pathOf } from "../../formats/path.ts";
 import { badRequest } from "../../formats/problems.ts";
+import { readBody } from "../../protocols/http/body.ts";
 import { checkHostAndOrigin, hostNames } from "../../protocols/http/guard.ts";
 import { defaultHttpLimits } from "../../protocols/http/limits.ts";
 import { sendOnce } from "../../protocols/http/named_node.ts";
@@ -21,12 +22,15 @@ import { neverSent } from "../../requests/failure.ts";
 import type { Pass } from "../../requests/send.ts";
 import type { Fetch } from "../../runtime.ts";
 import type { Controls } from "./controls.ts";
+import type { Messages } from "./messages.ts";
 import type { Users } from "./users.ts";
 
 interface Route {
   readonly method: "GET" | "POST";
   /** The query parameter that it needs. */
   readonly needs?: string;
+  /** The error if that parameter is missing. */
+  readonly missing?: string;
   readonly answer: (request: Request, name: string) => Reply | Promise<Reply>;
 }
 
@@ -38,8 +42,16 @@ const secondMs = 1_000;
 const hosts = hostNames("127.0.0.1", { name: "localhost", http: "" });
 
 /** `pass` forwards a request to a node. */
-export function serveDemo(controls: Controls, users: Users, pass: Pass): Fetch {
+export function serveDemo(controls: Controls, users: Users, messages: Messages, pass: Pass): Fetch {
   const state = (): Reply => envelope("json", 200, { ...controls.state() });
+  // A region that is lost while a message to it and another is undecided would block the other's listener.
+  let sampling: Promise<void> | null = null;
+  const times = (): Promise<WriteTimes["ms"]> => {
+    if (sampling === null && messages.claimSample()) {
+      sampling = controls.betweenChanges(() => messages.sendSample()).finally(() => sampling = null);
+    }
+    return users.times();
+  };
   const routes: Readonly<Record<string, Route>> = {
     "/v1/demo": { method: "GET", answer: state },
     "/v1/demo/kill": {
@@ -71,7 +83,19 @@ export function serveDemo(controls: Controls, users: Users, pass: Pass): Fetch {
         return envelope("json", 200, { ...await users.write(region) });
       },
     },
-    "/v1/demo/times": { method: "GET", answer: (request) => timesOf(users, request) },
+    "/v1/demo/times": { method: "GET", answer: (request) => timesOf(times, request) },
+    "/v1/demo/messages": { method: "GET", answer: () => envelope("json", 200, { ...messages.board() }) },
+    "/v1/demo/send": {
+      method: "POST",
+      needs: "groups",
+      missing: "Cannot send a message to no group: choose at least one (in a URL, with ?groups=NAME,NAME)",
+      async answer(request, names) {
+        const groups = [...new Set(names.split(","))];
+        for (const group of groups) controls.checkGroup(group);
+        const text = new TextDecoder().decode(await readBody(request, defaultHttpLimits.valueBytesMax));
+        return envelope("json", 200, { ...await messages.send(groups, text) });
+      },
+    },
   };
   return async (request) => {
     try {
@@ -123,7 +147,7 @@ function checkSender(request: Request): void {
   }
 }
 
-async function replyOf(request: Request, { method, needs, answer }: Route): Promise<Reply> {
+async function replyOf(request: Request, { method, needs, missing, answer }: Route): Promise<Reply> {
   const sent = request.method === "HEAD" ? "GET" : request.method;
   if (sent !== method) {
     return problemReply(
@@ -135,18 +159,20 @@ async function replyOf(request: Request, { method, needs, answer }: Route): Prom
   const query: Query = queryOf(request.url, needs === undefined ? [] : [needs]);
   const name = needs === undefined ? "" : query.get(needs) ?? "";
   if (needs !== undefined && name === "") {
-    throw badRequest(`Cannot tell which ${needs} is meant: add ?${needs}=NAME`, { parameter: needs });
+    throw badRequest(missing ?? `Cannot tell which ${needs} is meant: add ?${needs}=NAME`, {
+      parameter: needs,
+    });
   }
   return await answer(request, name);
 }
 
 /** Streams one line per second. Nothing is measured without a reader. */
-async function timesOf(users: Users, request: Request): Promise<Reply> {
+async function timesOf(times: () => Promise<WriteTimes["ms"]>, request: Request): Promise<Reply> {
   const format = accepted(request.headers.get("accept"), ["ndjson", "sse", "cbor-seq"]);
   const headOnly = request.method === "HEAD";
   const measured = async (): Promise<Uint8Array> => {
     const at = new Date().toISOString();
-    return streamItem(format, { at, ms: await users.times() }, "times", null);
+    return streamItem(format, { at, ms: await times() }, "times", null);
   };
   let started = performance.now();
   // Measure before responding: a stream that has nothing to send yet would start with an empty line.

@@ -102,6 +102,20 @@ export class Users {
     return Object.fromEntries(await Promise.all(times));
   }
 
+  /** The node that the region's users connect to. */
+  nodeIn(region: string): DemoNode | undefined {
+    return this.#running().find((candidate) => candidate.region === region);
+  }
+
+  at({ httpPort }: DemoNode): Promise<Carillon> {
+    let connection = this.#connections.get(httpPort);
+    if (connection === undefined) {
+      connection = open(`http://127.0.0.1:${httpPort}`);
+      this.#connections.set(httpPort, connection);
+    }
+    return connection;
+  }
+
   async close(): Promise<void> {
     for (const connection of this.#connections.values()) await (await connection).close();
   }
@@ -113,15 +127,8 @@ export class Users {
 
   /** Null if no node of the region is running. */
   async #userIn(region: string): Promise<Carillon | null> {
-    const node = this.#running().find((candidate) => candidate.region === region);
-    if (node === undefined) return null;
-    const { httpPort } = node;
-    let connection = this.#connections.get(httpPort);
-    if (connection === undefined) {
-      connection = open(`http://127.0.0.1:${httpPort}`);
-      this.#connections.set(httpPort, connection);
-    }
-    return await connection;
+    const node = this.nodeIn(region);
+    return node === undefined ? null : await this.at(node);
   }
 }
 

@@ -68,3 +68,40 @@ export interface WriteTimes {
   readonly at: string;
   readonly ms: Readonly<Record<string, number | null>>;
 }
+
+/** The response of /v1/demo/messages. */
+export interface Board {
+  /** The groups that a message can be sent to. */
+  readonly groups: readonly string[];
+  readonly listeners: readonly ShownListener[];
+  /** What at least one listener has received, the newest first. */
+  readonly messages: readonly ShownMessage[];
+  /** What visitors have sent, the newest first. */
+  readonly sent: readonly Sent[];
+}
+
+export interface ShownListener {
+  readonly region: string;
+  readonly groups: readonly string[];
+  /** Where it listens; null if no node of the region is running. */
+  readonly node: string | null;
+  /** The group for which its stream has stalled. */
+  readonly waitsFor: string | null;
+}
+
+export interface ShownMessage {
+  readonly position: string;
+  readonly groups: readonly string[];
+  /** A long text is shortened. */
+  readonly text: string;
+  /** For each region whose listener has received it, its number among that listener's messages. */
+  readonly received: Readonly<Record<string, number>>;
+}
+
+export interface Sent {
+  readonly outcome: "sending" | "ordered" | "refused" | "unknown";
+  /** Null unless it has been ordered. */
+  readonly position: string | null;
+  /** The outcome as a sentence. */
+  readonly report: string;
+}

@@ -13,6 +13,7 @@ import { type Demo, useDemo, useTimes } from "./demo.ts";
 import { Actions, ColumnHeader } from "./actions.tsx";
 import { Groups } from "./groups.tsx";
 import { WorldMap } from "./map.tsx";
+import { Multicast } from "./multicast.tsx";
 import { type Order, useOrder } from "./order.ts";
 import { Writes } from "./writes.tsx";
 
@@ -29,9 +30,12 @@ export function World({ cluster }: { readonly cluster: Cluster }): JSX.Element {
   const most = scaleFor([...times.ms.values()].flat());
   return (
     <main class="world">
+      {demo !== null && <Multicast />}
       <section class="order">
         <header>
-          <h1>Total order</h1>
+          <h1>
+            Total order {demo !== null && <small>as a reader of all groups sees it in each region</small>}
+          </h1>
           <p aria-live="polite">
             {sentence(order, regions, trouble, scope.nodes.length === status.nodes.length)}
           </p>
