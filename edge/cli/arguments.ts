@@ -95,7 +95,7 @@ export function parseCommandLine(commands: readonly Command[], argv: readonly st
     return { command, ...parseFlags(flagsAlone, argv, "carillon help") };
   }
   const called = `carillon ${command.words.join(" ")}`;
-  const { operands, flags } = parseFlags(flagsOf(command), argv, `${called} --help`);
+  const { operands, flags } = parseFlags(flagsOf(command), argv, `${called} --help`, command.insteadOf);
   if (isDestructive(command)) checkUnambiguous(command, argv, `${called} --help`);
   const own = operands.slice(command.words.length);
   if (flags.get("help") !== true) checkOperands(command, own, called);
@@ -153,6 +153,12 @@ function findCommand(commands: readonly Command[], argv: readonly string[]): Com
       throw new UsageError(
         `Cannot run "carillon ${words[0]}": it needs one of ${verbs.join(", ")}`,
         `carillon help ${words[0]}`,
+      );
+    }
+    if (words[0] === "queue" && ["add", "append", "enqueue", "push", "put", "send"].includes(words[1])) {
+      throw new UsageError(
+        `Cannot run "carillon queue ${words[1]}": a job is a record of the queue's log, so append it there`,
+        "carillon log append --help",
       );
     }
     const guess = verbFor(words[1], verbs);
@@ -239,7 +245,12 @@ export function splitArguments(flags: readonly Flag[], argv: readonly string[]):
   return { options, words, literal: argv.slice(end + 1) };
 }
 
-function parseFlags(flags: readonly Flag[], argv: readonly string[], next: string): Omit<Parsed, "command"> {
+function parseFlags(
+  flags: readonly Flag[],
+  argv: readonly string[],
+  next: string,
+  insteadOf: Command["insteadOf"] = {},
+): Omit<Parsed, "command"> {
   const { options, words, literal } = splitArguments(flags, argv);
   const namesOf = (some: readonly Flag[]): string[] => some.map((flag) => flag.name);
   const raw: Record<string, unknown> = parseArgs([...options], {
@@ -251,7 +262,8 @@ function parseFlags(flags: readonly Flag[], argv: readonly string[], next: strin
     unknown: (argument: string, key: string = argument): never => {
       const guess = suggest(key, namesOf(flags));
       const operand = /^-\d/.test(argument) ? " (to pass it as a value, put -- before it)" : "";
-      const hint = guess === null ? operand : `; did you mean --${guess}?`;
+      const spelling = guess === null ? operand : `; did you mean --${guess}?`;
+      const hint = Object.hasOwn(insteadOf, key) ? `; ${insteadOf[key]}` : spelling;
       throw new UsageError(`Cannot use ${argument.split("=")[0]}: there is no such flag${hint}`, next);
     },
   });

@@ -36,6 +36,8 @@ export interface Command {
   readonly summary: string;
   readonly operands?: readonly Operand[];
   readonly flags?: readonly Flag[];
+  /** Advice for flags that it lacks, but that users know from similar commands. */
+  readonly insteadOf?: Readonly<Record<string, string>>;
   /** Connects to a node, and therefore also accepts `--url`, `--token`, `--ca` and `--timeout`. */
   readonly client?: boolean;
   /** As typed, without `carillon `. A comment may follow after two spaces and `#`. */

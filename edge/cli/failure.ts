@@ -2,6 +2,7 @@
 import { CarillonError, type ErrorCode } from "../../core/errors.ts";
 import { nextOf, partsOf, reasonOf, withoutNext } from "../../core/reasons.ts";
 import { shellWord as word } from "../util/escape.ts";
+import { suggest } from "../util/suggest.ts";
 import { exits, UsageError } from "./command.ts";
 
 /** All other codes map to `exits.failed`. */
@@ -79,8 +80,20 @@ export function failureOf(
   const resume = error.code === "corrupt" && named
     ? null
     : resumeCommand(error, words, [...operands, ...target]);
-  const next = resume ?? named ?? nextFor(error, words, operands) ?? help;
+  const next = resume ?? named ?? withKnownGroup(error, words, [...operands, ...target]) ??
+    nextFor(error, words, operands) ?? help;
   return { exit: exitOf[error.code] ?? exits.failed, message: reason, next };
+}
+
+/** The same multicast command, for the group that was probably meant. */
+function withKnownGroup(
+  { code, facts: { groups } }: CarillonError,
+  words: readonly string[],
+  [named = "", ...rest]: readonly string[],
+): string | null {
+  if (words[0] !== "multicast" || code !== "not-found" || !Array.isArray(groups)) return null;
+  const known = named.split(",").map((name) => name.trim()).map((name) => suggest(name, groups) ?? groups[0]);
+  return `carillon ${[...words, [...new Set(known)].join(","), ...rest].map(word).join(" ")}`;
 }
 
 function nextFor(error: CarillonError, words: readonly string[], operands: readonly string[]): string | null {

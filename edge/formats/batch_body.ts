@@ -174,7 +174,9 @@ function namingField(fields: Fields): string {
   for (const name in fields) if (verbOfField.has(name)) return name;
   const all = verbs.map(({ name }) => name);
   const guess = didYouMean(Object.keys(fields)[0]?.slice(0, 64) ?? "", all);
-  throw invalid(`it needs one of the fields ${all.join(", ")}${guess}`);
+  throw invalid(
+    `it needs one of the fields ${all.join(", ")}${guess || `; for example: {"put":"KEY","text":"VALUE"}`}`,
+  );
 }
 
 function keyOf(name: string, value: unknown, isBase64: boolean): Key {

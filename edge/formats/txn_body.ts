@@ -99,8 +99,8 @@ export function txnOfMap(document: unknown): ParsedTxn {
 function stepsOf(checks: readonly Item[], operations: readonly Item[]): ParsedTxn {
   const reads = operations.filter(({ names }) => names.some((name) => readFields.includes(name))).length;
   const addTo: TxnSteps = (txn) => {
-    for (const check of checks) check.addTo(txn, addCheck);
-    for (const operation of operations) operation.addTo(txn, addOperation);
+    for (const check of checks) check.addTo(txn, addCheck, checkLike);
+    for (const operation of operations) operation.addTo(txn, addOperation, operationLike);
   };
   return Object.assign(addTo, {
     readsAndWrites: reads > 0 && reads < operations.length,
@@ -118,42 +118,69 @@ interface Verb {
   /** The fields in addition to the key and those of a value. */
   readonly fields: readonly string[];
   readonly hasValue?: true;
+  readonly example: string;
   readonly add: (txn: Txn, key: Key, item: Item) => void;
 }
 
 const verbs: Readonly<Record<string, Verb>> = {
   put: {
+    example: '{"put":"KEY","text":"VALUE"}',
     fields: ["ttl", "keepTtl"],
     hasValue: true,
     add: (txn, key, item) => txn.put(key, item.value(), { ...item.ttl(), keepTtl: item.flag("keepTtl") }),
   },
-  delete: { fields: [], add: (txn, key) => txn.delete(key) },
+  delete: {
+    example: '{"delete":"KEY"}',
+    fields: [],
+    add: (txn, key) => txn.delete(key),
+  },
   deleteRange: {
+    example: '{"deleteRange":{"prefix":"PREFIX"}}',
     fields: [],
     add: (txn, _, item) => txn.deleteRange(item.range("deleteRange", ["everything"])),
   },
   add: {
+    example: '{"add":"PREFIX","text":"VALUE"}',
     fields: ["ttl", "suffix", "suffix64"],
     hasValue: true,
     add: (txn, prefix, item) => txn.add(prefix, item.value(), { ...item.ttl(), ...item.keys(["suffix"]) }),
   },
   sum: {
+    example: '{"sum":"KEY","by":1}',
     fields: ["by", "ttl"],
     add: (txn, key, item) => txn.sum(key, item.has("by") ? item.operand("by") : 1, item.ttl()),
   },
-  min: { fields: ["value"], add: (txn, key, item) => txn.min(key, item.operand("value")) },
-  max: { fields: ["value"], add: (txn, key, item) => txn.max(key, item.operand("value")) },
+  min: {
+    example: '{"min":"KEY","value":1}',
+    fields: ["value"],
+    add: (txn, key, item) => txn.min(key, item.operand("value")),
+  },
+  max: {
+    example: '{"max":"KEY","value":1}',
+    fields: ["value"],
+    add: (txn, key, item) => txn.max(key, item.operand("value")),
+  },
   append: {
+    example: '{"append":"LOG","text":"VALUE"}',
     fields: ["delay", "dueAt", "id"],
     hasValue: true,
     add: (txn, log, item) => txn.append(log as string, item.value(), jobOptionsOf(item)),
   },
   cancel: {
+    example: '{"cancel":"LOG","id":"ID"}',
     fields: ["id"],
     add: (txn, _, item) => (txn as JobTxn).cancel(item.text("cancel"), item.text("id")),
   },
-  get: { fields: [], add: (txn, key) => txn.get(key) },
-  list: { fields: ["limit"], add: (txn, prefix, item) => txn.list(prefix, item.number("limit")) },
+  get: {
+    example: '{"get":"KEY"}',
+    fields: [],
+    add: (txn, key) => txn.get(key),
+  },
+  list: {
+    example: '{"list":"PREFIX","limit":10}',
+    fields: ["limit"],
+    add: (txn, prefix, item) => txn.list(prefix, item.number("limit")),
+  },
 };
 
 /** By the field that names an operation. */
@@ -218,6 +245,20 @@ function addCheck(txn: Txn, item: Item): void {
   txn.check(key, version, checkOptionsOf(item));
 }
 
+/** A valid operation of the kind that the item names in a field, or as in `{"op":"delete"}`. */
+function operationLike(item: Item): string {
+  const words = [...item.names, ...item.names.map((name) => item.get(name))];
+  const verb = words.map((word) => verbOfField.get(word as string)).find((one) => one !== undefined);
+  return verbs[verb ?? "put"]!.example;
+}
+
+function checkLike(item: Item): string {
+  if (item.has("done")) return '{"done":"ID","log":"LOG","consumer":"NAME"}';
+  return item.has("range")
+    ? '{"range":{"prefix":"PREFIX"},"since":"POSITION"}'
+    : '{"key":"KEY","version":null}';
+}
+
 function jobOptionsOf(item: Item): JobOptions {
   const dueAt = item.get("dueAt");
   return {
@@ -264,13 +305,15 @@ class Item {
     return this.#fields[name];
   }
 
-  /** Adds the item's name to the transaction's own errors. */
-  addTo(txn: Txn, add: (txn: Txn, item: Item) => void): void {
+  /** Adds the item's name to the transaction's own errors, and an example to those about the item's form. */
+  addTo(txn: Txn, add: (txn: Txn, item: Item) => void, exampleOf: (item: Item) => string): void {
     try {
       add(txn, this);
     } catch (error) {
-      if (!(error instanceof CarillonError) || error instanceof ItemError) throw error;
-      throw extended(error, { remark: `; this is ${this.what}` });
+      if (!(error instanceof CarillonError)) throw error;
+      if (!(error instanceof ItemError)) throw extended(error, { remark: `; this is ${this.what}` });
+      if (error.message.endsWith("?")) throw error;
+      throw new ItemError(`${error.message}; for example: ${exampleOf(this)}`, error.facts);
     }
   }
 

@@ -2,8 +2,12 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { parsePosition, type Position } from "../../core/position.ts";
+import { extended } from "../../core/reasons.ts";
 import type { GroupSpec } from "../../core/topology.ts";
 import type { Context } from "./context.ts";
+
+/** How many groups an error's message names. Its facts have all. */
+const namedGroupsMax = 8;
 
 /** Explains why a string is not a position. Even 20 hex digits can exceed the largest one. */
 export function whyNoPosition(text: string): string {
@@ -98,5 +102,12 @@ export function parseGroups(context: Context, names: readonly string[]): GroupSp
       },
     );
   }
-  return [...new Set(names as readonly string[])].map((name) => parseGroup(context, name));
+  try {
+    return [...new Set(names as readonly string[])].map((name) => parseGroup(context, name));
+  } catch (error) {
+    if (!(error instanceof CarillonError) || error.code !== "not-found") throw error;
+    const known = error.facts["groups"] as readonly string[];
+    const some = known.slice(0, namedGroupsMax).join(", ") + (known.length > namedGroupsMax ? ", …" : "");
+    throw extended(error, { remark: `; groups are not topics, and this cluster has ${some}` });
+  }
 }

@@ -249,6 +249,11 @@ export const kvCommands: readonly Command[] = [
       },
       { name: "count", short: "n", value: "N", help: "stop after N lines" },
     ],
+    insteadOf: {
+      from: "use --after for a position or time, or --start for a key",
+      since: "use --after WHEN",
+      limit: "use --count N",
+    },
     client: true,
     examples: [
       "kv watch user/",

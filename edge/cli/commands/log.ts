@@ -140,6 +140,7 @@ export const logCommands: readonly Command[] = [
   },
   {
     words: ["log", "tail"],
+    insteadOf: { after: "use --from OFFSET", since: "use --from OFFSET" },
     summary: "print the last records, then follow the log until interrupted",
     operands: [log],
     flags: [
@@ -235,6 +236,11 @@ export const multicastCommands: readonly Command[] = [
       },
       { name: "count", short: "n", value: "N", help: "stop after N messages" },
     ],
+    insteadOf: {
+      from: "use --after POSITION, or --after start for the oldest message",
+      since: "use --after POSITION, or --after start for the oldest message",
+      limit: "use --count N",
+    },
     client: true,
     examples: ["multicast listen fra,iad", "multicast listen fra --after start --count 10 --ndjson"],
     run: async (call) => (await import("../data/multicast.ts")).listen(call),

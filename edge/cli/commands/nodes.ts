@@ -11,6 +11,14 @@ const devDefaults: Readonly<Record<string, string>> = {
   "listen.origins": "(default: pages on localhost)",
 };
 
+/** For the flags of `start` that `dev` and `demo` lack. The closest spelling would be an unrelated setting. */
+const onlyInStart: Readonly<Record<string, string>> = Object.fromEntries(
+  ["config", "c", "join", ...settingFlags.map(({ name }) => name)].map((name) => [
+    name,
+    'it belongs to "carillon start", which runs a node with a configuration',
+  ]),
+);
+
 export const nodeCommands: readonly Command[] = [
   {
     words: ["init"],
@@ -99,6 +107,14 @@ export const nodeCommands: readonly Command[] = [
         help: flag.help.replace(/\(default: .*\)$/, (usual) => devDefaults[flag.name] ?? usual),
       })),
     ],
+    insteadOf: {
+      ...onlyInStart,
+      "listen.http": "use --port PORT, and --host HOST for another address",
+      listen: "use --port PORT, and --host HOST for another address",
+      "listen.etcd": "use --etcd-port PORT",
+      durability: "use --durability.ack",
+      regions: 'for several regions, use "carillon demo"',
+    },
     examples: [
       "dev",
       "dev --etcd",
@@ -165,6 +181,13 @@ export const nodeCommands: readonly Command[] = [
         help: "internal: stop the nodes and delete DIR if the demo is killed",
       },
     ],
+    insteadOf: {
+      ...onlyInStart,
+      "listen.http": "use --port PORT",
+      "listen.origins": `set the variable ${variableOf("listen.origins")}`,
+      "durability.ack": "use --durability",
+      nodes: "use --nodes-per-region N",
+    },
     examples: [
       "demo",
       "demo --regions fra,iad,sin --replicas home",

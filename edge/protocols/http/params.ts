@@ -32,8 +32,11 @@ export type Mutable<T> = { -readonly [K in keyof T]: T[K] };
 /** The query of a URL without one. */
 export const none: Query = new Map();
 
-/** The query of a URL. Throws `bad-request` for an unknown, repeated or undecodable parameter. */
-export function queryOf(url: string, known: readonly string[]): Query {
+/**
+ * The query of a URL. Throws `bad-request` for an unknown, repeated or undecodable parameter. `headers`: those that the
+ * route supports, in lower case.
+ */
+export function queryOf(url: string, known: readonly string[], headers: readonly string[] = []): Query {
   const from = url.indexOf("?");
   if (from === -1) return none;
   const hash = url.indexOf("#");
@@ -47,7 +50,7 @@ export function queryOf(url: string, known: readonly string[]): Query {
       throw badRequest(
         `Cannot use query parameter ${quote(name)}: this route accepts ${
           known.length === 0 ? "none" : known.join(", ")
-        }${didYouMean(name.slice(0, 64), known)}`,
+        }${adviceFor(name.slice(0, 64), known, headers)}`,
         { parameter: name },
       );
     }
@@ -57,6 +60,19 @@ export function queryOf(url: string, known: readonly string[]): Query {
     query.set(name, equals === -1 ? "" : decodeQuery(pair.slice(equals + 1)));
   }
   return query;
+}
+
+/** For an unknown query parameter, which may be meant as a header. */
+function adviceFor(name: string, known: readonly string[], headers: readonly string[]): string {
+  const bare = (text: string): string => text.toLowerCase().replace(/^carillon|[-_]/g, "");
+  if (/^(ttl(ms|s|seconds)?|ex|expires?(in)?|expiry)$/.test(bare(name))) {
+    return headers.includes("carillon-ttl")
+      ? "; set a TTL in seconds with a header, such as Carillon-TTL: 60"
+      : '; a TTL is the header Carillon-TTL of a write to one key, or the field "ttl" of an operation, and logs have a retention instead';
+  }
+  const header = headers.find((one) => bare(one) === bare(name));
+  if (header === undefined) return didYouMean(name, known);
+  return `; send it as the header ${header.replace(/\b[a-z]/g, (letter) => letter.toUpperCase())}`;
 }
 
 /** `+` is a space, as browsers and URLSearchParams write it. */

@@ -94,13 +94,14 @@ withCurl("the lines dev prints can be pasted", async () => {
   try {
     const banner = await untilReady(started.stdout);
     const lines = banner.split("\n").filter((line) => line.startsWith("  curl ")).map((line) => line.trim());
-    expect(lines.length).toBe(7);
+    expect(lines.length).toBe(9);
     const commands = lines.map((line) => line.startsWith("curl -N") ? streamUntil(line, "caught-up") : line);
-    const printed = await runInShell(
+    const [, heard, ...printed] = await runInShell(
       commands.map((command) => ({ line: 0, command, shown: [] })),
       new Map(),
       { PATH: path() },
     );
+    expect(heard).toContain('"groups":["main"],"type":"","text":"hello, group"');
     expect([printed[1]!.trim(), /"key":"hello"/.test(printed[2]!), /"text":"first record"/.test(printed[5]!)])
       .toEqual([
         "world",
@@ -137,9 +138,9 @@ withCurl("the lines demo prints can be pasted, in their order", async () => {
     const banner = await untilReady(started.stdout, "stop with");
     const lines = banner.split("\n").filter((line) => line.startsWith("  curl ")).map((line) => line.trim());
     const commands = lines.map((line) => line.startsWith("curl -N") ? streamUntil(line, "from iad") : line);
-    const [listen, , send] = lines.slice(-3) as [string, string, string];
-    const heard = streamUntil(listen, "to both", send);
-    const typed = [...commands.slice(0, -3), heard].map((command) => ({ line: 0, command, shown: [] }));
+    const [home, away, ...sends] = lines.slice(-4) as [string, string, string, string];
+    const heard = [home, away].map((listen) => streamUntil(listen, "to both", sends.join("\n")));
+    const typed = [...commands.slice(0, -4), ...heard].map((command) => ({ line: 0, command, shown: [] }));
     const printed = await runInShell(typed, new Map(), { PATH: path() });
     expect(printed.map((text, at) => expected[at]!.test(text) ? "as told" : text)).toEqual(
       expected.map(() => "as told"),
@@ -174,7 +175,8 @@ const expected: readonly RegExp[] = [
   /"first":0/,
   /event: record\nid: 0\ndata: .*"from iad"/,
   /"results":\[\{"value":-10\},\{"value":10\}\]/,
-  /"text":"to both"/,
+  /^(?![^]*iad only)[^]*"text":"to both"/,
+  /"text":"to iad only"[^]*"text":"to both"/,
 ];
 
 async function untilReady(stdout: ReadableStream<Uint8Array>, mark = "ready in"): Promise<string> {

@@ -15,9 +15,9 @@ export type Check = (request: Request) => Query;
 
 export function checkOf(method: string, path: string, operation: Operation): Check {
   const known = [...Object.keys(operation.query ?? {}), ...(isGuarded(path) ? ["node"] : [])];
-  if (method === "GET") return ({ url }) => queryOf(url, known);
-  const refused = Object.entries(operation.refuses ?? {});
   const supported = Object.keys(operation.headers ?? {});
+  if (method === "GET") return ({ url }) => queryOf(url, known, supported);
+  const refused = Object.entries(operation.refuses ?? {});
   const isStrict = isDestructive(method, path, operation);
   const ignored = conditions.filter((header) => !supported.includes(header) && !operation.refuses?.[header]);
   return ({ url, headers }) => {
@@ -27,7 +27,7 @@ export function checkOf(method: string, path: string, operation: Operation): Che
         throw badRequest(`Cannot use the header "${header}" here: ${why}`, { header });
       }
     }
-    const query = queryOf(url, known);
+    const query = queryOf(url, known, supported);
     if (isStrict) refuseIgnored(headers, query, ignored, operation.body !== undefined);
     return query;
   };

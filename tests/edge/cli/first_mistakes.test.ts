@@ -1,0 +1,136 @@
+/** The mistakes of a newcomer's first hour. Each test follows the advice that it gets, and ends with what was meant. */
+import { afterAll, beforeAll, expect, test } from "bun:test";
+import { CarillonError } from "../../../core/errors.ts";
+import { failedStart } from "../../../edge/cli/demo/controls.ts";
+import { layOut, portsFrom } from "../../../edge/cli/demo/layout.ts";
+import { failureOf } from "../../../edge/cli/failure.ts";
+import { type Ended, Running, runProgram } from "../../harness/program.ts";
+import { slow } from "../../harness/slow.ts";
+import { inRealTime, onVirtualTimeUnlessBinary } from "../../harness/virtual_time.ts";
+
+onVirtualTimeUnlessBinary();
+
+let node: Running;
+beforeAll(async () => void (node = await Running.start(["dev", "--port", "0"])));
+afterAll(() => node[Symbol.asyncDispose]());
+
+const carillon = (line: string): Promise<Ended> =>
+  runProgram(line.split(" "), { env: { CARILLON_URL: node.url } });
+const nextOf = ({ stderr }: Ended): string => /try: carillon (.*)/.exec(stderr)![1]!;
+const ask = (method: string, path: string, body?: string, headers = {}): Promise<Response> =>
+  fetch(node.url + path, { method, body: body ?? null, headers });
+const detailOf = async (response: Promise<Response>): Promise<string> =>
+  (await (await response).json()).detail;
+
+test("a message to a topic leads to the group, and --from to --after", async () => {
+  const sent = await carillon(`multicast send chat hello --url ${node.url}`);
+  const why = 'Cannot find group "chat": it does not exist; groups are not topics, and this cluster has main';
+  expect([sent.code, sent.stderr]).toEqual([
+    3,
+    `✗ ${why}\n  try: carillon multicast send main hello --url ${node.url}\n`,
+  ]);
+  expect((await carillon(nextOf(sent))).code).toBe(0);
+  expect(nextOf(await carillon("multicast listen chat,mian"))).toBe("multicast listen main");
+  expect(await detailOf(ask("POST", "/v1/multicast?groups=chat", "hello"))).toBe(why);
+  expect(await detailOf(ask("GET", "/v1/deliveries?groups=chat"))).toBe(why);
+
+  const [advice] = /--after start/.exec((await carillon("multicast listen main --from 0")).stderr)!;
+  expect((await carillon(`multicast listen main ${advice} --count 1`)).stdout).toBe("hello\n");
+});
+
+test.each([
+  ["dev --listen.http 127.0.0.1:0", "use --port PORT, and --host HOST for another address"],
+  ["dev --listen.etcd=127.0.0.1:0", "use --etcd-port PORT"],
+  ["dev --durability async", "use --durability.ack"],
+  ["dev --node.name a", 'it belongs to "carillon start", which runs a node with a configuration'],
+  ["dev -c a.toml", 'it belongs to "carillon start", which runs a node with a configuration'],
+  ["dev --listen.host a", "did you mean --listen.hosts?"],
+  ["demo --listen.http :1", "use --port PORT"],
+  ["kv watch a --since 1h", "use --after WHEN"],
+  ["log tail a --after 3", "use --from OFFSET"],
+])("%s names the flag that was meant", async (line, advice) => {
+  const { code, stderr } = await carillon(line);
+  expect([code, stderr.split("\n")[0]!.split("there is no such flag; ")[1]]).toEqual([2, advice]);
+});
+
+test("dev starts with the flags that it advises", async () => {
+  await using other = await Running.start(
+    "dev --port 0 --host 127.0.0.1 --etcd-port 0 --durability.ack memory".split(" "),
+  );
+  expect((await fetch(`${other.url}/readyz`)).status).toBe(200);
+});
+
+test("queue add leads to log append", async () => {
+  const next = nextOf(await carillon("queue add jobs one"));
+  expect([next, (await carillon(next)).code]).toEqual(["log append --help", 0]);
+});
+
+test.each([
+  ["PUT", "/v1/kv/a?ttl=5", "/v1/kv/a"],
+  ["PUT", "/v1/kv/b?ttlMs=5000", "/v1/kv/b"],
+  ["POST", "/v1/increment?key=c&expires_in=5", "/v1/increment?key=c"],
+])("%s %s leads to an entry that expires", async (method, wrong, path) => {
+  const [, name, value] = /such as (\S+): (\d+)$/.exec(await detailOf(ask(method, wrong, "")))!;
+  expect((await ask(method, path, "", { [name!]: value })).ok).toBe(true);
+  const { stdout } = await carillon(`kv get ${path.at(-1)} --json`);
+  expect(JSON.parse(stdout).expiresAtMs).toBeNumber();
+});
+
+test("other parameters that are headers, and a TTL where there is none, are explained", async () => {
+  expect(await detailOf(ask("PUT", "/v1/kv/a?idempotencyKey=1", ""))).toEndWith("header Idempotency-Key");
+  expect(await detailOf(ask("GET", "/v1/kv/a?ifNoneMatch=1"))).toEndWith("header If-None-Match");
+  expect(await detailOf(ask("POST", "/v1/txn?ttl=5", "{}"))).toContain('the field "ttl" of an operation');
+  expect(await detailOf(ask("PUT", "/v1/logs/a?ttl=5"))).toContain("logs have a retention");
+});
+
+test.each(["put", "delete", "deleteRange", "add", "sum", "min", "max", "append", "cancel", "get", "list"])(
+  "an invalid %s in a transaction gets an example that commits",
+  async (verb) => {
+    await ask("PUT", "/v1/logs/LOG");
+    const commit = (operation: string): Promise<Response> => ask("POST", "/v1/txn", `{"ops":[${operation}]}`);
+    for (const wrong of [`{"op":"${verb}","key":"a"}`, `{"${verb}":1}`]) {
+      const example = (await detailOf(commit(wrong))).split("; for example: ")[1]!;
+      expect([example.startsWith(`{"${verb}":`), (await commit(example)).status]).toEqual([true, 200]);
+    }
+  },
+);
+
+test("so do an invalid check, and an invalid call of a batch", async () => {
+  const exampleIn = (text: string): string => text.split("; for example: ")[1]!;
+  await ask("DELETE", "/v1/kv/KEY");
+  const check = (one: string): Promise<Response> =>
+    ask("POST", "/v1/txn", `{"checks":[${one}],"ops":[{"get":"a"}]}`);
+  expect((await check(exampleIn(await detailOf(check('{"exists":"a"}'))))).status).toBe(200);
+  const call = async (one: string) => await (await ask("POST", "/v1/batch", `{"calls":[${one}]}`)).json();
+  const refused = await call('{"op":"put","key":"a"}');
+  expect(await call(exampleIn((refused.error ?? refused).detail))).toMatchObject({
+    version: expect.any(String),
+  });
+});
+
+function afterSlowStart(regions: readonly string[], nodesPerRegion: number): string {
+  const ports = portsFrom(4_100, regions.length, nodesPerRegion);
+  const layout = layOut({ regions, nodesPerRegion, ports, roundTrips: new Map() });
+  const error = new CarillonError(
+    "timeout",
+    "Cannot wait any longer for node fra-1: it is not listening yet",
+  );
+  return failureOf(failedStart(error, layout), ["demo"]).next.split("   ")[0]!;
+}
+
+test("a demo that gives up advises a smaller one", () => {
+  expect([afterSlowStart(["fra", "iad", "sin"], 3), afterSlowStart(["fra", "iad", "sin"], 1)]).toEqual([
+    "carillon demo --regions fra,iad,sin --nodes-per-region 1",
+    "carillon demo --regions fra,iad --nodes-per-region 1",
+  ]);
+});
+
+slow.test("the smaller demo starts", () =>
+  inRealTime(async () => {
+    await using demo = await Running.start([
+      ...afterSlowStart(["fra"], 3).split(" ").slice(1),
+      "--port",
+      "0",
+    ]);
+    expect((await fetch(`${demo.url}/readyz`)).status).toBe(200);
+  }), 60_000);
