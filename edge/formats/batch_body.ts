@@ -175,7 +175,7 @@ function namingField(fields: Fields): string {
   const all = verbs.map(({ name }) => name);
   const guess = didYouMean(Object.keys(fields)[0]?.slice(0, 64) ?? "", all);
   throw invalid(
-    `it needs one of the fields ${all.join(", ")}${guess || `; for example: {"put":"KEY","text":"VALUE"}`}`,
+    `it needs one of the fields ${all.join(", ")}${guess} (example: {"put":"KEY","text":"VALUE"})`,
   );
 }
 

@@ -312,8 +312,7 @@ class Item {
     } catch (error) {
       if (!(error instanceof CarillonError)) throw error;
       if (!(error instanceof ItemError)) throw extended(error, { remark: `; this is ${this.what}` });
-      if (error.message.endsWith("?")) throw error;
-      throw new ItemError(`${error.message}; for example: ${exampleOf(this)}`, error.facts);
+      throw new ItemError(`${error.message} (example: ${exampleOf(this)})`, error.facts);
     }
   }
 

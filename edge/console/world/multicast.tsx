@@ -1,5 +1,5 @@
 /** The demo's multicast: a form that sends a message to chosen groups, and what each region's listener has received. */
-import type { JSX } from "preact";
+import type { JSX, TargetedSubmitEvent } from "preact";
 import { useState } from "preact/hooks";
 import type { Board, ShownListener, ShownMessage } from "../api/demo.ts";
 import { usePoll } from "../api/live.ts";
@@ -12,7 +12,7 @@ export function Multicast(): JSX.Element | null {
   const [problem, setProblem] = useState("");
   if (board === null) return null;
   const { groups, listeners, messages, sent } = board;
-  const send = (event: JSX.TargetedSubmitEvent<HTMLFormElement>): void => {
+  const send = (event: TargetedSubmitEvent<HTMLFormElement>): void => {
     event.preventDefault();
     const fields = new FormData(event.currentTarget);
     setProblem("");

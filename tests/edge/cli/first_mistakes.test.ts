@@ -1,5 +1,8 @@
 /** The mistakes of a newcomer's first hour. Each test follows the advice that it gets, and ends with what was meant. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
+import { mkdir, mkdtemp, readFile, rm, symlink, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { CarillonError } from "../../../core/errors.ts";
 import { failedStart } from "../../../edge/cli/demo/controls.ts";
 import { layOut, portsFrom } from "../../../edge/cli/demo/layout.ts";
@@ -17,6 +20,7 @@ afterAll(() => node[Symbol.asyncDispose]());
 const carillon = (line: string): Promise<Ended> =>
   runProgram(line.split(" "), { env: { CARILLON_URL: node.url } });
 const nextOf = ({ stderr }: Ended): string => /try: carillon (.*)/.exec(stderr)![1]!;
+const exampleIn = (text: string): string => /\(example: (.*)\)$/.exec(text)![1]!;
 const ask = (method: string, path: string, body?: string, headers = {}): Promise<Response> =>
   fetch(node.url + path, { method, body: body ?? null, headers });
 const detailOf = async (response: Promise<Response>): Promise<string> =>
@@ -89,14 +93,13 @@ test.each(["put", "delete", "deleteRange", "add", "sum", "min", "max", "append",
     await ask("PUT", "/v1/logs/LOG");
     const commit = (operation: string): Promise<Response> => ask("POST", "/v1/txn", `{"ops":[${operation}]}`);
     for (const wrong of [`{"op":"${verb}","key":"a"}`, `{"${verb}":1}`]) {
-      const example = (await detailOf(commit(wrong))).split("; for example: ")[1]!;
+      const example = exampleIn(await detailOf(commit(wrong)));
       expect([example.startsWith(`{"${verb}":`), (await commit(example)).status]).toEqual([true, 200]);
     }
   },
 );
 
 test("so do an invalid check, and an invalid call of a batch", async () => {
-  const exampleIn = (text: string): string => text.split("; for example: ")[1]!;
   await ask("DELETE", "/v1/kv/KEY");
   const check = (one: string): Promise<Response> =>
     ask("POST", "/v1/txn", `{"checks":[${one}],"ops":[{"get":"a"}]}`);
@@ -125,7 +128,8 @@ test("a demo that gives up advises a smaller one", () => {
   ]);
 });
 
-slow.test("the smaller demo starts", () =>
+slow.test(
+  "the smaller demo starts",
   inRealTime(async () => {
     await using demo = await Running.start([
       ...afterSlowStart(["fra"], 3).split(" ").slice(1),
@@ -133,4 +137,41 @@ slow.test("the smaller demo starts", () =>
       "0",
     ]);
     expect((await fetch(`${demo.url}/readyz`)).status).toBe(200);
-  }), 60_000);
+  }),
+  60_000,
+);
+
+slow.test(
+  "the manual's commands import mod.ts from a folder beside the checkout",
+  inRealTime(async () => {
+    const root = join(import.meta.dir, "../../..");
+    const guide = await readFile(join(root, "docs/building/library.md"), "utf8");
+    const commands = [...guide.matchAll(/`((?:bun|deno) [^`]*main\.ts)`/g)].map((match) =>
+      match[1]!.split(" ")
+    );
+    expect(commands.map(([runtime]) => runtime)).toEqual(["bun", "deno"]);
+    const folder = await mkdtemp(join(tmpdir(), "carillon-beside-"));
+    try {
+      const cwd = join(folder, "app");
+      await symlink(root, join(folder, "carillon"));
+      await mkdir(cwd);
+      await writeFile(
+        join(cwd, "main.ts"),
+        `import { open } from "../carillon/mod.ts";
+        await using carillon = await open();
+        await carillon.kv.put("a", "stored");
+        console.log((await carillon.kv.get("a"))?.text());`,
+      );
+      for (const [runtime, ...rest] of commands) {
+        const child = Bun.spawn([join(root, "node_modules/.bin", runtime!), ...rest], {
+          cwd,
+          stderr: "inherit",
+        });
+        expect([await new Response(child.stdout).text(), await child.exited]).toEqual(["stored\n", 0]);
+      }
+    } finally {
+      await rm(folder, { recursive: true });
+    }
+  }),
+  60_000,
+);
