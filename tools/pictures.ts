@@ -1,15 +1,17 @@
 /**
- * `npm run pictures`: starts a demo, cuts off a region and repairs it, and takes the screenshots of the console for the
- * documentation. It needs Chromium. On a small machine, set TEST_BINARY to the executable: nodes that run from source are too slow.
+ * `npm run pictures`: starts a demo, sends messages, and takes the screenshots of the console for the documentation: all,
+ * or those that the arguments name. It needs Chromium. On a small machine, set TEST_BINARY to the executable: nodes that run from source are too slow.
  */
 import { open } from "../edge/open.ts";
 import { Browser } from "../tests/console/browser.ts";
 import { DemoProcess } from "../tests/console/demo.ts";
 
 const folder = Bun.fileURLToPath(new URL("../docs/pictures/", import.meta.url));
+const wanted = Bun.argv.slice(2);
 const view = { width: 1200, height: 720 };
 
 async function take(page: Browser, name: string): Promise<void> {
+  if (wanted.length > 0 && !wanted.includes(name)) return;
   const file = `${folder}${name}.webp`;
   const bytes = await page.screenshot();
   await Bun.write(file, bytes);
@@ -40,20 +42,20 @@ async function write(url: string, forMs: number): Promise<void> {
 
 await using demo = await DemoProcess.start();
 await fill(demo.url);
-await using page = await Browser.open(demo.url, view);
-const sin = ".column[data-region=sin]";
+await using page = await Browser.open(demo.url, { ...view, height: 860 });
 await page.shows(".order header p", "none differs");
-// Until the curves have something to show.
-await Bun.sleep(12_000);
 await page.click("Write", ".column[data-region=iad]");
 await page.shows(".writes tbody", "iad");
+// Until the curves and the listeners have something to show.
+await Bun.sleep(16_000);
 await page.click("Transaction", ".column[data-region=fra]");
 await page.shows(".reports", "moved");
-await page.click("Cut off", sin);
-await page.shows(`${sin} .missing`, /\d\d behind/);
-await take(page, "world");
-await page.click("Repair");
+await page.type(".multicast input", "Hello, Frankfurt and Virginia");
+await page.press("Enter");
+await page.shows(".received .own", /Hello[^]*Hello/);
 await page.shows(".order header p", "none differs");
+await take(page, "world");
+await page.look(view);
 
 await page.value(`location.hash = "#/keys?prefix=fra/&key=fra/user/ada"`);
 await page.shows(".rows", "fra/user/ada");

@@ -782,15 +782,9 @@ const operations: readonly Finding[] = [{
 }, {
   name: "requirements-are-incomplete",
   summary:
-    "undici 7.30 wants Node 20.18.1, and the package promises 20.15. The manual names no oldest Bun or macOS, and omits macOS's quarantine. Only the reference says that Deno needs `--node-modules-dir=manual` beside a checkout.",
+    "undici 7.30 wants Node 20.18.1, and the package promises 20.15. The manual names no oldest Bun or macOS, and omits macOS's quarantine.",
   harm: "usability",
   evidence: { kind: "code", file: "package.json", quote: '">=20.15"' },
-}, {
-  name: "hints-mislead",
-  summary:
-    "A demo that gives up advises `carillon status`, when nothing runs. These mistakes get no useful hint: `multicast send` to a topic, `multicast listen --from`, `dev --listen.http`, `queue add`, `?ttl=5` on a put, and an `op` field in a transaction.",
-  harm: "usability",
-  evidence: { kind: "code", file: "edge/cli/failure.ts", quote: '"carillon doctor" : "carillon status"' },
 }, {
   name: "fail-over-omits-one-way-partitions",
   summary:
