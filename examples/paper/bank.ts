@@ -43,8 +43,9 @@ export async function showBank(cluster: Cluster): Promise<void> {
   const transfer = (from: Account, to: Account, amount: number): Promise<unknown> =>
     send(regionOf(from), [regionOf(from), regionOf(to)], { kind: "transfer", from, to, amount });
   const audit = (id: string): Promise<unknown> => send("fra", regions, { kind: "audit", id });
-  const auditSeparately = (id: string): Promise<unknown> =>
-    Promise.all(regions.map((region) => send("fra", [region], { kind: "audit", id })));
+  const auditSeparately = async (id: string): Promise<void> => {
+    for (const region of regions) await send("fra", [region], { kind: "audit", id });
+  };
 
   // All owners keep paying random accounts during the audits.
   let [isAuditing, transfers] = [true, 0];

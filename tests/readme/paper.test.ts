@@ -35,7 +35,10 @@ slow.test("the page's command prints what the page shows, and leaves no file", a
     const quiet = { npm_config_loglevel: "silent", NODE_DISABLE_COMPILE_CACHE: "1" };
     const env = { ...process.env, ...quiet, TMPDIR: temporary };
     await using example = Bun.spawn(command!.split(" "), { cwd: root, env, stderr: "pipe" });
-    const [printed, errors] = await Promise.all([example.stdout.text(), example.stderr.text()]);
+    const [printed, errors] = await Promise.all([
+      new Response(example.stdout).text(),
+      new Response(example.stderr).text(),
+    ]);
     expect([await example.exited, errors, readdirSync(temporary)]).toEqual([0, "", []]);
     expect(sameInEveryRun(printed)).toBe(sameInEveryRun(codeIn("text").join("\n")));
   } finally {
