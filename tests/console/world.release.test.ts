@@ -178,6 +178,14 @@ inChromium("a message that is undecided when its region is lost arrives once, af
   expect(page.errors).toEqual([]);
 }, 120_000);
 
+inChromium("without two regions, the third's listener waits for the global group", async () => {
+  for (const region of ["iad", "sin"]) await post(`cut?region=${region}`);
+  await send("alone", "fra");
+  await page.shows(".received [data-region=fra]", "waits for global");
+  await page.click("Repair");
+  await hasRow("fra", "alone", "–", "–");
+}, 120_000);
+
 inChromium("no button is cut off at the edge of its column, on a phone neither", async () => {
   for (const width of [1280, 390]) {
     await page.look({ width, height: 800 });
