@@ -68,7 +68,7 @@ interface Data {
   /** ZooKeeper's additional warm-up. */
   readonly compileMs: number;
   readonly sliceMs: number;
-  /** Of a row that decides a finding. The others have one for each node. */
+  /** Of Carillon's and ZooKeeper's single requests with one caller or with delayed syncs. The rest has one for each node. */
   readonly slices: number;
   readonly lineup: Lineup;
   readonly samples: readonly Sample[];
@@ -86,6 +86,7 @@ every load.`,
 BookKeeper as the system that syncs on a majority. The systems take turns in short slices, and stay up through all rounds, so ZooKeeper's snapshots keep growing.
 One closed-loop generator sends each record as a request of its own. A single client calls each node in turn, because the leader responds sooner.
 The paper's disks were slower, so these loads are repeated with ${syncDelayMs} ms added to every sync, one rotation at 7 200 rpm. NATS has no such rows, because it acknowledges without syncing.
+The filter that adds the delay stays loaded in the other rows, where it costs Carillon and ZooKeeper a signal for each sync or \`pwrite\`.
 The npm clients (ours, \`nats\` and \`node-zookeeper-client\`) run on Node.js with their defaults, and choose their node anew in each slice.`,
   measure,
   report,
@@ -267,9 +268,11 @@ function report(data: Data): Report {
   return {
     run: `${
       rounds(plan.rounds, plan.slices * plan.sliceMs)
-    } for the rows that decide a finding, in slices of ${
+    } for Carillon's and ZooKeeper's single requests with one caller or with delayed syncs, in slices of ${
       duration(plan.sliceMs)
-    }; the others have three slices. ZooKeeper first gets ${duration(plan.compileMs)} of overwrites${
+    }; every other figure has three slices in a round. ZooKeeper first gets ${
+      duration(plan.compileMs)
+    } of overwrites${
       plan.compileMs < 60_000
         ? ", too little for its JIT compiler, so its figures are understated"
         : " for its JIT compiler"

@@ -302,9 +302,9 @@ function verdicts({ rounds }: Data): Verdict[] {
       values: rounds.map(secondsToRecover),
       bound: "≤",
       threshold: recoverySecondsMax,
-      cause: `Its peers have ${
+      cause: `When the follower starts, the coordinator has ${
         ranged(rounds.map(({ dataBytes }) => dataBytes / 1e6))
-      } MB of data files to fetch, while the load replaces them.`,
+      } MB of data files, which the load keeps replacing.`,
       miss: "we recover too slowly",
     }),
     verdict({
@@ -313,7 +313,7 @@ function verdicts({ rounds }: Data): Verdict[] {
       values: rounds.map(({ lost }) => sum(Object.values(lost))),
       bound: "≤",
       threshold: 0,
-      cause: `In all rounds, ${count(acknowledged)} puts were acknowledged${
+      cause: `Over all rounds, about ${count(acknowledged)} puts were acknowledged${
         reasons.length === 0
           ? ""
           : `, and the others ended as ${reasons.map((why) => `\`${why}\``).join(" or ")}`

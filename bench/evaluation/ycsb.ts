@@ -83,7 +83,8 @@ export const ycsb: Experiment<Data> = {
 costs little. Cassandra, which orders nothing, is fastest except at scans.`,
   method:
     `One Bun process makes ${clients} concurrent calls through each system's own client (Bun's for MariaDB). Each round has new servers. The systems take
-turns in short slices, and each slice calls another node, because a leader responds sooner. A record is ten fields of 100 bytes in one value, which an update replaces with other bytes. Requests are zipfian (0.99), or "latest" in D, and scans
+turns in short slices, and each slice calls another node, because a leader responds sooner; etcd's client picks a node at random for each call. The servers of all systems stay up
+meanwhile, so work that one defers can fall into another's slice. A record is ten fields of 100 bytes in one value, which an update replaces with other bytes. Requests are zipfian (0.99), or "latest" in D, and scans
 return 1 to 100 records. NATS has no ordered scans, and etcd visits all later keys for each, to count them. MariaDB and each Carillon node get ${cacheMb} MB of cache, enough for all records; their defaults are 128 and 64 MB.
 Carillon has one group, as three nodes do by default. A second column splits the keys into the paper's three partitions, but on the same three nodes, where that adds work and no capacity.`,
   measure,
