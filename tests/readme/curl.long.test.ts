@@ -11,7 +11,7 @@ needs("curl", Bun.which("curl") !== null)(
     const folder = mkdtempSync(join(tmpdir(), "carillon-readme-"));
     try {
       // No progress meter, as on a terminal.
-      writeFileSync(join(folder, ".curlrc"), "silent\nshow-error\n");
+      writeFileSync(join(folder, ".curlrc"), "no-progress-meter\n");
       await expectReadmeOutput(folder, { CURL_HOME: folder });
     } finally {
       rmSync(folder, { recursive: true, force: true });

@@ -1,7 +1,7 @@
 #!/usr/bin/env bun
 /**
  * The part of curl that our pages use, for machines that have none:
- * `-X -H -d --data-binary -I -i -s -N -o /dev/null -w`, and a URL. Prints the body as it comes.
+ * `-X -H -d --data-binary -I -i -s -N -mSECONDS -o /dev/null -w`, and a URL. Prints the body as it comes.
  */
 const flags = new Set(["-s", "-S", "-N"]);
 let method = "";
@@ -11,9 +11,10 @@ let url = "";
 let showHead = false;
 let discard = false;
 let report = "";
+let seconds = 0;
 
 const words = process.argv.slice(2).flatMap((word) =>
-  /^-[sSNiI]{2,}/.test(word) ? [...word.slice(1)].map((letter) => `-${letter}`) : [word]
+  /^-[sSNiI]+(m\d+)?$/.test(word) ? word.slice(1).match(/m\d+|./g)!.map((flag) => `-${flag}`) : [word]
 );
 for (let at = 0; at < words.length; at++) {
   const word = words[at]!;
@@ -29,6 +30,7 @@ for (let at = 0; at < words.length; at++) {
     const data = value();
     body = data === "@-" ? await new Response(Bun.stdin.stream()).text() : data;
   } else if (word === "-w") report = value();
+  else if (/^-m\d+$/.test(word)) seconds = Number(word.slice(2));
   else if (word === "-o") discard = value() === "/dev/null";
   else if (word.startsWith("-")) fail(2, `option ${word}: is unknown`);
   else url = /^https?:/.test(word) ? word : `http://${word}`;
@@ -36,6 +38,9 @@ for (let at = 0; at < words.length; at++) {
 if (body !== undefined && !headers.has("content-type")) {
   headers.set("content-type", "application/x-www-form-urlencoded");
 }
+
+// The pages use it only with -s, which prints no error.
+if (seconds > 0) setTimeout(() => process.exit(28), seconds * 1_000).unref();
 
 try {
   const answer: Response = await fetch(url, {

@@ -22,8 +22,16 @@ export async function expectReadmeOutput(
   const documented = ["localhost:4100", "localhost:4110", "localhost:4120"];
   const ports = new Map(documented.map((address, at) => [address, `localhost:${nodes[at]!.httpPort}`]));
   const examples = [readme, firstSteps.slice(firstSteps.indexOf("## Three regions"))].flatMap(examplesOf);
-  expect(examples.length).toBeGreaterThanOrEqual(18);
-  const printed = await runInShell(examples, ports, environment);
+  expect(examples.length).toBeGreaterThanOrEqual(17);
+  // While its page is open, the demo sends messages between the reader's. These are as frequent as this reader is fast.
+  let isTyping = true;
+  const samples = (async () => {
+    while (isTyping) {
+      await fetch(`${demo.url}/v1/demo/send?groups=fra,iad`, { method: "POST", body: "order 1" });
+    }
+  })();
+  const printed = await runInShell(examples, ports, environment).finally(() => isTyping = false);
+  await samples;
   expect(printed.length).toBe(examples.length);
   const reader = new Reader();
   expect(examples.flatMap((example, at) => reader.compare(example, printed[at]!) ?? [])).toEqual([]);

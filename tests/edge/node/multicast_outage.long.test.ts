@@ -133,7 +133,7 @@ test(
     await using cluster = await start(deployed, "cut off");
     await type(cluster, addGlobal!);
     await type(cluster, send!);
-    expect(await type(cluster, listen!)).toContain("tea 3");
+    expect(await type(cluster, listen!.replace(/#.*/, "--count 1"))).toContain("tea 3");
     const traffic = await localTraffic(cluster, "global");
     await cluster.sleep(5_000);
     const idle = await during(cluster, 3_000);
