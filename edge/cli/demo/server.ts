@@ -219,7 +219,22 @@ async function forwardToNode(controls: Controls, pass: Pass, request: Request): 
   const headers = new Headers(given);
   for (const name of ["connection", "keep-alive", "transfer-encoding"]) headers.delete(name);
   headers.set("carillon-via", ["demo", ...headers.get("carillon-via")?.split(", ") ?? []].join(", "));
-  return new Response(body, { status, headers });
+  const isStream = body !== null && !headers.has("content-length");
+  return new Response(isStream ? breakingQuietly(body) : body, { status, headers });
+}
+
+/** A stream breaks whenever the demo kills or stops its node. Bun would print the reason, with a stack trace. */
+function breakingQuietly(body: ReadableStream<Uint8Array>): ReadableStream<Uint8Array> {
+  const reader = body.getReader();
+  return new ReadableStream({
+    async pull(controller): Promise<void> {
+      const next = await reader.read().catch(() => null);
+      if (next === null) controller.error();
+      else if (next.done) controller.close();
+      else controller.enqueue(next.value);
+    },
+    cancel: () => reader.cancel().catch(() => {}),
+  }, { highWaterMark: 0 });
 }
 
 /** Waits for a running node while the demo is starting; null if there will be none. */

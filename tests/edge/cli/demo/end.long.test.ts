@@ -61,6 +61,23 @@ test("nodes that keep nothing on disk can be repaired as well: they restart empt
   await cleanedUp(temporary);
 }, 60_000);
 
+test(
+  "the page's streams break without a stack trace, when their node is killed and when the demo stops",
+  async () => {
+    await using demo = await Running.start(small, { env: { TMPDIR: place("streams") } });
+    const [fra, iad] = await Promise.all(["fra", "iad"].map(async (region) => {
+      const response = await fetch(`${demo.url}/v1/deliveries?groups=${region}&node=${region}-1`);
+      return { end: response.text().then(() => "complete", () => "broken") };
+    }));
+    await fetch(`${demo.url}/v1/demo/kill?node=fra-1`, { method: "POST" });
+    expect(await fra!.end).toBe("broken");
+    await demo.stop("SIGINT");
+    await iad!.end;
+    expect(demo.stderr).toBe("");
+  },
+  60_000,
+);
+
 test("when its reader goes away after the first line, which is the address", async () => {
   const temporary = place("head");
   const line = `${fromSource.map((word) => `'${word}'`).join(" ")} ${small.join(" ")} | head -n 1`;
