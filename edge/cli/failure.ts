@@ -48,12 +48,16 @@ export interface Failure {
   readonly next: string;
 }
 
-/** `target`: the flags that chose the cluster. Without them, a resumed write would go to another. */
+/**
+ * `target`: the flags that chose the cluster. Without them, a resumed write would go to another. `own`: the command's own
+ * flags, with their values.
+ */
 export function failureOf(
   error: unknown,
   words: readonly string[],
   operands: readonly string[] = [],
   target: readonly string[] = [],
+  own: readonly string[] = [],
 ): Failure {
   const help = words.length === 0 ? "carillon help" : `carillon ${words.join(" ")} --help`;
   if (error instanceof UsageError) return { exit: exits.usage, message: error.message, next: error.next };
@@ -80,19 +84,25 @@ export function failureOf(
   const resume = error.code === "corrupt" && named
     ? null
     : resumeCommand(error, words, [...operands, ...target]);
-  const next = resume ?? named ?? withKnownGroup(error, words, [...operands, ...target]) ??
+  const next = resume ?? named ?? withKnownGroup(error, words, operands, [...own, ...target]) ??
     nextFor(error, words, operands) ?? help;
   return { exit: exitOf[error.code] ?? exits.failed, message: reason, next };
 }
 
-/** The same multicast command, for the group that was probably meant. */
+/** The same multicast command for the groups that were meant, if that is evident. A guess could reach the wrong region. */
 function withKnownGroup(
   { code, facts: { groups } }: CarillonError,
   words: readonly string[],
-  [named = "", ...rest]: readonly string[],
+  [named = "", ...values]: readonly string[],
+  flags: readonly string[],
 ): string | null {
   if (words[0] !== "multicast" || code !== "not-found" || !Array.isArray(groups)) return null;
-  const known = named.split(",").map((name) => name.trim()).map((name) => suggest(name, groups) ?? groups[0]);
+  const only = groups.length === 1 ? groups[0] : null;
+  const known = named.split(",").map((name) => suggest(name.trim(), groups) ?? only);
+  if (known.includes(null)) return "carillon status   (lists the groups)";
+  const rest = values.some((value) => /^-./.test(value))
+    ? [...flags, "--", ...values]
+    : [...values, ...flags];
   return `carillon ${[...words, [...new Set(known)].join(","), ...rest].map(word).join(" ")}`;
 }
 

@@ -22,6 +22,7 @@ export async function run(
   let words: readonly string[] = [];
   let given: readonly string[] = [];
   let target: readonly string[] = [];
+  let own: readonly string[] = [];
   let usesDefaultUrl = false;
   try {
     const [first, ...rest] = argv;
@@ -38,10 +39,12 @@ export async function run(
     words = command.words;
     given = operands;
     usesDefaultUrl = command.client === true && !flags.has("url") && !environment.CARILLON_URL;
-    target = ["url", "ca"].flatMap((name) => {
+    const typed = (name: string): string[] => {
       const value = flags.get(name);
       return typeof value === "string" ? [`--${name}`, value] : [];
-    });
+    };
+    target = ["url", "ca"].flatMap(typed);
+    own = (command.flags ?? []).flatMap(({ name }) => typed(name));
     if (flags.get("help") === true) {
       await commandHelp(output, command);
       return exits.fine;
@@ -54,14 +57,14 @@ export async function run(
     }
     return await command.run(new Call({ command, operands, flags, output, environment, system }));
   } catch (error) {
-    let failure = failureOf(error, words, given, target);
+    let failure = failureOf(error, words, given, target, own);
     if (usesDefaultUrl && failure.next === startOrConnect) {
       const { exportOfListedNodes } = await import("./listed_nodes.ts");
       const next = await exportOfListedNodes(environment.CARILLON_CONFIG || "carillon.toml");
       if (next !== null) failure = { ...failure, next };
     }
     await output.note(`${output.paint("red", "✗", "stderr")} ${failure.message}`);
-    await output.note(`  try: ${failure.next}`);
+    await output.note(`  try: ${forCheckout(failure.next, environment)}`);
     // If the command line could not be parsed, its --json has not taken effect yet.
     if (output.format !== "text" || argv.includes("--json") || argv.includes("--ndjson")) {
       await output.line(JSON.stringify(failureDocument(error, failure)));
@@ -123,4 +126,11 @@ function outputOf(flags: ReadonlyMap<string, unknown>, environment: Environment,
   }
   const format = flags.get("ndjson") === true ? "ndjson" : flags.get("json") === true ? "json" : "text";
   return new Output(format, colour, environment, system);
+}
+
+/** A newcomer who has typed `npm start` or `npm run demo` has no `carillon` yet, and npm takes the flags before `--`. */
+function forCheckout(next: string, { npm_package_name, npm_lifecycle_event = "" }: Environment): string {
+  const isScript = npm_package_name === "@carillon/carillon" &&
+    ["start", "demo"].includes(npm_lifecycle_event);
+  return isScript ? next.replace(/^carillon /, "npm start -- ") : next;
 }

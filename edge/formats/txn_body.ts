@@ -46,7 +46,13 @@ export function valueCheckAdvice(
 }
 
 export function txnOfJson(body: Uint8Array): ParsedTxn {
-  const object = objectOf(body, ["checks", "ops"]);
+  let object: ReturnType<typeof objectOf>;
+  try {
+    object = objectOf(body, ["checks", "ops"]);
+  } catch (error) {
+    if (!(error instanceof CarillonError)) throw error;
+    throw badRequest(`${error.message} (example: {"ops":[${verbs["put"]!.example}]})`, error.facts);
+  }
   return stepsOf(itemsIn(object, "checks", "check"), itemsIn(object, "ops", "operation"));
 }
 

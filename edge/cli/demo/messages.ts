@@ -22,6 +22,7 @@ export class Messages {
   readonly #layout: DemoLayout;
   readonly #users: Users;
   readonly #running: () => readonly DemoNode[];
+  readonly #isStarting: () => boolean;
   readonly #listeners: Listeners;
   readonly #timeoutMs: number;
   readonly #closed = new AbortController();
@@ -30,10 +31,16 @@ export class Messages {
   #samples = 0;
   #nextSampleMs = 0;
 
-  constructor(layout: DemoLayout, users: Users, running: () => readonly DemoNode[]) {
+  constructor(
+    layout: DemoLayout,
+    users: Users,
+    running: () => readonly DemoNode[],
+    isStarting: () => boolean,
+  ) {
     this.#layout = layout;
     this.#users = users;
     this.#running = running;
+    this.#isStarting = isStarting;
     this.#listeners = new Listeners(layout, users);
     this.#timeoutMs = 3_000 + Math.ceil(6 * Math.max(0, ...layout.delays.values()));
   }
@@ -143,8 +150,10 @@ export class Messages {
 
   #whyRefused(groups: readonly string[], down: string, error: CarillonError): string {
     if (down === "") return error.message;
+    // The page is served before the nodes are ready.
+    if (this.#isStarting()) return "nodes are still starting. Send it again in a moment.";
     const canSurvive = !groups.includes(globalGroup) && this.#hasQuorum(globalGroup);
-    return `${down} is down, so no group receives it. Repair the demo${
+    return `${down} ${down.includes(",") ? "are" : "is"} down, so no group receives it. Repair the demo${
       canSurvive ? `, or send it to ${globalGroup}, which survives a region` : ""
     }.`;
   }

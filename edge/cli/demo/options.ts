@@ -2,7 +2,7 @@
 import { parseDuration } from "../../../services/call/duration.ts";
 import { variableOf } from "../../config/settings.ts";
 import { freePorts, portIsFree } from "../../runtime/system.ts";
-import type { Call } from "../command.ts";
+import { type Call, UsageError } from "../command.ts";
 import { type DemoLayout, layOut, portsFrom } from "./layout.ts";
 
 /** The port of the demo's page, counted from the first node's. */
@@ -82,7 +82,10 @@ async function choosePorts(call: Call, regions: number, nodesPerRegion: number):
   const free = await Promise.all(ports.map(portIsFree));
   const taken = ports.find((_, index) => !free[index]);
   if (taken !== undefined) {
-    call.fail(`port ${taken} is taken; try --port ${first + 100}, or --port 0 for free ones`);
+    throw new UsageError(
+      `Cannot run "carillon demo": port ${taken} is taken; stop the node or demo that uses it, or choose other ports`,
+      "carillon demo --port 0   (picks free ports)",
+    );
   }
   return ports;
 }

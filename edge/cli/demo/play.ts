@@ -36,7 +36,9 @@ export async function play(stage: Stage): Promise<number> {
   const controls = new Controls(plan.layout, fleet, users, (action) => {
     if (output.format === "text") void output.line(sentenceOf(output, action));
   });
-  const messages = new Messages(plan.layout, users, () => fleet.running());
+  const isStarting = (): boolean =>
+    controls.state().regions.some(({ nodes }) => nodes.some(({ state }) => state === "starting"));
+  const messages = new Messages(plan.layout, users, () => fleet.running(), isStarting);
   const httpClient = await newHttpClient(() => false);
   stage.answerWith(serveDemo(controls, users, messages, httpClient.pass));
   let logsExplain = false;

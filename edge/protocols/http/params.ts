@@ -70,6 +70,7 @@ function adviceFor(name: string, known: readonly string[], headers: readonly str
       ? "; set a TTL in seconds with a header, such as Carillon-TTL: 60"
       : '; a TTL is the header Carillon-TTL of a write to one key, or the field "ttl" of an operation, and logs have a retention instead';
   }
+  if (["from", "since"].includes(name) && known.includes("after")) return '; did you mean "after"?';
   const header = headers.find((one) => bare(one) === bare(name));
   if (header === undefined) return didYouMean(name, known);
   return `; send it as the header ${header.replace(/\b[a-z]/g, (letter) => letter.toUpperCase())}`;
@@ -169,11 +170,12 @@ export function fromOf(text: string): From {
   return wholeNumber(text, "from", 0, Number.MAX_SAFE_INTEGER);
 }
 
-export function checkedPosition(text: string, name: string): string {
+/** `advice`: what else the parameter accepts. */
+export function checkedPosition(text: string, name: string, advice = ""): string {
   if (parsePosition(text) === null) {
     throw new CarillonError(
       "bad-position",
-      `Cannot use ${name} ${quote(text)} as a position: ${whyNoPosition(text)}`,
+      `Cannot use ${name} ${quote(text)} as a position: ${whyNoPosition(text)}${advice}`,
       {
         facts: { parameter: name },
       },

@@ -6,6 +6,8 @@ import { join } from "node:path";
 import { CarillonError } from "../../../core/errors.ts";
 import { failedStart } from "../../../edge/cli/demo/controls.ts";
 import { layOut, portsFrom } from "../../../edge/cli/demo/layout.ts";
+import { Messages } from "../../../edge/cli/demo/messages.ts";
+import { Users } from "../../../edge/cli/demo/users.ts";
 import { failureOf } from "../../../edge/cli/failure.ts";
 import { type Ended, Running, runProgram } from "../../harness/program.ts";
 import { slow } from "../../harness/slow.ts";
@@ -40,6 +42,44 @@ test("a message to a topic leads to the group, and --from to --after", async () 
 
   const [advice] = /--after start/.exec((await carillon("multicast listen main --from 0")).stderr)!;
   expect((await carillon(`multicast listen main ${advice} --count 1`)).stdout).toBe("hello\n");
+});
+
+test("the advised multicast keeps the flags, and a value that looks like one", async () => {
+  const sent = nextOf(await carillon("multicast send chat --type text/plain -- -5"));
+  expect([sent, (await carillon(sent)).code]).toEqual(["multicast send main --type text/plain -- -5", 0]);
+  expect(nextOf(await carillon("multicast listen chat --after start -n 1"))).toBe(
+    "multicast listen main --after start --count 1",
+  );
+});
+
+test("of several groups, only one with a similar name is advised", () => {
+  const error = new CarillonError("not-found", "Cannot find group", { facts: { groups: ["fra", "iad"] } });
+  const after = (groups: string): string => failureOf(error, ["multicast", "send"], [groups, "hi"]).next;
+  expect([after("fra,ida"), after("fra,virginia")]).toEqual([
+    "carillon multicast send 'fra,iad' hi",
+    "carillon status   (lists the groups)",
+  ]);
+});
+
+test("from=0 leads to after=0, and that to after=start", async () => {
+  await ask("POST", "/v1/multicast?groups=main", "hello");
+  const listen = (query: string): Promise<Response> =>
+    ask("GET", `/v1/deliveries?groups=main&limit=1&${query}`);
+  const [, name] = /did you mean "(\w+)"/.exec(await detailOf(listen("from=0")))!;
+  const [, value] = /use "(\w+)"$/.exec(await detailOf(listen(`${name}=0`)))!;
+  expect(await (await listen(`${name}=${value}`)).text()).toContain('"kind":"message"');
+  expect((await carillon("multicast listen main --after 0")).stderr).toContain('use "start"');
+});
+
+test("after an npm script of the checkout, the advice is one too", async () => {
+  const after = async (npm_package_name: string): Promise<string> => {
+    const env = { CARILLON_URL: node.url, npm_package_name, npm_lifecycle_event: "start" };
+    return (await runProgram(["multicast", "send", "chat", "hi"], { env })).stderr.split("try: ")[1]!;
+  };
+  expect([await after("@carillon/carillon"), await after("shop")]).toEqual([
+    "npm start -- multicast send main hi\n",
+    "carillon multicast send main hi\n",
+  ]);
 });
 
 test.each([
@@ -99,6 +139,11 @@ test.each(["put", "delete", "deleteRange", "add", "sum", "min", "max", "append",
   },
 );
 
+test.each(['{"op":"put"}', '[{"op":"put"}]'])("so does the body %s", async (wrong) => {
+  const example = exampleIn(await detailOf(ask("POST", "/v1/txn", wrong)));
+  expect((await ask("POST", "/v1/txn", example)).status).toBe(200);
+});
+
 test("so do an invalid check, and an invalid call of a batch", async () => {
   await ask("DELETE", "/v1/kv/KEY");
   const check = (one: string): Promise<Response> =>
@@ -109,6 +154,16 @@ test("so do an invalid check, and an invalid call of a batch", async () => {
   expect(await call(exampleIn((refused.error ?? refused).detail))).toMatchObject({
     version: expect.any(String),
   });
+});
+
+test.each([
+  [true, "nodes are still starting. Send it again in a moment."],
+  [false, "fra, iad are down, so no group receives it. Repair the demo."],
+])("a demo without running nodes (starting: %p) says why it refuses a message", async (isStarting, why) => {
+  const regions = ["fra", "iad"];
+  const layout = layOut({ regions, nodesPerRegion: 1, ports: portsFrom(4_100, 2, 1), roundTrips: new Map() });
+  const messages = new Messages(layout, new Users(layout, () => []), () => [], () => isStarting);
+  expect((await messages.send(regions, "hi")).report).toBe(`Refused “hi” to fra, iad: ${why}`);
 });
 
 function afterSlowStart(regions: readonly string[], nodesPerRegion: number): string {

@@ -31,7 +31,8 @@ export function orderedStream<E extends Ordered>(
   { name, open, encode, counts }: Events<E>,
 ): Promise<Reply> {
   const { server, request, format, given: { limit = Infinity } } = call;
-  const after = resumedAfter(call, (id, name) => id === "start" || checkedPosition(id, name));
+  const advice = '; to begin with the oldest, use "start"';
+  const after = resumedAfter(call, (id, name) => id === "start" || checkedPosition(id, name, advice));
   let last = after;
   let begun: string | undefined;
   let onOpened = (): void => {};

@@ -154,11 +154,10 @@ describe("starting", () => {
     const [port] = await freePorts(1);
     using taken = Bun.serve({ port: port!, hostname: "127.0.0.1", fetch: () => new Response() });
     const { code, stderr } = await runProgram(["demo", "--port", String(taken.port)]);
-    expect([code, stderr.split("\n")[0]]).toEqual([
+    expect([code, ...stderr.trimEnd().split("\n")]).toEqual([
       2,
-      `✗ Cannot run "carillon demo": port ${taken.port} is taken; try --port ${
-        taken.port! + 100
-      }, or --port 0 for free ones`,
+      `✗ Cannot run "carillon demo": port ${taken.port} is taken; stop the node or demo that uses it, or choose other ports`,
+      "  try: carillon demo --port 0   (picks free ports)",
     ]);
   });
 });
