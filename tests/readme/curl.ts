@@ -39,13 +39,12 @@ if (body !== undefined && !headers.has("content-type")) {
   headers.set("content-type", "application/x-www-form-urlencoded");
 }
 
-// The pages use it only with -s, which prints no error.
-if (seconds > 0) setTimeout(() => process.exit(28), seconds * 1_000).unref();
-
+const signal = seconds > 0 ? AbortSignal.timeout(seconds * 1_000) : null;
 try {
   const answer: Response = await fetch(url, {
     method: method || (body === undefined ? "GET" : "POST"),
     headers,
+    signal,
     ...(body === undefined ? {} : { body }),
   });
   if (showHead) {
@@ -56,6 +55,8 @@ try {
   for await (const piece of answer.body ?? []) if (!discard) process.stdout.write(piece);
   process.stdout.write(report.replaceAll("%{http_code}", String(answer.status)).replaceAll("\\n", "\n"));
 } catch (error) {
+  // The pages use -m only with -s, which prints no error.
+  if (signal?.aborted) process.exit(28);
   fail(7, error instanceof Error ? error.message : String(error));
 }
 
