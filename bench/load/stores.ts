@@ -1,4 +1,4 @@
-/** The key-value interface that YCSB needs, on each system's own client. A client stays at the first endpoint, and otherwise has its defaults. */
+/** The key-value interface that YCSB needs, on each system's own client. Except for etcd's, a client stays at the first endpoint, and otherwise has its defaults. */
 import { open } from "../../mod.ts";
 import { database } from "../systems/mariadb.ts";
 import type { System } from "../systems/processes.ts";

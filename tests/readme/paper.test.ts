@@ -41,6 +41,7 @@ slow.test("the page's command prints what the page shows, and leaves no file", a
     ]);
     expect([await example.exited, errors, readdirSync(temporary)]).toEqual([0, "", []]);
     expect(sameInEveryRun(printed)).toBe(sameInEveryRun(codeIn("text").join("\n")));
+    expect(printed).not.toMatch(/^three separate messages: +600( 600){5}$/m);
   } finally {
     rmSync(temporary, { recursive: true });
   }
