@@ -12,6 +12,8 @@ import { metaId, type Topology } from "./topology.ts";
 
 /** How long skips or clocks stay frequent after a merge has waited. The first wait after that costs a request to the coordinator. */
 const skipsMs: Millis = 2_000;
+/** Several requests for skips in a row may be lost before the skips become rare again. */
+const skipRequestMsMax: Millis = skipsMs / 4;
 /** Without a merge, heartbeats serve only failure detection, and are this many times rarer. */
 const unmergedTimes = 4;
 /** From this command level on, a peer takes other messages for heartbeats: see `Peers.onMessage`. */
@@ -43,6 +45,8 @@ export class Heartbeats {
   #hurry = false;
   /** If the node is sparse, only these peers are asked to hurry. */
   readonly #urged = new Set<NodeId>();
+  /** Under `rr`, the last request for each group's skips, and the pause before the next. */
+  readonly #skipRequests = new Map<GroupId, { readonly at: Millis; readonly pauseMs: Millis }>();
   /** The last heartbeats were sent early, together with those of another node; see `#joins`. */
   #prompted = false;
   /** Peers that wait for a heartbeat of this node. */
@@ -93,16 +97,31 @@ export class Heartbeats {
     const { topology, now, skipsUntil } = this.#context;
     if (topology.order.merge === "rr" && now >= skipsUntil) this.#due = true;
     this.#context.skipsUntil = now + skipsMs;
+    this.#context.activeUntil = Math.max(
+      this.#context.activeUntil,
+      this.#context.now + this.#context.limits.activeMs,
+    );
+    if (topology.order.merge === "rr" && !this.#requestsSkips(group)) return;
     if (this.#context.isSparse) {
       const acceptors = this.#groups.get(group)?.spec.acceptors ?? [];
       this.#contacts.watch(acceptors);
       for (const node of acceptors) this.#urged.add(node);
     }
-    this.#context.activeUntil = Math.max(
-      this.#context.activeUntil,
-      this.#context.now + this.#context.limits.activeMs,
-    );
     this.#hurry = true;
+  }
+
+  /**
+   * Whether a request for skips is due. One lasts for `skipsMs`, so it is repeated only in case it was lost, at doubling
+   * intervals. A busy merge always waits, and a request for each wait would grow with the square of a global ring.
+   */
+  #requestsSkips(group: GroupId): boolean {
+    const { now, limits } = this.#context;
+    const last = this.#skipRequests.get(group);
+    if (last !== undefined && now < last.at + last.pauseMs) return false;
+    const isRepeat = last !== undefined && now < last.at + skipsMs;
+    const pauseMs = isRepeat ? Math.min(2 * last.pauseMs, skipRequestMsMax) : limits.heartbeatMs;
+    this.#skipRequests.set(group, { at: now, pauseMs });
+    return true;
   }
 
   /**
@@ -155,15 +174,18 @@ export class Heartbeats {
   }
 
   /**
-   * Whether this pair needs fast failure detection. In a star, only pairs with the coordinator do;
-   * otherwise heartbeat traffic would grow with the square of the cluster's size.
+   * Whether this pair needs fast failure detection. In a star, only pairs with the coordinator do. In a ring, only neighbours
+   * do, and the coordinator with each acceptor. Otherwise heartbeat traffic would grow with the square of the cluster's size.
    */
   #isClose(peer: NodeId): boolean {
     const { self } = this.#context;
     for (const group of this.#groups.values()) {
       if (!this.#isActive(group) || !group.shape.others.includes(peer)) continue;
-      const { spec, lease: { holder } } = group;
-      if (spec.shape === "ring" || holder === 0 || holder === self || holder === peer) return true;
+      const { spec, shape, lease: { holder } } = group;
+      if (holder === 0) return true;
+      const other = holder === self ? peer : holder === peer ? self : 0;
+      if (other !== 0 && (spec.shape === "star" || spec.acceptors.includes(other))) return true;
+      if (spec.shape === "ring" && shape.isNeighbour(peer)) return true;
     }
     return false;
   }

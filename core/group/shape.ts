@@ -82,17 +82,32 @@ export class Shape {
 
   /** The next member in ring order that is connected in both directions, and shares this history: one node, or none. */
   successors(): NodeId[] {
-    const { context, history } = this.#group;
     const members = this.#ring;
-    const here = members.indexOf(context.self);
+    const here = members.indexOf(this.#group.context.self);
     for (let step = 1; step < members.length; step++) {
       const node = members[(here + step) % members.length]!;
-      if (history.isForeign(node)) continue;
-      if (!context.peers.suspected(node, context.now) && !context.peers.deaf(node, context.now)) {
-        return [node];
-      }
+      if (this.#isConnected(node)) return [node];
     }
     return [];
+  }
+
+  /** Whether the ring has no connected member between this node and `peer`, in one direction or the other. */
+  isNeighbour(peer: NodeId): boolean {
+    const members = this.#ring;
+    const here = members.indexOf(this.#group.context.self);
+    return [1, members.length - 1].some((direction) => {
+      for (let step = 1; step < members.length; step++) {
+        const node = members[(here + step * direction) % members.length]!;
+        if (node === peer) return true;
+        if (this.#isConnected(node)) break;
+      }
+      return false;
+    });
+  }
+
+  #isConnected(node: NodeId): boolean {
+    const { context: { peers, now }, history } = this.#group;
+    return !history.isForeign(node) && !peers.suspected(node, now) && !peers.deaf(node, now);
   }
 
   /** Number of hops from one member to another, in ring order. */
