@@ -141,6 +141,8 @@ export class Acceptor {
     if (entry) this.accept(message.ballot, message.base, message.start, entry);
     // The payload never reached this node, so fetch the entry.
     else this.#group.catchUp.fetchFrom(from);
+    // In a ring, votes travel with their entry, and links send them first.
+    if (message.ring) this.#group.learner.count();
     if (message.ballot === log.ballot) this.#group.advance(message.decided);
   }
 
