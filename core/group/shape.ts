@@ -13,6 +13,8 @@ import type { Group } from "./group.ts";
 import { mark } from "../mark.ts";
 
 const noBytes = new Uint8Array(0);
+/** This many adjacent members of a ring, such as the nodes of a region, may fail together and be detected as soon as one. */
+const watchingPredecessors = 3;
 
 export class Shape {
   readonly #group: Group;
@@ -91,18 +93,24 @@ export class Shape {
     return [];
   }
 
-  /** Whether the ring has no connected member between this node and `peer`, in one direction or the other. */
+  /**
+   * Whether `peer` is this node's successor or one of its nearest predecessors, counting only connected members. A predecessor
+   * that passes over several failed members must suspect each of them.
+   */
   isNeighbour(peer: NodeId): boolean {
+    return this.#isWithin(peer, 1, 1) || this.#isWithin(peer, this.#ring.length - 1, watchingPredecessors);
+  }
+
+  /** Whether steps of `stride` from this node reach `peer` before they have passed `count` connected members. */
+  #isWithin(peer: NodeId, stride: number, count: number): boolean {
     const members = this.#ring;
     const here = members.indexOf(this.#group.context.self);
-    return [1, members.length - 1].some((direction) => {
-      for (let step = 1; step < members.length; step++) {
-        const node = members[(here + step * direction) % members.length]!;
-        if (node === peer) return true;
-        if (this.#isConnected(node)) break;
-      }
-      return false;
-    });
+    for (let step = 1, passed = 0; step < members.length && passed < count; step++) {
+      const node = members[(here + step * stride) % members.length]!;
+      if (node === peer) return true;
+      if (this.#isConnected(node)) passed++;
+    }
+    return false;
   }
 
   #isConnected(node: NodeId): boolean {
