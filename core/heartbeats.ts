@@ -6,7 +6,7 @@ import type { Contacts } from "./contacts.ts";
 import type { Context } from "./context.ts";
 import { weighRecovery } from "./group/forced.ts";
 import type { Group } from "./group/group.ts";
-import type { GroupId, Millis, NodeId } from "./ids.ts";
+import type { Ballot, GroupId, Millis, NodeId } from "./ids.ts";
 import type { Beat, ConsistencyProbe, Heartbeat, RejoinCount } from "./message.ts";
 import { metaId, type Topology } from "./topology.ts";
 
@@ -20,6 +20,14 @@ const unmergedTimes = 4;
 const standInLevel = 4;
 /** Even then a heartbeat follows after this many intervals, since only it carries echoes and the groups' state. */
 const standInIntervalsMax = 3;
+
+interface SkipRequest {
+  readonly at: Millis;
+  /** The pause before the next request. */
+  readonly pauseMs: Millis;
+  /** The ballot of the group's coordinator at that time. */
+  readonly ballot: Ballot;
+}
 
 export class Heartbeats {
   readonly #context: Context;
@@ -45,8 +53,10 @@ export class Heartbeats {
   #hurry = false;
   /** If the node is sparse, only these peers are asked to hurry. */
   readonly #urged = new Set<NodeId>();
-  /** Under `rr`, the last request for each group's skips, and the pause before the next. */
-  readonly #skipRequests = new Map<GroupId, { readonly at: Millis; readonly pauseMs: Millis }>();
+  /** Under `rr`, the last request for each group's skips. */
+  readonly #skipRequests = new Map<GroupId, SkipRequest>();
+  /** Under `rr`, the slot count that each group's coordinator was last sent by `#reportSlots`. */
+  readonly #slotReports = new Map<GroupId, { readonly at: Millis; readonly slots: number }>();
   /** The last heartbeats were sent early, together with those of another node; see `#joins`. */
   #prompted = false;
   /** Peers that wait for a heartbeat of this node. */
@@ -101,7 +111,7 @@ export class Heartbeats {
       this.#context.activeUntil,
       this.#context.now + this.#context.limits.activeMs,
     );
-    if (topology.order.merge === "rr" && !this.#requestsSkips(group)) return;
+    if (topology.order.merge === "rr" && !this.#requestsSkips(group)) return this.#reportSlots(group);
     if (this.#context.isSparse) {
       const acceptors = this.#groups.get(group)?.spec.acceptors ?? [];
       this.#contacts.watch(acceptors);
@@ -116,12 +126,32 @@ export class Heartbeats {
    */
   #requestsSkips(group: GroupId): boolean {
     const { now, limits } = this.#context;
+    const ballot = this.#groups.get(group)?.lease.ballot ?? 0;
     const last = this.#skipRequests.get(group);
-    if (last !== undefined && now < last.at + last.pauseMs) return false;
-    const isRepeat = last !== undefined && now < last.at + skipsMs;
+    // A new coordinator may have started after the last request.
+    const isRepeat = last?.ballot === ballot && now < last.at + 2 * skipRequestMsMax;
+    if (isRepeat && now < last.at + last.pauseMs) return false;
     const pauseMs = isRepeat ? Math.min(2 * last.pauseMs, skipRequestMsMax) : limits.heartbeatMs;
-    this.#skipRequests.set(group, { at: now, pauseMs });
+    this.#skipRequests.set(group, { at: now, pauseMs, ballot });
     return true;
+  }
+
+  /**
+   * If a group runs ahead of the skip rate, the others follow only as far as heartbeats have told their coordinators. So
+   * between requests, the coordinator alone gets the new slot count, at most once for each of its skips.
+   */
+  #reportSlots(id: GroupId): void {
+    const group = this.#groups.get(id);
+    if (group === undefined) return;
+    const { now, limits, topology: { skipIntervalMs, skipRate } } = this.#context;
+    const last = this.#slotReports.get(id);
+    if (last !== undefined && now < last.at + Math.max(skipIntervalMs, limits.heartbeatMs)) return;
+    const slots = group.node.fastestSlots();
+    if (slots <= Math.max(last?.slots ?? 0, group.log.slots, group.clock.ahead / 1_000_000 * skipRate)) {
+      return;
+    }
+    this.#slotReports.set(id, { at: now, slots });
+    if (this.#context.peers.has(group.lease.holder)) this.#hurried.add(group.lease.holder);
   }
 
   /**
