@@ -3,14 +3,8 @@ import process from "node:process";
 import { builtCommand } from "../../tests/harness/real_cluster.ts";
 import { flag, parseFlags, usageError } from "../command/flags.ts";
 import { ranged } from "../evaluation/experiment.ts";
-import {
-  gains,
-  measureForwarding,
-  measureGrowth,
-  type Plan,
-  quotaMin,
-} from "../evaluation/scaling/growth.ts";
-import { operations } from "../evaluation/scaling/region.ts";
+import { quotaMin } from "../evaluation/scaling/capped.ts";
+import { gains, measureForwarding, measureGrowth, type Plan } from "../evaluation/scaling/growth.ts";
 import { ratios } from "../evaluation/verdict.ts";
 import { defaults, growthTable, vertical } from "../evaluation/vertical.ts";
 import { attach, machine, printLine, printTable, progress } from "../report/results.ts";
@@ -26,7 +20,7 @@ const options = parseFlags(
   "vertical",
   {
     only: flag.choices(["growth", "forwarding"], "parts"),
-    nodes: flag.counts("sizes of the region", "3,6"),
+    nodes: flag.counts("sizes of the region; the others are compared with the first", "3,6"),
     share: flag.number("of a core, for each node", defaults.share),
     burst: flag.count("calls that a caller makes at once; 1 for independent callers", defaults.burst),
     rounds: flag.count("rounds", 3),
@@ -43,7 +37,9 @@ if (options.share < shareMin) usageError(`--share needs at least ${shareMin}`);
 for (const name of ["burst", "rounds", "seconds"] as const) {
   if (options[name] === 0) usageError(`--${name} needs a number above 0`);
 }
-if (options.nodes.some((nodes) => nodes < 3)) usageError("--nodes needs numbers from 3");
+if (options.nodes.length < 2 || options.nodes.some((nodes) => nodes < 3)) {
+  usageError("--nodes needs at least two numbers from 3, such as 3,6");
+}
 try {
   if (options.only.includes("growth")) cpuHierarchy();
 } catch (error) {
@@ -60,7 +56,7 @@ const plan: Plan = {
   share: options.share,
   burst: options.burst,
   rounds: options.rounds,
-  measureMs: options.seconds * 1_000,
+  measureMs: { one: options.seconds * 1_000, all: options.seconds * 1_000 },
   warmUpCalls: options["warm-up"],
   say: (line) => progress(`${(performance.now() / 1_000).toFixed(0).padStart(4)} s  ${line}`),
 };
@@ -76,17 +72,15 @@ if (options.only.includes("growth")) {
   attach({ growth });
   printTable(...growthTable(growth));
   for (const row of growth.rows.filter(({ nodes }) => nodes >= 2 * options.nodes[0]!)) {
-    for (const operation of operations) {
-      const gain = median(gains(growth, row, operation));
-      if (gain < gainMin) {
-        miss(`Missed: ${row.nodes} nodes carry less than ${gainMin} times the ${operation}s.`);
-      }
-      if (!Number.isNaN(gain)) continue;
-      const why = `in no round did both regions use ${100 * quotaMin} % of their quota`;
-      miss(
-        `Not tested: ${operation}s of ${row.nodes} nodes, because ${why}. Use an idle machine, or a lower --share.`,
-      );
+    const [gain, { operation }] = [median(gains(row)), row];
+    if (gain < gainMin) {
+      miss(`Missed: ${row.nodes} nodes carry less than ${gainMin} times the ${operation}s.`);
     }
+    if (!Number.isNaN(gain)) continue;
+    const why = `in no round did both regions use ${100 * quotaMin} % of their quota`;
+    miss(
+      `Not tested: ${operation}s of ${row.nodes} nodes, because ${why}. Use an idle machine, or a lower --share.`,
+    );
   }
 }
 if (options.only.includes("forwarding")) {

@@ -47,6 +47,8 @@ export interface Report {
   readonly run: string;
   /** Whether the paper's findings hold. */
   readonly verdicts?: readonly Verdict[];
+  /** A chart that is shown with the verdicts at the top of the page. */
+  readonly opening?: Chart;
   /** For the table that opens the performance page. */
   readonly comparisons?: readonly Comparison[];
   readonly lineup?: Lineup;

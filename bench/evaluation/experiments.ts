@@ -3,6 +3,7 @@ import { baseline } from "./baseline.ts";
 import type { Experiment } from "./experiment.ts";
 import { failover } from "./failover.ts";
 import { horizontal } from "./horizontal.ts";
+import { horizontalLatency } from "./horizontal_latency.ts";
 import { hotKeys } from "./hot_keys.ts";
 import { jobs } from "./jobs.ts";
 import { log } from "./log.ts";
@@ -32,6 +33,7 @@ export const experiments: readonly Experiment<unknown>[] = [
   baseline,
   vertical,
   horizontal,
+  horizontalLatency,
   recovery,
 ];
 

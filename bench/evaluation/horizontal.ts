@@ -1,95 +1,229 @@
-/** Horizontal scaling: more regions, with the paper's merge and with ours. */
-import { median } from "../report/statistics.ts";
-import { type Experiment, figure, ranged, type Report, rounds, type Settings, table } from "./experiment.ts";
-import { type Merge, regionalLayout, regionNames } from "./scaling/layouts.ts";
-import { perSecond, type Row, type Study, study } from "./scaling/study.ts";
-import { ratios, type Verdict, verdict } from "./verdict.ts";
+/** Horizontal scaling: the throughput of more regions, with the paper's merge and with ours. */
+import { measureCommit, measureCosts } from "../../tests/harness/virtual_regions.ts";
+import { lineChart, type Point } from "../report/chart.ts";
+import { median, sum } from "../report/statistics.ts";
+import { count } from "../report/table.ts";
+import {
+  type Chart,
+  duration,
+  type Experiment,
+  figure,
+  ranged,
+  type Report,
+  rounds,
+  type Settings,
+  table,
+} from "./experiment.ts";
+import { costOf, gainOf, quotaMin, rateOf } from "./scaling/capped.ts";
+import { type Merge, merges, mergeTitles, regionNames } from "./scaling/layouts.ts";
+import type { Mix } from "./scaling/load.ts";
+import { inFlightMax, isSameMix, measureRegions, mixesOf, type Row } from "./scaling/throughput.ts";
+import { type Verdict, verdict } from "./verdict.ts";
 
-const titles: Readonly<Record<Merge, string>> = { ts: "our merge", rr: "global ring" };
-const merges: readonly Merge[] = ["ts", "rr"];
-const crowding =
-  "The nodes of all regions share the cores and their caches. The table shows how busy they keep the machine.";
+const share = 0.1;
 
-export const horizontal: Experiment<Study> = {
+/** The packets that a command adds to the whole simulated cluster, and that an idle node receives in a second. */
+interface Work {
+  readonly regions: number;
+  readonly local: number;
+  readonly cross: number;
+  readonly conflicting: number;
+  readonly idle: number;
+}
+
+interface Data {
+  readonly verdictMs: number;
+  readonly measureMs: number;
+  readonly rows: readonly Row[];
+  readonly simulated: readonly Work[];
+}
+
+export const horizontal: Experiment<Data> = {
   name: "horizontal",
   title: "Horizontal scaling",
-  seconds: { full: 135, quick: 45 },
-  paper:
-    `With a ring in each of one to four regions and a global ring, throughput grows almost linearly. More regions do not hurt local latency,
-except for the wait for the global ring.`,
-  method:
-    `Each region has three \`async\` nodes and a group, which gets ${perSecond} commands of 1 KB per second. Throughput grows linearly if more regions add nothing to the
-work of the busiest node. The regions are ${
-      regionNames.join(", ")
-    }, with the approximate round trips between those cloud regions. Of the commands, 0 or 10 % also
-address another region, each in turn; the rest are local appends, because here only logs merge the global ring. With **our merge** (\`ts\`), such a command is a transaction
-on a new key in each region, which only the two groups order. The paper's merge (\`rr\`, Δ = 20 ms, λ = 2 000) has no such transactions, so it is a
-message through a **global ring** of all nodes. This load favours our merge in one respect: its transactions do not conflict, whereas all cross-region
-messages do. [Many regions](../../bench/README.md#many-regions) has ten regions at a lighter load.`,
+  seconds: { full: 800, quick: 120 },
+  paper: `With a ring in each of one to four regions and a global ring, throughput grows almost linearly.`,
+  method: `Each region has three \`async\` nodes, a group, and a client that keeps ${
+    count(inFlightMax)
+  } commands of 1 KB in flight. The regions are the paper's (${regionNames.join(", ")}), with
+their approximate round trips. A cgroup caps every node at ${share} cores. Each cluster runs at the same moment as one with a single region, so that the machine's speed cancels out.
+A round counts only if the busiest node of both uses ${100 * quotaMin} % of its quota.
+
+Local commands are appends, because only logs merge the global ring. Of all commands, 0, 1 or 10 % address another region too. With **our merge** (\`ts\`), that is a transaction
+on a new key in each region. Under the **conflicting** load, it is a transfer or an append on one key and one log of each, for a region and the next. The paper's merge
+(\`rr\`, Δ = 20 ms, λ = 2 000) has no such transactions, so there it is a message through a **global ring** of all nodes. Larger clusters of our merge
+run in the simulator, which counts the packets of unbatched commands.`,
   measure,
   report,
 };
 
-function measure(settings: Settings): Promise<Study> {
-  const plans = [1, regionNames.length].flatMap((regions) =>
-    merges.map((merge) => ({
-      variant: titles[merge],
-      layout: regionalLayout(regions, merge),
-      crossPercents: regions === 1 ? [0] : [10, 0],
-    }))
-  );
-  return study(settings, { leadMs: settings.ms(1, 0.8), measureMs: settings.ms(2, 1) }, plans);
+async function measure(settings: Settings): Promise<Data> {
+  const judged = { leadMs: settings.ms(5, 1), measureMs: settings.ms(30, 3) };
+  const others = { leadMs: settings.ms(1.5, 1), measureMs: settings.ms(4, 2) };
+  const rows = await measureRegions({
+    ...settings,
+    judged,
+    others,
+    sizes: settings.quick ? [2] : [2, 3, 4],
+    share,
+    warmUpCalls: settings.size(8_000, 2_000),
+  });
+  const simulated: Work[] = [];
+  for (const regions of settings.quick ? [2, 4] : [2, 4, 10, 30]) {
+    settings.say(`simulating ${regions} regions`);
+    const { put, transaction, idle } = await measureCosts(regions);
+    const conflicting = (await measureCommit(regions)).packets;
+    simulated.push({
+      regions,
+      local: put.packets,
+      cross: transaction.packets,
+      conflicting,
+      idle: idle.packets,
+    });
+  }
+  return { verdictMs: judged.measureMs, measureMs: others.measureMs, rows, simulated };
 }
 
-function report({ rows, measureMs }: Study): Report {
-  const of = (merge: Merge): Row[] =>
-    rows.filter(({ variant }) => variant === titles[merge])
-      .sort((a, b) => a.groups - b.groups || a.crossPercent - b.crossPercent);
-  const linear = (merge: Merge): Verdict => {
-    const [one, many] = of(merge) as [Row, Row];
-    return verdict({
-      claim: `Throughput grows almost linearly (${titles[merge]}, no cross-region commands)`,
-      what: `CPU time of the busiest node with 1 region ÷ with ${many.groups}`,
-      values: ratios(one.cpu, many.cpu),
-      bound: "≥",
-      threshold: 0.8,
-      cause: crowding,
-    });
-  };
-  const [one, crossing] = [of("ts")[0]!, of("ts").at(-1)!];
+const mixTitle = ({ crossPercent, conflicts }: Mix): string =>
+  `${crossPercent} %${conflicts ? ", conflicting" : ""}`;
+const shareOfLinear = ({ pairs, regions }: Row): number[] => pairs.map((pair) => gainOf(pair) / regions);
+
+const messagesOf = ({ pairs }: Row): number => median(pairs.map(({ messages }) => messages));
+
+function curveOf(rows: readonly Row[], merge: Merge, mix: Mix): Row[] {
+  return rows.filter((row) => row.merge === merge && isSameMix(row, mix));
+}
+
+function report(data: Data): Report {
+  const { rows, simulated, measureMs, verdictMs } = data;
+  const largest = (merge: Merge, mix: Mix): Row => curveOf(rows, merge, mix).at(-1)!;
+  const sizes = curveOf(rows, "ts", { crossPercent: 0 }).map(({ regions }) => regions);
+  const [local, few] = [0, 1].map((crossPercent) => largest("ts", { crossPercent })) as [Row, Row];
   return {
-    run: `${rounds(one.cpu.length, measureMs)} for each row.`,
-    verdicts: [
-      ...merges.map(linear),
-      verdict({
-        claim: `Local latency is unaffected (our merge, ${crossing.crossPercent} % cross-region)`,
-        what: `ms that ${crossing.groups} regions add to the median`,
-        values: crossing.localMs.map((ms, round) => Math.max(0, ms - one.localMs[round]!)),
-        bound: "≤",
-        threshold: 5,
-        cause: crowding,
-      }),
-    ],
+    run: `${rounds(rows[0]!.pairs.length, measureMs)}, and of ${duration(verdictMs)} for the verdicts.`,
+    verdicts: merges.map((merge) => linear(largest(merge, { crossPercent: 0 }), simulated)),
+    opening: throughputChart(rows, sizes),
     body: [
+      `Throughput as a share of linear, which is that of one region times the number of regions:`,
       table(
         [
           "merge",
-          "regions",
-          "cross-region, %",
-          "busiest node, % of a core",
+          "cross-region",
+          ...sizes.map((regions) => `${regions} regions`),
+          `per second, ${sizes.at(-1)} regions`,
+          "a coordinator's messages per second",
           "machine busy, %",
-          "local p50 ms",
-          "cross-region p50 ms",
+          "failed",
         ],
-        merges.flatMap(of).map((row) => [
-          row.variant,
-          ...[row.groups, row.crossPercent].map(String),
-          ranged(row.cpu.map((cpu) => 100 * cpu)),
-          figure(100 * median(row.machine)),
-          ranged(row.localMs),
-          figure(median(row.crossMs)),
+        merges.flatMap((merge) =>
+          mixesOf(merge).map((mix) => {
+            const [curve, { pairs }] = [curveOf(rows, merge, mix), largest(merge, mix)];
+            return [
+              mergeTitles[merge],
+              mixTitle(mix),
+              ...curve.map((row) => ranged(shareOfLinear(row))),
+              figure(median(pairs.map(rateOf))),
+              figure(messagesOf(curve.at(-1)!)),
+              count(100 * median(pairs.map(({ machine }) => machine))),
+              count(sum(curve.flatMap(({ pairs }) => pairs.map(({ failed }) => failed)))),
+            ];
+          })
+        ),
+        2,
+      ),
+      `**A few cross-region commands cost much of a capped node.** Local commands share batches, so a message carries many of them. Each transaction
+has its own votes, splits a batch, and keeps heartbeats between the regions frequent. At 1 %, a coordinator handles ${
+        figure(messagesOf(few) / messagesOf(local))
+      } times the messages, for ${
+        figure(median(shareOfLinear(few)) / median(shareOfLinear(local)))
+      } of the commands.`,
+      workChart(simulated),
+      table(
+        [
+          "simulated regions",
+          "packets for a local put",
+          "for a transaction",
+          "for a conflicting command",
+          "to an idle node, per second",
+        ],
+        simulated.map(({ regions, local, cross, conflicting, idle }) => [
+          String(regions),
+          ...[local, cross, conflicting, idle].map(figure),
         ]),
+        0,
       ),
     ],
+  };
+}
+
+function linear(row: Row, simulated: readonly Work[]): Verdict {
+  const [fewest, most] = [simulated[0]!, simulated.at(-1)!];
+  const cost = median(row.pairs.map(costOf));
+  const why = row.merge === "ts"
+    ? `No other region takes part: a simulated put takes ${
+      figure(fewest.local)
+    } packets with ${fewest.regions} regions, and ${figure(most.local)} with ${most.regions}.`
+    : `Every node relays the global ring's skips, and exchanges heartbeats with all its members. The loss equals ${
+      figure(100 * share * (1 - median(shareOfLinear(row))))
+    } % of a core, of which the cap leaves only ${count(100 * share)} %.`;
+  return verdict({
+    claim: `Throughput grows almost linearly (${mergeTitles[row.merge]}, ${row.regions} regions)`,
+    what: `commands per second ÷ ${row.regions} times those of one region, without cross-region commands`,
+    values: shareOfLinear(row),
+    bound: "≥",
+    threshold: 0.8,
+    cause: `A command takes ${
+      figure(cost)
+    } times the CPU time that it takes in one region, and a coordinator handles ${
+      figure(messagesOf(row))
+    } messages per second instead of ${
+      figure(median(row.pairs.map(({ referenceMessages }) => referenceMessages)))
+    }. ${why}`,
+    miss: row.merge === "rr" ? "the ring's overhead grows" : "a command costs more",
+  });
+}
+
+function throughputChart(rows: readonly Row[], sizes: readonly number[]): Chart {
+  const origin: Point = [1, 1];
+  const curves = merges.flatMap((merge) =>
+    mixesOf(merge).map((mix, colour) => ({
+      name: `${mergeTitles[merge]}, ${mixTitle(mix)}`,
+      colour,
+      isDashed: merge === "rr",
+      points: [
+        origin,
+        ...curveOf(rows, merge, mix).map(({ regions, pairs }): Point => [regions, pairs.map(gainOf)]),
+      ],
+    }))
+  );
+  return {
+    name: "throughput",
+    svg: lineChart({
+      title: "Throughput by regions and by the share of cross-region commands",
+      x: { label: "regions", ticks: [1, ...sizes] },
+      y: { label: "throughput ÷ that of one region" },
+      series: [...curves, {
+        name: "linear",
+        colour: 5,
+        points: [origin, ...sizes.map((size): Point => [size, size])],
+      }],
+    }),
+  };
+}
+
+function workChart(simulated: readonly Work[]): Chart {
+  const packets = ({ local, cross, conflicting }: Work, { crossPercent, conflicts }: Mix): number =>
+    local + ((conflicts ? conflicting : cross) - local) * crossPercent / 100;
+  return {
+    name: "work",
+    svg: lineChart({
+      title: "Simulated work of a command with our merge: a level line means linear scaling",
+      x: { label: "regions", isLog: true, ticks: simulated.map(({ regions }) => regions) },
+      y: { label: "packets for a command" },
+      series: mixesOf("ts").map((mix) => ({
+        name: mixTitle(mix),
+        points: simulated.map((work): Point => [work.regions, packets(work, mix)]),
+      })),
+    }),
   };
 }

@@ -8,8 +8,9 @@ import { startDistantEtcd } from "../systems/distant_etcd.ts";
 import { etcd } from "../systems/etcd.ts";
 import { type Experiment, ranged, type Report, rounds, type Settings, table } from "./experiment.ts";
 import { type Lineup, Peers } from "./peers.ts";
-import { delaysOf, nodeName, regionNames as regions } from "./scaling/layouts.ts";
+import { delaysOf, nodeName } from "./scaling/layouts.ts";
 
+const regions: readonly string[] = ["fra", "iad", "sin"];
 const [homed, spread] = ["Carillon, acceptors at home", "Carillon, acceptors in all regions"];
 const value = "x".repeat(1_024);
 

@@ -2,7 +2,17 @@
 import { lineChart, type Point } from "../report/chart.ts";
 import { median, sum } from "../report/statistics.ts";
 import { count } from "../report/table.ts";
-import { type Experiment, ranged, type Report, rounds, type Settings, table } from "./experiment.ts";
+import {
+  duration,
+  type Experiment,
+  figure,
+  ranged,
+  type Report,
+  rounds,
+  type Settings,
+  table,
+} from "./experiment.ts";
+import { costOf, meanQuota, quotaMin, rateOf, type Sample } from "./scaling/capped.ts";
 import {
   callsPerShard,
   clients,
@@ -12,14 +22,12 @@ import {
   type Growth,
   measureForwarding,
   measureGrowth,
-  quotaMin,
-  rates,
   type Row,
 } from "./scaling/growth.ts";
-import { keys, type Operation, operations, tenants, valueBytes } from "./scaling/region.ts";
+import { keys, operations, tenants, valueBytes } from "./scaling/region.ts";
 import { ratios, type Verdict, verdict } from "./verdict.ts";
 
-export const defaults = { share: 0.1, burst: fullBurst, warmUpCalls: 40_000 } as const;
+export const defaults = { share: 0.07, burst: fullBurst, warmUpCalls: 40_000 } as const;
 
 /** By number of nodes: the gain over three that counts as almost linear. */
 const linearGains: Readonly<Record<number, number>> = { 6: 1.8, 12: 3 };
@@ -29,7 +37,7 @@ type Data = Growth & { readonly forwarding: Forwarding };
 export const vertical: Experiment<Data> = {
   name: "vertical",
   title: "Vertical scaling",
-  seconds: { full: 280, quick: 120 },
+  seconds: { full: 640, quick: 120 },
   paper:
     `With one to five rings on the same servers, each with its own disk, the log's throughput grows almost linearly, and latency does not change.`,
   method:
@@ -37,11 +45,11 @@ export const vertical: Experiment<Data> = {
       count(keys)
     } keys of ${tenants}
 tenants, with values of ${valueBytes} bytes. The other nodes are then invited, and the region creates and fills its shards. A cgroup caps every node at the same
-share of a core, so that one machine can stand for many; this needs root, and leaves latency untested. ${clients} clients of the library have all URLs. They take turns to
-make ${fullBurst} calls at once, on keys of all tenants, so that ${
+share of a core, so that one machine can stand for many; this needs root, and leaves latency untested. For each shard, ${clients} clients of the library take turns to
+make ${fullBurst} calls at once, so that ${
       count(callsPerShard)
-    } are in flight for each shard.
-Gets are linearizable. The regions take turns, and a run counts only if its busiest node uses ${
+    } are in flight. The verdicts are for bursts on the keys of **one shard**, as each of the paper's requests goes to one ring.
+Bursts on **all shards** are shown too. Gets are linearizable. Each larger region runs at the same moment as one of three nodes. A round counts only if the busiest node of both uses ${
       100 * quotaMin
     } % of its quota. Forwarding is measured without caps:
 one client sends such bursts of puts to a replica, or to a fourth node that has none.`,
@@ -55,33 +63,50 @@ async function measure(settings: Settings): Promise<Data> {
     sizes: settings.quick ? [3, 6] : [3, 6, 12],
     share: defaults.share,
     burst: defaults.burst,
-    measureMs: settings.ms(4, 3),
+    measureMs: { one: settings.ms(30, 3), all: settings.ms(6, 2) },
     warmUpCalls: settings.size(defaults.warmUpCalls, defaults.warmUpCalls / 2),
   };
   return { ...await measureGrowth(plan), forwarding: await measureForwarding(plan) };
 }
 
+const loadTitle = ({ operation, spread }: Row): string =>
+  `${operation}s, ${spread === "one" ? "one shard" : "all shards"}`;
+
 function report(data: Data): Report {
-  const { rows, share, measureMs, forwarding: { local, forwarded } } = data;
+  const { rows, share, measureMs, referenceNodes, forwarding: { local, forwarded } } = data;
+  const origin: Point = [referenceNodes, 1];
+  const sizes = [...new Set(rows.map(({ nodes }) => nodes))];
   return {
-    run: `${rounds(rows[0]!.put.length, measureMs)} for each figure, with ${share} cores for each node.`,
-    verdicts: rows.flatMap((row) =>
-      row.nodes in linearGains ? operations.map((operation) => linear(data, row, operation)) : []
+    run: `${rounds(rows[0]!.pairs.length, measureMs.one)}, and of ${
+      duration(measureMs.all)
+    } for all shards. Each node has ${share} cores.`,
+    verdicts: rows.filter(({ nodes, spread }) => spread === "one" && nodes in linearGains).map((row) =>
+      linear(data, row)
     ),
     body: [
       {
         name: "throughput",
         svg: lineChart({
           title: "Throughput of a region whose nodes have equal shares of a core",
-          x: { label: "nodes", ticks: rows.map(({ nodes }) => nodes) },
-          y: { label: "calls per second" },
-          series: operations.map((operation) => ({
-            name: `${operation}s`,
-            points: rows.map((row): Point => [row.nodes, rates(row, operation)]),
-          })),
+          x: { label: "nodes", ticks: [referenceNodes, ...sizes] },
+          y: { label: `throughput ÷ that of ${referenceNodes} nodes` },
+          series: [
+            ...[...Map.groupBy(rows, loadTitle)].map(([name, curve]) => ({
+              name,
+              colour: operations.indexOf(curve[0]!.operation),
+              isDashed: curve[0]!.spread === "all",
+              points: [origin, ...curve.map((row): Point => [row.nodes, gains(row)])],
+            })),
+            {
+              name: "linear",
+              colour: 5,
+              points: [origin, ...sizes.map((nodes): Point => [nodes, nodes / referenceNodes])],
+            },
+          ],
         }),
       },
       table(...growthTable(data)),
+      `**Bursts on all shards gain less,** because the client splits each into a smaller request for every shard.`,
       `A forwarded put in a batch costs ${ranged(ratios(forwarded, local))} local ones: ${
         ranged(forwarded)
       } µs of all nodes' CPU time, instead of ${ranged(local)}.`,
@@ -89,15 +114,21 @@ function report(data: Data): Report {
   };
 }
 
-function linear(growth: Growth, row: Row, operation: Operation): Verdict {
+function linear({ referenceNodes }: Growth, row: Row): Verdict {
+  const { operation, nodes, pairs } = row;
+  const percent = (samples: readonly Sample[]): string => count(100 * median(samples.map(meanQuota)));
   return verdict({
-    claim: `Throughput grows almost linearly (${operation}s, ${row.nodes} nodes)`,
-    what: `${operation}s per second of ${row.nodes} nodes ÷ of ${growth.rows[0]!.nodes}`,
-    values: gains(growth, row, operation),
+    claim: `Throughput grows almost linearly (${operation}s, ${nodes} nodes)`,
+    what: `${operation}s per second of ${nodes} nodes ÷ of ${referenceNodes}`,
+    values: gains(row),
     bound: "≥",
-    threshold: linearGains[row.nodes]!,
-    cause:
-      "A share of a core does less work while the machine is slow, and the regions take turns, so the rounds vary.",
+    threshold: linearGains[nodes]!,
+    cause: `A ${operation} takes ${
+      figure(median(pairs.map(costOf)))
+    } times the CPU time that it takes on ${referenceNodes} nodes. The mean node uses ${
+      percent(pairs)
+    } % of its quota, and ${percent(pairs.map(({ reference }) => reference))} % there.`,
+    miss: "a call costs more",
   });
 }
 
@@ -105,29 +136,27 @@ function largestShare({ shards }: Row): number {
   return Math.max(...shards) / sum(shards);
 }
 
-export function growthTable(growth: Growth): [head: string[], rows: string[][]] {
+export function growthTable({ rows, referenceNodes }: Growth): [head: string[], rows: string[][]] {
   return [
     [
-      "call",
+      "bursts",
       "nodes",
       "largest shard, %",
       "per second",
-      "÷ fewest nodes",
-      "quota used, %",
-      "generator, cores",
+      `${referenceNodes} nodes meanwhile`,
+      "ratio",
+      "machine busy, %",
       "failed",
     ],
-    operations.flatMap((operation) =>
-      growth.rows.map((row) => [
-        operation,
-        String(row.nodes),
-        count(100 * largestShare(row)),
-        ranged(rates(row, operation)),
-        row === growth.rows[0] ? "" : ranged(gains(growth, row, operation)),
-        ranged(row[operation].map(({ quotas }) => 100 * Math.max(...quotas))),
-        median(row[operation].map(({ generator }) => generator)).toFixed(2),
-        count(sum(row[operation].map(({ failed }) => failed))),
-      ])
-    ),
+    [...Map.groupBy(rows, loadTitle).values()].flat().map((row) => [
+      loadTitle(row),
+      String(row.nodes),
+      count(100 * largestShare(row)),
+      figure(median(row.pairs.map(rateOf))),
+      figure(median(row.pairs.map(({ reference }) => rateOf(reference)))),
+      ranged(gains(row)),
+      count(100 * median(row.pairs.map(({ machine }) => machine))),
+      count(sum(row.pairs.map(({ failed }) => failed))),
+    ]),
   ];
 }

@@ -60,14 +60,25 @@ test("without the cpu controller, the error says what is needed", () => {
 });
 
 test("a round counts only if both regions have used their quota", () => {
-  const runs = (...pairs: [number, number][]) =>
-    pairs.map(([perSecond, quota]) => ({ perSecond, quotas: [0.3, quota], generator: 0.1, failed: 0 }));
+  const sample = (perSecond: number, quota: number) => ({
+    perSecond,
+    quotas: [0.3, quota],
+    machine: 0.5,
+    failed: 0,
+  });
+  const pair = (many: [number, number], few: [number, number]) => ({
+    ...sample(...many),
+    reference: sample(...few),
+  });
+  const put = [pair([190, 0.95], [100, 1]), pair([190, 1], [50, 0.5]), pair([150, 1], [100, 1])];
   const { verdicts } = vertical.report({
     share: 0.1,
-    measureMs: 1_000,
+    measureMs: { one: 1_000, all: 1_000 },
+    referenceNodes: 3,
     rows: [
-      { nodes: 3, shards: [10], put: runs([100, 1], [50, 0.5], [100, 1]), get: runs([100, 0.8]) },
-      { nodes: 6, shards: [4, 6], put: runs([190, 0.95], [190, 1], [150, 1]), get: runs([200, 1]) },
+      { nodes: 6, shards: [4, 6], operation: "put", spread: "one", pairs: put },
+      { nodes: 6, shards: [4, 6], operation: "get", spread: "one", pairs: [pair([200, 0.8], [100, 1])] },
+      { nodes: 6, shards: [4, 6], operation: "put", spread: "all", pairs: put },
     ],
     forwarding: { local: [30], forwarded: [50] },
   });

@@ -76,14 +76,16 @@ export interface Costs {
   readonly busiest: Traffic;
   /** What one put adds to the whole cluster, at 100 a second. */
   readonly put: Traffic;
-  /** The most packets per second that those puts add to a node of another region. */
+  /** What one transaction between the first and the last region adds, at 10 a second. None conflicts. */
+  readonly transaction: Traffic;
+  /** The most packets per second that the puts add to a node of another region. */
   readonly elsewhere: number;
   /** The regions whose nodes receive more while transactions run between the first and the last. */
   readonly involved: readonly number[];
 }
 
 const windowMs = 3_000;
-const puts = 300;
+const [puts, transactions] = [300, 25];
 
 export async function measureCosts(regions: number): Promise<Costs> {
   await using cluster = await startRegions(regions);
@@ -108,7 +110,7 @@ export async function measureCosts(regions: number): Promise<Costs> {
     windowMs,
     () =>
       paced(
-        25,
+        transactions,
         (at) =>
           cluster.at(1).txn().put(`${prefixOf(0)}${at}`, "a").put(`${prefixOf(regions - 1)}${at}`, "b")
             .commit(),
@@ -129,6 +131,7 @@ export async function measureCosts(regions: number): Promise<Costs> {
     idle: both((what) => sum((node) => idle.get(node)![what]) / cluster.ids.length / seconds),
     busiest: both((what) => Math.max(...cluster.ids.map((node) => idle.get(node)![what])) / seconds),
     put: both((what) => sum((node) => added(loaded, node, what)) / puts),
+    transaction: both((what) => sum((node) => added(crossed, node, what)) / transactions),
     elsewhere: Math.max(...cluster.ids.slice(3).map((node) => added(loaded, node, "packets"))) / seconds,
     involved: [...new Set(involved)],
   };

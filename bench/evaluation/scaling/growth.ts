@@ -1,22 +1,34 @@
 /** What more nodes add to a region when each has the same share of a core, and what a forwarded put costs. */
-import process from "node:process";
 import { CarillonError } from "../../../core/errors.ts";
 import { type CarillonWithAdmin, open } from "../../../mod.ts";
 import { median, sum } from "../../report/statistics.ts";
-import { CpuCaps, cpuHierarchy } from "../../systems/cpu_caps.ts";
+import { CpuCaps, cpuHierarchy, type Hierarchy } from "../../systems/cpu_caps.ts";
 import { cpuMeter } from "../../systems/processes.ts";
 import { inTurns } from "../experiment.ts";
-import { ratios } from "../verdict.ts";
-import { call, type Host, keys, type Operation, operations, Region, retried } from "./region.ts";
+import { gainOf, measureCapped, type Pair, runsOf, type Subject, type Tally } from "./capped.ts";
+import {
+  allTenants,
+  call,
+  type Host,
+  type Operation,
+  operations,
+  type Range,
+  Region,
+  retried,
+} from "./region.ts";
 
-/** Each chooses its replicas at random, so a few would load them unevenly, and the more so the more shards there are. */
+/** For each shard. Each chooses its replicas at random, so a few would load them unevenly. */
 export const clients = 24;
 /** The load grows with the region. */
 export const callsPerShard = 1_024;
 /** As many calls as a new client sends without waiting. */
 export const fullBurst = 256;
-/** A run in which the busiest node uses less of its quota was limited by something else, such as the machine. */
-export const quotaMin = 0.9;
+/** By then, the queues are full. */
+const leadMsMax = 2_000;
+
+/** Whether a burst has keys of one shard or of all. */
+export const spreads = ["one", "all"] as const;
+export type Spread = typeof spreads[number];
 
 export interface Plan extends Host {
   /** Numbers of nodes. The others are compared with the first. */
@@ -26,26 +38,21 @@ export interface Plan extends Host {
   /** A caller makes this many calls at once, and waits for all. With 1, the client has to gather its batches. */
   readonly burst: number;
   readonly rounds: number;
-  readonly measureMs: number;
+  readonly measureMs: Readonly<Record<Spread, number>>;
   /** Puts, and gets, for each shard before the nodes are capped. */
   readonly warmUpCalls: number;
   say(line: string): void;
 }
 
-export interface Sample {
-  readonly perSecond: number;
-  /** The share of its quota that each node has used. */
-  readonly quotas: readonly number[];
-  /** The cores that the load generator has used. */
-  readonly generator: number;
-  readonly failed: number;
-}
-
-/** The lists have one sample for each round. */
-export interface Row extends Readonly<Record<Operation, readonly Sample[]>> {
+/** A load on a region that is compared with the smallest. */
+export interface Row {
   readonly nodes: number;
   /** The number of keys in each shard. */
   readonly shards: readonly number[];
+  readonly operation: Operation;
+  readonly spread: Spread;
+  /** One for each round. */
+  readonly pairs: readonly Pair[];
 }
 
 /** For each round: the CPU time of all nodes for a put in a batch, in microseconds. */
@@ -56,62 +63,92 @@ export interface Forwarding {
 
 export interface Growth {
   readonly share: number;
-  readonly measureMs: number;
+  readonly measureMs: Plan["measureMs"];
+  readonly referenceNodes: number;
   readonly rows: readonly Row[];
 }
 
+type Load = Pick<Row, "operation" | "spread">;
+
+interface Site {
+  readonly region: Region;
+  readonly shards: readonly number[];
+  readonly all: readonly CarillonWithAdmin[];
+}
+
+const loads: readonly Load[] = spreads.flatMap((spread) =>
+  operations.map((operation) => ({ operation, spread }))
+);
+
 /** NaN for a round that does not count. */
-export function rates(row: Row, operation: Operation): number[] {
-  return row[operation].map(({ perSecond, quotas }) => Math.max(...quotas) >= quotaMin ? perSecond : NaN);
+export function gains({ pairs }: Row): number[] {
+  return pairs.map(gainOf);
 }
 
-export function gains({ rows }: Growth, row: Row, operation: Operation): number[] {
-  return ratios(rates(row, operation), rates(rows[0]!, operation));
-}
-
-/** The regions run side by side and get their load in turns, so that a slow period of the machine affects all. */
+/** The smallest region gets its load at the same moment as each of the others. */
 export async function measureGrowth(plan: Plan): Promise<Growth> {
-  const { sizes, share, measureMs, say } = plan;
+  const { sizes: [referenceNodes = 3, ...sizes], share, measureMs } = plan;
   const hierarchy = cpuHierarchy();
+  const rows: Row[] = [];
+  for (const run of runsOf(sizes, (nodes) => nodes, { referenceNodes, share })) {
+    // Each run has a new reference, so that it is as old as the others.
+    rows.push(...await measureRun(plan, hierarchy, [referenceNodes, ...run]));
+  }
+  return { share, measureMs, referenceNodes, rows };
+}
+
+async function measureRun(plan: Plan, hierarchy: Hierarchy, sizes: readonly number[]): Promise<Row[]> {
   await using stack = new AsyncDisposableStack();
-  const sites = [];
-  for (const nodes of sizes) {
-    say(`growing a region to ${nodes} nodes`);
-    const region = stack.use(await Region.start(plan, nodes));
-    const row = { nodes, shards: await region.shardSizes(), put: [] as Sample[], get: [] as Sample[] };
-    say(`warming up, with ${row.shards.join(" + ")} keys`);
-    const urls = region.nodes.map(({ url }) => url);
-    const all = await Promise.all(Array.from({ length: clients }, async () => stack.use(await open(urls))));
-    // The clients also connect, and learn the shards.
-    for (const operation of operations) {
-      for (const client of all) {
-        await inBursts(client, operation, plan.warmUpCalls * row.shards.length / clients);
-      }
-    }
-    sites.push({ region, all, row });
-  }
+  const sites: Site[] = [];
+  for (const nodes of sizes) sites.push(await startSite(plan, nodes, stack));
   const caps = stack.use(new CpuCaps(hierarchy));
+  const measure = (load: Load, measureMs: number): Promise<Pair[]> =>
+    measureCapped(sites.map((site) => subjectOf(plan, site, load)), caps, {
+      share: plan.share,
+      leadMs: Math.min(leadMsMax, measureMs / 4),
+      measureMs,
+    });
+  const rows = loads.map((load) =>
+    sites.slice(1).map(({ region, shards }) => ({
+      nodes: region.nodes.length,
+      shards,
+      ...load,
+      pairs: [] as Pair[],
+    }))
+  );
   // Capped nodes take other paths, and compiling those would use their quota.
-  for (const site of sites) {
-    for (const operation of operations) {
-      await measureCapped({ ...plan, measureMs: measureMs / 2 }, site, caps, operation);
-    }
-  }
+  for (const operation of operations) await measure({ operation, spread: "one" }, plan.measureMs.one / 5);
   for (let round = 0; round < plan.rounds; round++) {
-    for (const operation of operations) {
-      for (const site of inTurns(sites, round)) {
-        const sample = await measureCapped(plan, site, caps, operation);
-        site.row[operation].push(sample);
-        const used = sample.quotas.map((quota) => (100 * quota).toFixed(0)).join(" ");
-        say(
-          `round ${round + 1}, ${site.row.nodes} nodes: ${
-            sample.perSecond.toFixed(0)
-          } ${operation}s/s; quotas used: ${used} %`,
+    for (const [index, load] of inTurns([...loads.entries()], round)) {
+      for (const [at, pair] of (await measure(load, plan.measureMs[load.spread])).entries()) {
+        const { nodes, pairs } = rows[index]![at]!;
+        pairs.push(pair);
+        const [rate, used] = [pair.perSecond.toFixed(0), pair.quotas.map((quota) => Math.round(100 * quota))];
+        plan.say(
+          `round ${round + 1}, ${nodes} nodes, bursts for ${load.spread}: ${rate} ${load.operation}s/s, ${
+            gainOf(pair).toFixed(2)
+          } times as many; quotas used: ${used.join(" ")} %`,
         );
       }
     }
   }
-  return { share, measureMs, rows: sites.map(({ row }) => row) };
+  return rows.flat();
+}
+
+async function startSite(plan: Plan, nodes: number, stack: AsyncDisposableStack): Promise<Site> {
+  plan.say(`growing a region to ${nodes} nodes`);
+  const region = stack.use(await Region.start(plan, nodes));
+  const shards = await region.shardSizes();
+  plan.say(`warming up, with ${shards.join(" + ")} keys`);
+  const urls = region.nodes.map(({ url }) => url);
+  const all = await Promise.all(
+    Array.from({ length: clients * shards.length }, async () => stack.use(await open(urls))),
+  );
+  // The clients also connect, and learn the shards.
+  for (const operation of operations) {
+    for (const client of all) await inBursts(client, operation, plan.warmUpCalls / clients);
+  }
+  return { region, shards, all };
 }
 
 /** Returns the number of calls, which is rounded up to whole bursts. */
@@ -122,54 +159,41 @@ async function inBursts(client: CarillonWithAdmin, operation: Operation, calls: 
   return next;
 }
 
-async function measureCapped(
-  { share, measureMs, burst }: Plan,
-  { region: { nodes }, all }: { readonly region: Region; readonly all: readonly CarillonWithAdmin[] },
-  caps: CpuCaps,
-  operation: Operation,
-): Promise<Sample> {
-  const callers = Math.ceil(callsPerShard * Math.floor(nodes.length / 3) / burst);
-  const pids = nodes.map(({ pid }) => pid);
-  let [next, done, failed, isOver] = [0, 0, 0, false];
-  const one = async (client: CarillonWithAdmin): Promise<void> => {
+function subjectOf(
+  { burst }: Plan,
+  { region: { nodes }, shards, all }: Site,
+  { operation, spread }: Load,
+): Subject {
+  const callers = Math.ceil(callsPerShard / burst);
+  let next = 0;
+  const one = async (client: CarillonWithAdmin, range: Range, tally: Tally): Promise<void> => {
     try {
-      await call(client, operation, next++ % keys);
-      done++;
+      await call(client, operation, next++, range);
+      tally.done++;
     } catch (error) {
       if (!(error instanceof CarillonError)) throw error;
-      failed++;
+      tally.failed++;
       await Bun.sleep(50);
     }
   };
-  const repeat = async (caller: number): Promise<void> => {
+  const repeat = async (shard: number, caller: number, tally: Tally): Promise<void> => {
+    const range = spread === "one" ? { index: shard, of: shards.length } : allTenants;
     // Fewer callers than clients use them in turn.
-    for (let at = caller; !isOver; at += callers < clients ? callers : 0) {
-      await Promise.all(Array.from({ length: burst }, () => one(all[at % clients]!)));
+    for (let at = caller; !tally.isOver; at += callers < clients ? callers : 0) {
+      await Promise.all(
+        Array.from({ length: burst }, () => one(all[shard * clients + at % clients]!, range, tally)),
+      );
     }
   };
-  const measure = async (): Promise<Sample> => {
-    caps.set(pids, share);
-    // The queues fill.
-    await Bun.sleep(measureMs / 4);
-    [done, failed] = [0, 0];
-    const [meters, startedAt] = [[process.pid, ...pids].map(cpuMeter), performance.now()];
-    await Bun.sleep(measureMs);
-    const seconds = (performance.now() - startedAt) / 1_000;
-    const [generator, ...used] = meters.map((meter) => meter() / seconds);
-    return {
-      perSecond: done / seconds,
-      quotas: used.map((cores) => cores / share),
-      generator: generator!,
-      failed,
-    };
+  return {
+    pids: nodes.map(({ pid }) => pid),
+    load: (tally) =>
+      Promise.all(
+        shards.flatMap((_, shard) =>
+          Array.from({ length: callers }, (_, caller) => repeat(shard, caller, tally))
+        ),
+      ),
   };
-  const measured = measure().finally(() => {
-    isOver = true;
-    caps.set(pids, null);
-  });
-  return (await Promise.all([measured, ...Array.from({ length: callers }, (_, caller) => repeat(caller))]))[
-    0
-  ];
 }
 
 /** The fourth node of a region is a spare. Each client has one URL, like a program behind a load balancer. */

@@ -4,6 +4,10 @@ import { roundTripMs } from "../../../edge/cli/demo/distances.ts";
 import { pairsOf } from "../../../tests/harness/regions.ts";
 
 export type Merge = "ts" | "rr";
+
+export const merges: readonly Merge[] = ["ts", "rr"];
+export const mergeTitles: Readonly<Record<Merge, string>> = { ts: "our merge", rr: "global ring" };
+
 type Group = NonNullable<TopologyInput["groups"]>[number];
 
 export interface Layout {
@@ -15,10 +19,8 @@ export interface Layout {
   readonly writers: readonly { readonly group: string; readonly node: number }[];
 }
 
-/** In the order in which they are added. */
-export const regionNames: readonly string[] = ["fra", "iad", "sin"];
-/** The order of the global ring. */
-const eastwards: readonly string[] = ["fra", "sin", "iad"];
+/** The paper's four regions, in the order in which they are added. That is also the shortest ring. */
+export const regionNames: readonly string[] = ["dub", "iad", "sfo", "pdx"];
 
 /** One way, as `RealCluster` takes them. */
 export function delaysOf(regions: readonly string[]): Map<string, number> {
@@ -52,7 +54,7 @@ export function regionalLayout(count: number, merge: Merge): Layout {
     names.map((_, at) => threeFrom(3 * at)),
   );
   if (merge === "ts") return layout;
-  const firsts = eastwards.map((name) => 3 * names.indexOf(name)).filter((node) => node >= 0);
+  const firsts = names.map((_, at) => 3 * at);
   const ring: Group = {
     name: "global",
     shape: "ring",

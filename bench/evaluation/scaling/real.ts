@@ -1,19 +1,15 @@
-/** A layout as real processes, and the CPU time that each spends under a load. */
+/** A layout as real processes with a client for each writer. */
 import { open } from "../../../mod.ts";
 import { RealCluster } from "../../../tests/harness/real_cluster.ts";
-import { cpuMeter } from "../../systems/processes.ts";
-import type { Settings } from "../experiment.ts";
+import { sum } from "../../report/statistics.ts";
 import { delaysOf, type Layout } from "./layouts.ts";
-import { createLogs, drive, type Driven, type Load, type Site, type Timing } from "./load.ts";
+import { createLogs, type Site } from "./load.ts";
+import type { Host } from "./region.ts";
 
-/** Shares of a core. */
-export interface Usage {
-  readonly nodes: readonly number[];
-  readonly generator: number;
-}
-
-export interface RealSite extends AsyncDisposable {
-  run(load: Load, timing: Timing): Promise<Driven<Usage>>;
+export interface RealSite extends Site, AsyncDisposable {
+  readonly pids: readonly number[];
+  /** How many messages the first region's coordinator has exchanged with other nodes so far. */
+  messages(): Promise<number>;
 }
 
 /** TOML's inline tables differ from JSON only in the equals sign. */
@@ -26,7 +22,7 @@ function toml(section: string, settings: object): string {
   ].join("\n");
 }
 
-export async function startReal({ dir, command }: Settings, layout: Layout): Promise<RealSite> {
+export async function startReal({ dir, command }: Host, layout: Layout): Promise<RealSite> {
   await using stack = new AsyncDisposableStack();
   const { regions, groups, writers } = layout;
   const { nodes } = stack.use(
@@ -57,17 +53,16 @@ export async function startReal({ dir, command }: Settings, layout: Layout): Pro
       return performance.now() - startedAt;
     },
   };
-  const run: RealSite["run"] = (load, timing) =>
-    drive(site, load, timing, () => {
-      const meters = [process.pid, ...nodes.map(({ pid }) => pid)].map(cpuMeter);
-      const startedAt = performance.now();
-      return () => {
-        const seconds = (performance.now() - startedAt) / 1_000;
-        const [generator, ...nodes] = meters.map((used) => used() / seconds);
-        return { nodes, generator: generator! };
-      };
-    });
   await createLogs(site);
   const owned = stack.move();
-  return { run, [Symbol.asyncDispose]: () => owned.disposeAsync() };
+  return {
+    ...site,
+    pids: nodes.map(({ pid }) => pid),
+    async messages() {
+      const metrics = await (await fetch(`${nodes[0]!.url}/metrics`)).text();
+      const counters = metrics.matchAll(/^carillon_link_(?:sent|received)_messages_total\S* (\S+)$/gm);
+      return sum([...counters].map(([, value]) => Number(value)));
+    },
+    [Symbol.asyncDispose]: () => owned.disposeAsync(),
+  };
 }

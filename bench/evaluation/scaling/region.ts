@@ -22,14 +22,28 @@ export interface Host {
 export const operations = ["put", "get"] as const;
 export type Operation = typeof operations[number];
 
-/** Consecutive numbers give keys of distant tenants, so any few hundred calls cover all shards evenly. */
-function keyOf(number: number): string {
-  const tenant = number * 149 % tenants;
-  return `${name}/t${String(tenant).padStart(3, "0")}/${Math.floor(number % keys / tenants)}`;
+/** One of several equal ranges of the tenants. A balanced region has one shard for each. */
+export interface Range {
+  readonly index: number;
+  readonly of: number;
 }
 
-export async function call({ kv }: CarillonWithAdmin, operation: Operation, number: number): Promise<void> {
-  const key = keyOf(number);
+export const allTenants: Range = { index: 0, of: 1 };
+
+/** Consecutive numbers give keys of distant tenants, so any few hundred calls cover the range evenly. */
+function keyOf(number: number, { index, of }: Range = allTenants): string {
+  const width = Math.floor(tenants / of);
+  const tenant = index * width + number * 149 % width;
+  return `${name}/t${String(tenant).padStart(3, "0")}/${Math.floor(number / width) % (keys / tenants)}`;
+}
+
+export async function call(
+  { kv }: CarillonWithAdmin,
+  operation: Operation,
+  number: number,
+  range: Range = allTenants,
+): Promise<void> {
+  const key = keyOf(number, range);
   if (operation === "put") await kv.put(key, value);
   else if (await kv.get(key) === null) throw new Error(`Cannot measure: the key ${key} is lost`);
 }
