@@ -5,7 +5,7 @@ import { count } from "../report/table.ts";
 import { type Chart, type Experiment, ranged, type Report, table } from "./experiment.ts";
 import { type Comparison, promises } from "./peers.ts";
 import { folder, loadRun, type Run } from "./runs.ts";
-import type { Verdict } from "./verdict.ts";
+import { outcomeOf, type Verdict } from "./verdict.ts";
 
 /** Where the manual has the two pages. */
 export const manualFolder: string = join(import.meta.dir, "../../docs/reference");
@@ -34,7 +34,14 @@ export function writePages(out: string, experiments: readonly Experiment<unknown
   const on = (page: string): string[] =>
     sections.filter((section) => pageOf(section) === page).flatMap((section) => describe(out, section));
   const paths = [join(out, paperPage), join(out, usersPage)] as const;
-  writeFileSync(paths[0], `${joined([...introduction, ...warnings(sections), ...on(paperPage)])}\n`);
+  const blocks = [
+    ...introduction,
+    ...warnings(sections),
+    ...summary(out, sections),
+    ...reading,
+    ...on(paperPage),
+  ];
+  writeFileSync(paths[0], `${joined(blocks)}\n`);
   const parts = {
     peers: [...warnings(sections), comparisons(sections), promises(lineupsOf(sections))],
     sections: on(usersPage),
@@ -83,6 +90,8 @@ function load(out: string, experiment: Experiment<unknown>): Section {
 
 const joined = (blocks: readonly string[]): string => blocks.filter((block) => block !== "").join("\n\n");
 const pageOf = ({ experiment }: Section): string => experiment.paper === undefined ? usersPage : paperPage;
+const anchorOf = ({ experiment }: Section): string =>
+  experiment.title.toLowerCase().replaceAll(/[^\w -]/g, "").replaceAll(" ", "-");
 const runsOf = (sections: readonly Section[]): Run[] => sections.flatMap(({ result }) => result?.run ?? []);
 const lineupsOf = (sections: readonly Section[]): NonNullable<Report["lineup"]>[] =>
   sections.flatMap(({ result }) => result?.report.lineup ?? []);
@@ -101,10 +110,13 @@ const introduction: readonly string[] = [
   "# The paper's experiments",
   generated,
   `This page repeats the experiments of *Building global and scalable systems with atomic multicast* (Benz, Marandi, Pedone, Garbinato; Middleware 2014).
-The paper used four 32-core servers and four EC2 regions. Here all nodes and clients share [one machine](${usersPage}#conditions), so trust ratios more than rates.
+[Performance](${usersPage}) says what an application can expect, and has the ratios to other systems.`,
+];
+
+const reading: readonly string[] = [
+  `The paper states its findings in words; "taken as" is how we read each as a number. A finding holds or fails only if all rounds agree.
 A figure is the median of its rounds, followed by their range. A ratio is taken within each round, so it can differ from the ratio of two medians.
-The paper states its findings in words; "taken as" is how we read each as a number.`,
-  `[Performance](${usersPage}) says what an application can expect, and has the ratios to other systems.`,
+The paper used four 32-core servers and four EC2 regions. Here all nodes and clients share [one machine](${usersPage}#conditions), so trust ratios more than rates.`,
 ];
 
 /** What must be equal in all runs for their figures to belong together. */
@@ -139,8 +151,7 @@ function warnings(sections: readonly Section[]): string[] {
 /** A row for each load, and a column for each other system. */
 function comparisons(sections: readonly Section[]): string {
   const all = sections.flatMap((section) => {
-    const anchor = section.experiment.title.toLowerCase().replaceAll(/[^\w -]/g, "").replaceAll(" ", "-");
-    const target = `${pageOf(section) === usersPage ? "" : paperPage}#${anchor}`;
+    const target = `${pageOf(section) === usersPage ? "" : paperPage}#${anchorOf(section)}`;
     return (section.result?.report.comparisons ?? [])
       .filter(({ values }) => values.some(Number.isFinite))
       .map((one) => ({ ...one, load: `[${one.load}](${target})` }));
@@ -190,11 +201,6 @@ function describe(out: string, { experiment: { name, title, paper, method }, res
   const head = [`## ${title}`, paper === undefined ? "" : `**The paper.** ${paper}`, `**Method.** ${method}`];
   if (result === null) return [...head, `No results are saved. Run \`npm run evaluate -- --only ${name}\`.`];
   const { run, report } = result;
-  const picture = (chart: Chart): string => {
-    const path = `${folder}/${name}-${chart.name}.svg`;
-    writeFileSync(join(out, path), chart.svg);
-    return `![${/<title>(.*?)</.exec(chart.svg)![1]}](${path})`;
-  };
   const warning = `**The machine was ${
     count(run.busy * 100)
   } % busy before this run, which distorts its figures.**`;
@@ -202,36 +208,49 @@ function describe(out: string, { experiment: { name, title, paper, method }, res
   return [
     ...head,
     `**Results** ([data](${folder}/${name}.json)): ${notes.join(" ")}`,
-    ...findings(report.verdicts ?? []),
-    ...report.body.map((block) => typeof block === "string" ? block : picture(block)),
+    ...report.body.map((block) => typeof block === "string" ? block : picture(out, name, block)),
+    causes(report.verdicts ?? []),
   ];
 }
 
-function findings(verdicts: readonly Verdict[]): string[] {
-  if (verdicts.length === 0) return [];
+function picture(out: string, experiment: string, chart: Chart): string {
+  const path = `${folder}/${experiment}-${chart.name}.svg`;
+  writeFileSync(join(out, path), chart.svg);
+  return `![${/<title>(.*?)</.exec(chart.svg)![1]}](${path})`;
+}
+
+/** All verdicts in one table, and the charts that open the page. */
+function summary(out: string, sections: readonly Section[]): string[] {
   const amount = (value: number): string => Number.isInteger(value) ? count(value) : String(value);
-  const answer = ({ held, tested }: Verdict): string =>
-    tested === 0
-      ? "not tested"
-      : held === tested
-      ? "yes"
-      : held === 0
-      ? "**no**"
-      : `**in ${held} of ${tested} rounds**`;
-  const missed = Map.groupBy(verdicts.filter(({ held, tested }) => held < tested), ({ cause }) => cause);
-  // The table already marks which variants of a finding were missed.
-  const titles = (some: readonly Verdict[]): string[] =>
-    [...Map.groupBy(some, ({ claim }) => claim.replace(/ \(.*\)$/, ""))]
-      .map(([title, variants]) => variants.length > 1 ? title : variants[0]!.claim);
+  const rows = sections.flatMap((section) =>
+    (section.result?.report.verdicts ?? []).map((one, at) => [
+      at === 0 ? `[${section.experiment.title}](#${anchorOf(section)})` : "",
+      one.claim,
+      answer(one),
+      ranged(one.values),
+      one.tested === 0 ? "" : `${one.bound} ${amount(one.threshold)}`,
+    ])
+  );
   return [
-    table(
-      ["the paper's finding", "figure", "taken as", "found", "holds"],
-      verdicts.map((one) => [
-        ...[one.claim, one.what, `${one.bound} ${amount(one.threshold)}`],
-        ...[ranged(one.values), answer(one)],
-      ]),
-      2,
+    rows.length === 0
+      ? ""
+      : table(["experiment", "the paper's finding", "verdict", "found", "taken as"], rows, 3),
+    ...sections.flatMap(({ experiment, result }) =>
+      result?.report.opening === undefined ? [] : picture(out, experiment.name, result.report.opening)
     ),
-    [...missed].map(([cause, some]) => `- *${titles(some).join("* and *")}.* ${cause}`).join("\n"),
   ];
+}
+
+function answer(one: Verdict): string {
+  const outcome = outcomeOf(one);
+  if (outcome === "fails") return `**fails**${one.miss === undefined ? "" : `: ${one.miss}`}`;
+  return outcome === "undecided" ? `**undecided**: holds in ${one.held} of ${one.tested} rounds` : outcome;
+}
+
+/** What each verdict's figure is, and why it has that value. */
+function causes(verdicts: readonly Verdict[]): string {
+  return verdicts.map((one) => {
+    const figure = one.tested === 0 ? "" : ` Figure: ${one.what}.`;
+    return `- *${one.claim}:* ${outcomeOf(one)}.${figure} ${one.cause}`;
+  }).join("\n");
 }
