@@ -8,21 +8,22 @@ import { version } from "../edge/version.ts";
 import { builtCommand } from "../tests/harness/real_cluster.ts";
 import { childCommand } from "./command/child.ts";
 import { flag, parseCommand, usageError } from "./command/flags.ts";
-import { settingsOf } from "./evaluation/experiment.ts";
+import { type Experiment, settingsOf } from "./evaluation/experiment.ts";
 import { experiments, soaks } from "./evaluation/experiments.ts";
 import { benchFolder, manualFolder, writePages, writeSoaks, type Written } from "./evaluation/page.ts";
-import { saveRun } from "./evaluation/runs.ts";
+import { type Form, hasRun, saveRun } from "./evaluation/runs.ts";
 import { machine, progress } from "./report/results.ts";
 import { enterNamespace, loopbackMtu } from "./systems/namespace.ts";
 import { coreMeter, onExit, scratchDirectory, syncDisk } from "./systems/processes.ts";
 import { bullmq } from "./systems/redis.ts";
+import { zookeeperClient } from "./systems/zookeeper.ts";
 
 const all = [...experiments, ...soaks];
 const options = parseCommand(
   {
     command: "npm run evaluate --",
     summary:
-      "Compares Carillon with other systems, and repeats the experiments of the Multi-Ring Paxos paper. Takes about 40 minutes without --quick.",
+      "Compares Carillon with other systems, and repeats the experiments of the Multi-Ring Paxos paper. Takes about 70 minutes without --quick, in parts of at most 15.",
     args: process.argv.slice(2),
   },
   {
@@ -34,6 +35,7 @@ const options = parseCommand(
     ),
     rounds: flag.count("rounds of each measurement", 3, 1),
     scale: flag.number("multiplies durations and the sizes of data sets", 1),
+    resume: flag.toggle("skip the experiments whose saved results are from this build, machine and form"),
     page: flag.toggle("run nothing, and write the pages from the saved results"),
     out: flag.path(
       "where the pages and their data are written (default: docs/reference, and bench for soak tests)",
@@ -43,8 +45,9 @@ const options = parseCommand(
     child: flag.internal,
   },
   `Needs Linux and an idle machine. Other systems are started on loopback, and left out if they are missing:
-apt-get install etcd-server nats-server mariadb-server zookeeper
+apt-get install etcd-server nats-server mariadb-server zookeeper redis-server gcc
 ${bullmq.install}
+${zookeeperClient.install}
 An experiment that fails or is not selected keeps its saved results. The exit code is 1 if one failed.`,
 );
 const out = options.out ?? manualFolder;
@@ -65,19 +68,18 @@ function buildOf(command: readonly string[]): string {
   return `${isBinary ? "executable" : "source"} with SHA-256 ${hash.digest("hex").slice(0, 12)}`;
 }
 
+function formOf(command: readonly string[]): Form {
+  const { quick, scale, rounds } = options;
+  return { machine: machine(), build: buildOf(command), quick, scale, rounds };
+}
+
+const outOf = (experiment: Experiment<unknown>): string => soaks.includes(experiment) ? soaksOut : out;
+
 async function measure(name: string): Promise<never> {
   if (!options["host-network"]) enterNamespace();
   const { quick, scale, dir, rounds } = options;
   const command = builtCommand();
-  const conditions = {
-    machine: machine(),
-    version,
-    build: buildOf(command),
-    mtu: loopbackMtu(),
-    quick,
-    scale,
-    rounds,
-  };
+  const conditions = { ...formOf(command), version, mtu: loopbackMtu() };
   await syncDisk(dir);
   const cores = coreMeter();
   await Bun.sleep(500);
@@ -89,7 +91,7 @@ async function measure(name: string): Promise<never> {
     settingsOf({ quick, scale, rounds, dir, command, say }),
   );
   const date = new Date().toISOString().slice(0, 10);
-  saveRun(soaks.includes(experiment) ? soaksOut : out, name, {
+  saveRun(outOf(experiment), name, {
     date,
     ...conditions,
     busy,
@@ -135,12 +137,18 @@ function write(): Written[] {
   return [writePages(out, experiments), writeSoaks(soaksOut, soaks)];
 }
 
+function select(): Experiment<unknown>[] {
+  if (options.page) return [];
+  progress("Building dist/carillon, unless it is up to date");
+  const form = formOf(builtCommand());
+  const chosen = all.filter(({ name }) => options.only.includes(name));
+  const saved = options.resume ? chosen.filter((one) => hasRun(outOf(one), one.name, form)) : [];
+  if (saved.length > 0) progress(`Keeping the results of ${saved.map(({ name }) => name).join(", ")}`);
+  return chosen.filter((one) => !saved.includes(one));
+}
+
 async function main(): Promise<void> {
-  const selected = options.page ? [] : all.filter(({ name }) => options.only.includes(name));
-  if (selected.length > 0) {
-    progress("Building dist/carillon, unless it is up to date");
-    builtCommand();
-  }
+  const selected = select();
   const failed: string[] = [];
   for (const [index, { name, seconds }] of selected.entries()) {
     const usual = options.quick ? seconds.quick : seconds.full;

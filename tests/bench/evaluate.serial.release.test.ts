@@ -7,13 +7,17 @@ import { join } from "node:path";
 test("the recovery experiment kills and restarts a node under load, and reports it", async () => {
   const out = mkdtempSync(join(tmpdir(), "carillon-evaluation-"));
   try {
-    const args = ["--quick", "--only", "recovery", "--scale", "0.5", "--out", out];
-    const child = Bun.spawn([process.execPath, "bench/evaluate.ts", ...args], {
-      cwd: `${import.meta.dir}/../..`,
-      stdio: ["ignore", "ignore", "pipe"],
-    });
-    const [code, stderr] = await Promise.all([child.exited, new Response(child.stderr).text()]);
-    expect(code, stderr).toBe(0);
+    const args = ["--quick", "--only", "recovery", "--scale", "0.5", "--out", out, "--resume"];
+    const evaluate = async () => {
+      const child = Bun.spawn([process.execPath, "bench/evaluate.ts", ...args], {
+        cwd: `${import.meta.dir}/../..`,
+        stdio: ["ignore", "ignore", "pipe"],
+      });
+      const [code, stderr] = await Promise.all([child.exited, new Response(child.stderr).text()]);
+      expect(code, stderr).toBe(0);
+      return stderr;
+    };
+    const stderr = await evaluate();
     expect(stderr).toContain("[1/1] recovery");
     const folder = join(out, "experiments");
     expect(readdirSync(folder).sort()).toEqual([
@@ -29,11 +33,14 @@ test("the recovery experiment kills and restarts a node under load, and reports 
     expect(slices.length * 500).toBeGreaterThan(marks.at(-1).ms);
     expect(slices.some(({ perSecond }: { perSecond: number }) => perSecond > 0)).toBe(true);
     const page = readFileSync(join(out, "experiments.md"), "utf8");
-    expect(page).toMatch(/^\|The kill goes unnoticed\|.*\|(yes|\*\*no\*\*)\|$/m);
+    expect(page).toMatch(/\|The kill goes unnoticed\|(holds|\*\*fails\*\*[^|]*)\|\d/);
     for (const part of ["caught up after", "(experiments/recovery-throughput.svg)", "quick form"]) {
       expect(page).toContain(part);
     }
     expect(page).not.toMatch(/NaN|undefined|Infinity/);
+    const resumed = await evaluate();
+    expect(resumed).toContain("Keeping the results of recovery");
+    expect(resumed).not.toContain("[1/1]");
   } finally {
     rmSync(out, { recursive: true });
   }
