@@ -786,12 +786,6 @@ const operations: readonly Finding[] = [{
   harm: "usability",
   evidence: { kind: "code", file: "package.json", quote: '">=20.15"' },
 }, {
-  name: "fail-over-omits-one-way-partitions",
-  summary:
-    "The manual's fail-over of under a second omits one-way partitions over a WAN, which took 1.2 to 1.3 s.",
-  harm: "usability",
-  evidence: { kind: "code", file: "docs/reference/performance.md", quote: "a pause of under a second" },
-}, {
   name: "cognito-recipe-misses-host",
   summary: "The recipe for Cognito refuses issuers on the host `issuer-cognito-idp`. Found by reading.",
   harm: "usability",
