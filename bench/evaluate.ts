@@ -10,8 +10,15 @@ import { childCommand } from "./command/child.ts";
 import { flag, parseCommand, usageError } from "./command/flags.ts";
 import { type Experiment, settingsOf } from "./evaluation/experiment.ts";
 import { experiments, soaks } from "./evaluation/experiments.ts";
-import { benchFolder, manualFolder, writePages, writeSoaks, type Written } from "./evaluation/page.ts";
-import { type Form, hasRun, saveRun } from "./evaluation/runs.ts";
+import {
+  benchFolder,
+  isReusable,
+  manualFolder,
+  writePages,
+  writeSoaks,
+  type Written,
+} from "./evaluation/page.ts";
+import { type Form, saveRun } from "./evaluation/runs.ts";
 import { machine, progress } from "./report/results.ts";
 import { enterNamespace, loopbackMtu } from "./systems/namespace.ts";
 import { coreMeter, onExit, scratchDirectory, syncDisk } from "./systems/processes.ts";
@@ -142,7 +149,7 @@ function select(): Experiment<unknown>[] {
   progress("Building dist/carillon, unless it is up to date");
   const form = formOf(builtCommand());
   const chosen = all.filter(({ name }) => options.only.includes(name));
-  const saved = options.resume ? chosen.filter((one) => hasRun(outOf(one), one.name, form)) : [];
+  const saved = options.resume ? chosen.filter((one) => isReusable(outOf(one), one, form)) : [];
   if (saved.length > 0) progress(`Keeping the results of ${saved.map(({ name }) => name).join(", ")}`);
   return chosen.filter((one) => !saved.includes(one));
 }

@@ -6,7 +6,7 @@ import { ranged } from "../evaluation/experiment.ts";
 import { quotaMin } from "../evaluation/scaling/capped.ts";
 import { gains, measureForwarding, measureGrowth, type Plan } from "../evaluation/scaling/growth.ts";
 import { ratios } from "../evaluation/verdict.ts";
-import { defaults, growthTable, vertical } from "../evaluation/vertical.ts";
+import { defaults, growthTable, loadTitle, shareOf, vertical } from "../evaluation/vertical.ts";
 import { attach, machine, printLine, printTable, progress } from "../report/results.ts";
 import { median } from "../report/statistics.ts";
 import { cpuHierarchy, shareMin } from "../systems/cpu_caps.ts";
@@ -20,8 +20,11 @@ const options = parseFlags(
   "vertical",
   {
     only: flag.choices(["growth", "forwarding"], "parts"),
-    nodes: flag.counts("sizes of the region; the others are compared with the first", "3,6"),
-    share: flag.number("of a core, for each node", defaults.share),
+    nodes: flag.counts(
+      "sizes of the region; the others are compared with the first, and a single one with 3",
+      "3,6",
+    ),
+    share: flag.number("of a core, for each node; 0 for as much as two cores allow", 0),
     burst: flag.count("calls that a caller makes at once; 1 for independent callers", defaults.burst),
     rounds: flag.count("rounds", 3),
     seconds: flag.number("duration of each measurement", 6),
@@ -33,13 +36,11 @@ const options = parseFlags(
 
 Exits with 1 unless twice the nodes carry ${gainMin} times the calls, and a forwarded put costs at most ${forwardedMax} local ones.`,
 );
-if (options.share < shareMin) usageError(`--share needs at least ${shareMin}`);
+if (options.share > 0 && options.share < shareMin) usageError(`--share needs at least ${shareMin}`);
 for (const name of ["burst", "rounds", "seconds"] as const) {
   if (options[name] === 0) usageError(`--${name} needs a number above 0`);
 }
-if (options.nodes.length < 2 || options.nodes.some((nodes) => nodes < 3)) {
-  usageError("--nodes needs at least two numbers from 3, such as 3,6");
-}
+if (options.nodes.some((nodes) => nodes < 3)) usageError("--nodes needs numbers from 3");
 try {
   if (options.only.includes("growth")) cpuHierarchy();
 } catch (error) {
@@ -49,11 +50,12 @@ try {
   process.exit(2);
 }
 
+const sizes = options.nodes.length === 1 ? [3, ...options.nodes] : options.nodes;
 const plan: Plan = {
   dir: options.dir,
   command: options.binary === undefined ? builtCommand() : [options.binary],
-  sizes: options.nodes,
-  share: options.share,
+  sizes,
+  shareOf: (nodes) => options.share || shareOf(nodes),
   burst: options.burst,
   rounds: options.rounds,
   measureMs: { one: options.seconds * 1_000, all: options.seconds * 1_000 },
@@ -71,15 +73,15 @@ if (options.only.includes("growth")) {
   const growth = await measureGrowth(plan);
   attach({ growth });
   printTable(...growthTable(growth));
-  for (const row of growth.rows.filter(({ nodes }) => nodes >= 2 * options.nodes[0]!)) {
-    const [gain, { operation }] = [median(gains(row)), row];
+  for (const row of growth.rows.filter(({ nodes }) => nodes >= 2 * sizes[0]!)) {
+    const [gain, load] = [median(gains(row)), loadTitle(row)];
     if (gain < gainMin) {
-      miss(`Missed: ${row.nodes} nodes carry less than ${gainMin} times the ${operation}s.`);
+      miss(`Missed: ${row.nodes} nodes carry less than ${gainMin} times the calls (${load}).`);
     }
     if (!Number.isNaN(gain)) continue;
     const why = `in no round did both regions use ${100 * quotaMin} % of their quota`;
     miss(
-      `Not tested: ${operation}s of ${row.nodes} nodes, because ${why}. Use an idle machine, or a lower --share.`,
+      `Not tested: ${row.nodes} nodes (${load}), because ${why}. Use an idle machine, or a lower --share.`,
     );
   }
 }

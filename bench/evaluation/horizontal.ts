@@ -14,7 +14,7 @@ import {
   type Settings,
   table,
 } from "./experiment.ts";
-import { costOf, gainOf, quotaMin, rateOf } from "./scaling/capped.ts";
+import { costOf, failuresOf, gainOf, quotaMin, rateOf } from "./scaling/capped.ts";
 import { type Merge, merges, mergeTitles, regionNames } from "./scaling/layouts.ts";
 import type { Mix } from "./scaling/load.ts";
 import { inFlightMax, isSameMix, measureRegions, mixesOf, type Row } from "./scaling/throughput.ts";
@@ -98,20 +98,19 @@ function report(data: Data): Report {
   const { rows, simulated, measureMs, verdictMs } = data;
   const largest = (merge: Merge, mix: Mix): Row => curveOf(rows, merge, mix).at(-1)!;
   const sizes = curveOf(rows, "ts", { crossPercent: 0 }).map(({ regions }) => regions);
-  const [local, few] = [0, 1].map((crossPercent) => largest("ts", { crossPercent })) as [Row, Row];
   return {
     run: `${rounds(rows[0]!.pairs.length, measureMs)}, and of ${duration(verdictMs)} for the verdicts.`,
     verdicts: merges.map((merge) => linear(largest(merge, { crossPercent: 0 }), simulated)),
     opening: throughputChart(rows, sizes),
     body: [
-      `Throughput as a share of linear, which is that of one region times the number of regions:`,
+      `Throughput as a share of linear, which is that of one region times the number of regions. A single region has only local commands, so the rows with others include what those cost.`,
       table(
         [
           "merge",
           "cross-region",
           ...sizes.map((regions) => `${regions} regions`),
           `per second, ${sizes.at(-1)} regions`,
-          "a coordinator's messages per second",
+          "a coordinator's messages per second, roughly",
           "machine busy, %",
           "failed",
         ],
@@ -125,18 +124,14 @@ function report(data: Data): Report {
               figure(median(pairs.map(rateOf))),
               figure(messagesOf(curve.at(-1)!)),
               count(100 * median(pairs.map(({ machine }) => machine))),
-              count(sum(curve.flatMap(({ pairs }) => pairs.map(({ failed }) => failed)))),
+              count(sum(curve.flatMap(({ pairs }) => pairs.map(failuresOf)))),
             ];
           })
         ),
         2,
       ),
-      `**A few cross-region commands cost much of a capped node.** Local commands share batches, so a message carries many of them. Each transaction
-has its own votes, splits a batch, and keeps heartbeats between the regions frequent. At 1 %, a coordinator handles ${
-        figure(messagesOf(few) / messagesOf(local))
-      } times the messages, for ${
-        figure(median(shareOfLinear(few)) / median(shareOfLinear(local)))
-      } of the commands.`,
+      `Local commands share batches, so one message carries many of them. A transaction has its own votes, splits a batch, and keeps heartbeats between the regions frequent.
+The table counts these messages.`,
       workChart(simulated),
       table(
         [
@@ -163,12 +158,12 @@ function linear(row: Row, simulated: readonly Work[]): Verdict {
     ? `No other region takes part: a simulated put takes ${
       figure(fewest.local)
     } packets with ${fewest.regions} regions, and ${figure(most.local)} with ${most.regions}.`
-    : `Every node relays the global ring's skips, and exchanges heartbeats with all its members. The loss equals ${
-      figure(100 * share * (1 - median(shareOfLinear(row))))
-    } % of a core, of which the cap leaves only ${count(100 * share)} %.`;
+    : "Every node relays the global ring's skips, and exchanges heartbeats with all its members. That work does not shrink with the cap.";
   return verdict({
-    claim: `Throughput grows almost linearly (${mergeTitles[row.merge]}, ${row.regions} regions)`,
-    what: `commands per second ÷ ${row.regions} times those of one region, without cross-region commands`,
+    claim: `Throughput grows almost linearly (${
+      mergeTitles[row.merge]
+    }, ${row.regions} regions, no cross-region commands)`,
+    what: `commands per second ÷ ${row.regions} times one region's`,
     values: shareOfLinear(row),
     bound: "≥",
     threshold: 0.8,

@@ -13,18 +13,19 @@ import {
   table,
 } from "./experiment.ts";
 import { type Merge, merges, mergeTitles, regionalLayout, regionNames } from "./scaling/layouts.ts";
-import { drive, type Timing } from "./scaling/load.ts";
+import { appendInBursts, burst, drive, type Timing } from "./scaling/load.ts";
 import { startReal } from "./scaling/real.ts";
 import { verdict } from "./verdict.ts";
 
 /** Commands for each region. */
 const perSecond = 96;
+const warmUpCalls = 2_000;
 /** On a busier machine, the regions would wait for each other's use of the cores. */
 const busyMax = 0.5;
 
 interface Sample {
   readonly busy: number;
-  /** Medians. NaN if the machine was too busy, or the nodes did not carry the load. */
+  /** Medians. NaN if the machine was too busy, and otherwise infinite if the nodes did not carry the load. */
   readonly localMs: number;
   readonly crossMs: number;
 }
@@ -86,7 +87,8 @@ async function measureCluster(
   timing: Timing,
 ): Promise<Sample[]> {
   await using site = await startReal(settings, regionalLayout(regions, merge));
-  // New nodes are busy with their start.
+  await appendInBursts(site, warmUpCalls, burst);
+  // The nodes finish what their start and the warm-up have left to do.
   await drive(site, { perSecond, crossPercent: 0 }, { leadMs: 0, measureMs: timing.leadMs }, coreMeter);
   const samples: Sample[] = [];
   for (const { crossPercent } of rows) {
@@ -96,8 +98,10 @@ async function measureCluster(
       timing,
       coreMeter,
     );
-    const counts = busy <= busyMax && failed === 0 && Math.abs(carried - 1) <= 0.2;
-    samples.push({ busy, localMs: counts ? median(local) : NaN, crossMs: counts ? median(cross) : NaN });
+    const isCarried = failed === 0 && Math.abs(carried - 1) <= 0.2;
+    const msOf = (times: readonly number[]): number =>
+      busy > busyMax ? NaN : isCarried ? median(times) : Infinity;
+    samples.push({ busy, localMs: msOf(local), crossMs: msOf(cross) });
   }
   return samples;
 }
@@ -120,9 +124,9 @@ function report({ rows, measureMs }: Data): Report {
           ms(local)
         } ms with ${local.regions}. It takes ${
           ms(crossing)
-        } ms if its burst has transactions, which use the same thread. With the global ring, it waits ${
+        } ms if its burst has transactions, which use the same thread. With the global ring, it takes ${
           ms(ring)
-        } ms for skips from around the world.`,
+        } ms, because it waits for the ring's skips.`,
         miss: "we are slower",
       }),
     ],

@@ -4,8 +4,8 @@ import { join } from "node:path";
 import { count } from "../report/table.ts";
 import { type Chart, type Experiment, ranged, type Report, table } from "./experiment.ts";
 import { type Comparison, promises } from "./peers.ts";
-import { folder, loadRun, type Run } from "./runs.ts";
-import { outcomeOf, type Verdict } from "./verdict.ts";
+import { folder, type Form, loadRun, type Run } from "./runs.ts";
+import { type Outcome, outcomeOf, type Verdict } from "./verdict.ts";
 
 /** Where the manual has the two pages. */
 export const manualFolder: string = join(import.meta.dir, "../../docs/reference");
@@ -77,6 +77,13 @@ function prepare(out: string, experiments: readonly Experiment<unknown>[]): Sect
   return experiments.map((experiment) => load(out, experiment));
 }
 
+/** Whether a resumed evaluation can keep the saved run: it has this form, the machine was idle, and the page can show it. */
+export function isReusable(out: string, experiment: Experiment<unknown>, form: Form): boolean {
+  const run = load(out, experiment).result?.run;
+  return run !== undefined && run.busy <= busyMax &&
+    Object.entries(form).every(([field, value]) => run[field as keyof Form] === value);
+}
+
 /** One unreadable file must not end a run of an hour. */
 function load(out: string, experiment: Experiment<unknown>): Section {
   try {
@@ -114,7 +121,7 @@ const introduction: readonly string[] = [
 ];
 
 const reading: readonly string[] = [
-  `The paper states its findings in words; "taken as" is how we read each as a number. A finding holds or fails only if all rounds agree.
+  `The paper states its findings in words; "taken as" is how we read each as a number. A finding holds or fails only if all rounds that count agree.
 A figure is the median of its rounds, followed by their range. A ratio is taken within each round, so it can differ from the ratio of two medians.
 The paper used four 32-core servers and four EC2 regions. Here all nodes and clients share [one machine](${usersPage}#conditions), so trust ratios more than rates.`,
 ];
@@ -227,6 +234,7 @@ function summary(out: string, sections: readonly Section[]): string[] {
       at === 0 ? `[${section.experiment.title}](#${anchorOf(section)})` : "",
       one.claim,
       answer(one),
+      one.tested === 0 ? "" : one.what,
       ranged(one.values),
       one.tested === 0 ? "" : `${one.bound} ${amount(one.threshold)}`,
     ])
@@ -234,7 +242,7 @@ function summary(out: string, sections: readonly Section[]): string[] {
   return [
     rows.length === 0
       ? ""
-      : table(["experiment", "the paper's finding", "verdict", "found", "taken as"], rows, 3),
+      : table(["experiment", "the paper's finding", "verdict", "figure", "found", "taken as"], rows, 4),
     ...sections.flatMap(({ experiment, result }) =>
       result?.report.opening === undefined ? [] : picture(out, experiment.name, result.report.opening)
     ),
@@ -242,15 +250,17 @@ function summary(out: string, sections: readonly Section[]): string[] {
 }
 
 function answer(one: Verdict): string {
-  const outcome = outcomeOf(one);
-  if (outcome === "fails") return `**fails**${one.miss === undefined ? "" : `: ${one.miss}`}`;
-  return outcome === "undecided" ? `**undecided**: holds in ${one.held} of ${one.tested} rounds` : outcome;
+  const { miss, held, tested, values } = one;
+  const counted = tested < values.length ? ` (${tested} of ${values.length} rounds count)` : "";
+  const answers: Record<Outcome, string> = {
+    "holds": `holds${counted}`,
+    "fails": `**fails**${miss === undefined ? "" : `: ${miss}`}${counted}`,
+    "undecided": `**undecided**: holds in ${held} of ${tested} rounds`,
+    "not tested": "not tested",
+  };
+  return answers[outcomeOf(one)];
 }
 
-/** What each verdict's figure is, and why it has that value. */
 function causes(verdicts: readonly Verdict[]): string {
-  return verdicts.map((one) => {
-    const figure = one.tested === 0 ? "" : ` Figure: ${one.what}.`;
-    return `- *${one.claim}:* ${outcomeOf(one)}.${figure} ${one.cause}`;
-  }).join("\n");
+  return verdicts.map((one) => `- *${one.claim}:* ${outcomeOf(one)}. ${one.cause}`).join("\n");
 }

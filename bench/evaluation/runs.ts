@@ -44,14 +44,3 @@ export function loadRun(out: string, name: string): Run | null {
 
 /** What must be equal for an interrupted evaluation to continue. */
 export type Form = Pick<Run, "machine" | "build" | "quick" | "scale" | "rounds">;
-
-/** A file that an interruption has cut short counts as none. */
-export function hasRun(out: string, name: string, form: Form): boolean {
-  try {
-    const run = loadRun(out, name);
-    return run !== null && Object.entries(form).every(([field, value]) => run[field as keyof Form] === value);
-  } catch (error) {
-    if (error instanceof SyntaxError) return false;
-    throw error;
-  }
-}

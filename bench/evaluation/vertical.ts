@@ -2,6 +2,7 @@
 import { lineChart, type Point } from "../report/chart.ts";
 import { median, sum } from "../report/statistics.ts";
 import { count } from "../report/table.ts";
+import { shareMin } from "../systems/cpu_caps.ts";
 import {
   duration,
   type Experiment,
@@ -12,7 +13,7 @@ import {
   type Settings,
   table,
 } from "./experiment.ts";
-import { costOf, meanQuota, quotaMin, rateOf, type Sample } from "./scaling/capped.ts";
+import { costOf, failuresOf, meanQuota, quotaMin, rateOf, type Sample } from "./scaling/capped.ts";
 import {
   callsPerShard,
   clients,
@@ -27,7 +28,10 @@ import {
 import { keys, operations, tenants, valueBytes } from "./scaling/region.ts";
 import { ratios, type Verdict, verdict } from "./verdict.ts";
 
-export const defaults = { share: 0.07, burst: fullBurst, warmUpCalls: 40_000 } as const;
+export const defaults = { burst: fullBurst, warmUpCalls: 40_000 } as const;
+
+/** As much as two cores allow beside a reference of three nodes, since a lower cap magnifies the cost of heartbeats. */
+export const shareOf = (nodes: number): number => Math.max(shareMin, Math.floor(110 / (nodes + 3)) / 100);
 
 /** By number of nodes: the gain over three that counts as almost linear. */
 const linearGains: Readonly<Record<number, number>> = { 6: 1.8, 12: 3 };
@@ -46,9 +50,9 @@ export const vertical: Experiment<Data> = {
     } keys of ${tenants}
 tenants, with values of ${valueBytes} bytes. The other nodes are then invited, and the region creates and fills its shards. A cgroup caps every node at the same
 share of a core, so that one machine can stand for many; this needs root, and leaves latency untested. For each shard, ${clients} clients of the library take turns to
-make ${fullBurst} calls at once, so that ${
-      count(callsPerShard)
-    } are in flight. The verdicts are for bursts on the keys of **one shard**, as each of the paper's requests goes to one ring.
+make ${fullBurst} calls at once, so that ${count(callsPerShard.put)} puts or ${
+      count(callsPerShard.get)
+    } gets are in flight. The verdicts are for bursts on the keys of **one shard**, as each of the paper's requests goes to one ring.
 Bursts on **all shards** are shown too. Gets are linearizable. Each larger region runs at the same moment as one of three nodes. A round counts only if the busiest node of both uses ${
       100 * quotaMin
     } % of its quota. Forwarding is measured without caps:
@@ -61,7 +65,7 @@ async function measure(settings: Settings): Promise<Data> {
   const plan = {
     ...settings,
     sizes: settings.quick ? [3, 6] : [3, 6, 12],
-    share: defaults.share,
+    shareOf,
     burst: defaults.burst,
     measureMs: { one: settings.ms(30, 3), all: settings.ms(6, 2) },
     warmUpCalls: settings.size(defaults.warmUpCalls, defaults.warmUpCalls / 2),
@@ -69,17 +73,15 @@ async function measure(settings: Settings): Promise<Data> {
   return { ...await measureGrowth(plan), forwarding: await measureForwarding(plan) };
 }
 
-const loadTitle = ({ operation, spread }: Row): string =>
+export const loadTitle = ({ operation, spread }: Row): string =>
   `${operation}s, ${spread === "one" ? "one shard" : "all shards"}`;
 
 function report(data: Data): Report {
-  const { rows, share, measureMs, referenceNodes, forwarding: { local, forwarded } } = data;
+  const { rows, measureMs, referenceNodes, forwarding: { local, forwarded } } = data;
   const origin: Point = [referenceNodes, 1];
   const sizes = [...new Set(rows.map(({ nodes }) => nodes))];
   return {
-    run: `${rounds(rows[0]!.pairs.length, measureMs.one)}, and of ${
-      duration(measureMs.all)
-    } for all shards. Each node has ${share} cores.`,
+    run: `${rounds(rows[0]!.pairs.length, measureMs.one)}, and of ${duration(measureMs.all)} for all shards.`,
     verdicts: rows.filter(({ nodes, spread }) => spread === "one" && nodes in linearGains).map((row) =>
       linear(data, row)
     ),
@@ -106,7 +108,7 @@ function report(data: Data): Report {
         }),
       },
       table(...growthTable(data)),
-      `**Bursts on all shards gain less,** because the client splits each into a smaller request for every shard.`,
+      `A client splits a burst on all shards into a smaller request for each, so such bursts cost more as the region grows.`,
       `A forwarded put in a batch costs ${ranged(ratios(forwarded, local))} local ones: ${
         ranged(forwarded)
       } µs of all nodes' CPU time, instead of ${ranged(local)}.`,
@@ -118,7 +120,7 @@ function linear({ referenceNodes }: Growth, row: Row): Verdict {
   const { operation, nodes, pairs } = row;
   const percent = (samples: readonly Sample[]): string => count(100 * median(samples.map(meanQuota)));
   return verdict({
-    claim: `Throughput grows almost linearly (${operation}s, ${nodes} nodes)`,
+    claim: `Throughput grows almost linearly (${operation}s, ${nodes} nodes, each burst on one shard)`,
     what: `${operation}s per second of ${nodes} nodes ÷ of ${referenceNodes}`,
     values: gains(row),
     bound: "≥",
@@ -142,6 +144,7 @@ export function growthTable({ rows, referenceNodes }: Growth): [head: string[], 
       "bursts",
       "nodes",
       "largest shard, %",
+      "cores for a node",
       "per second",
       `${referenceNodes} nodes meanwhile`,
       "ratio",
@@ -152,11 +155,12 @@ export function growthTable({ rows, referenceNodes }: Growth): [head: string[], 
       loadTitle(row),
       String(row.nodes),
       count(100 * largestShare(row)),
+      String(row.share),
       figure(median(row.pairs.map(rateOf))),
       figure(median(row.pairs.map(({ reference }) => rateOf(reference)))),
       ranged(gains(row)),
       count(100 * median(row.pairs.map(({ machine }) => machine))),
-      count(sum(row.pairs.map(({ failed }) => failed))),
+      count(sum(row.pairs.map(failuresOf))),
     ]),
   ];
 }

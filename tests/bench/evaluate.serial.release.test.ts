@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { loadRun, saveRun } from "../../bench/evaluation/runs.ts";
 
 test("the recovery experiment kills and restarts a node under load, and reports it", async () => {
   const out = mkdtempSync(join(tmpdir(), "carillon-evaluation-"));
@@ -33,11 +34,13 @@ test("the recovery experiment kills and restarts a node under load, and reports 
     expect(slices.length * 500).toBeGreaterThan(marks.at(-1).ms);
     expect(slices.some(({ perSecond }: { perSecond: number }) => perSecond > 0)).toBe(true);
     const page = readFileSync(join(out, "experiments.md"), "utf8");
-    expect(page).toMatch(/\|The kill goes unnoticed\|(holds|\*\*fails\*\*[^|]*)\|\d/);
+    expect(page).toMatch(/\|The kill goes unnoticed\|(holds|\*\*fails\*\*[^|]*)\|/);
     for (const part of ["caught up after", "(experiments/recovery-throughput.svg)", "quick form"]) {
       expect(page).toContain(part);
     }
     expect(page).not.toMatch(/NaN|undefined|Infinity/);
+    // A run on a busy machine would be repeated.
+    saveRun(out, "recovery", { ...loadRun(out, "recovery")!, busy: 0 });
     const resumed = await evaluate();
     expect(resumed).toContain("Keeping the results of recovery");
     expect(resumed).not.toContain("[1/1]");

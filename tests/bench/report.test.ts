@@ -5,7 +5,13 @@ import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
 import { type Experiment, inTurns, settingsOf } from "../../bench/evaluation/experiment.ts";
 import { experiments, soaks } from "../../bench/evaluation/experiments.ts";
-import { benchFolder, manualFolder, writePages, writeSoaks } from "../../bench/evaluation/page.ts";
+import {
+  benchFolder,
+  isReusable,
+  manualFolder,
+  writePages,
+  writeSoaks,
+} from "../../bench/evaluation/page.ts";
 import { Peers } from "../../bench/evaluation/peers.ts";
 import { type Run, saveRun } from "../../bench/evaluation/runs.ts";
 import { ratios, verdict } from "../../bench/evaluation/verdict.ts";
@@ -140,6 +146,7 @@ function pagesOf(...runs: (Partial<Run> & { data: Rates | object })[]) {
         ...{ claim: "Fast", what: "ours ÷ theirs", bound: "≥", threshold: 2 },
         values: ratios(ours, theirs),
         cause: "The disk is slow.",
+        miss: "we are slower",
       })],
     }),
   }));
@@ -158,11 +165,12 @@ function pagesOf(...runs: (Partial<Run> & { data: Rates | object })[]) {
     }
     const { paths, problems } = writePages(out, made);
     const [paper, users] = paths.map((path) => readFileSync(path, "utf8")) as [string, string];
-    return { paper, users, problems };
+    const form = { machine: "m", build: "b", quick: false, scale: 1, rounds: 3 };
+    return { paper, users, problems, reusable: made.map((one) => isReusable(out, one, form)) };
   });
 }
 
-test("a finding holds only in every round, and a miss has its cause", () => {
+test("a finding is decided only if its rounds agree, and each verdict has its cause", () => {
   const theirs = [1, 10, 100];
   const { paper, users } = pagesOf(
     { data: { ours: [3, 20, Infinity], theirs } },
@@ -170,16 +178,33 @@ test("a finding holds only in every round, and a miss has its cause", () => {
     { data: { ours: [1, 10, NaN], theirs } },
     { data: { ours: [1, 10, 100], theirs: [] } },
   );
-  expect(paper.match(/^(\|Fast|- \*).*/gm)).toEqual([
-    "|Fast|ours ÷ theirs|≥ 2|3.00 (2.00–∞)|yes|",
-    "|Fast|ours ÷ theirs|≥ 2|2.50 (1.00–3.00)|**in 2 of 3 rounds**|",
-    "- *Fast.* The disk is slow.",
-    "|Fast|ours ÷ theirs|≥ 2|1.00|**no**|",
-    "- *Fast.* The disk is slow.",
-    "|Fast|ours ÷ theirs|≥ 2|–|not tested|",
+  expect(paper.match(/^(\|\[E|- \*).*/gm)).toEqual([
+    "|[E0](#e0)|Fast|holds|ours ÷ theirs|3.00 (2.00–∞)|≥ 2|",
+    "|[E1](#e1)|Fast|**undecided**: holds in 2 of 3 rounds|ours ÷ theirs|2.50 (1.00–3.00)|≥ 2|",
+    "|[E2](#e2)|Fast|**fails**: we are slower (2 of 3 rounds count)|ours ÷ theirs|1.00|≥ 2|",
+    "|[E3](#e3)|Fast|not tested||–||",
+    ...["holds", "undecided", "fails", "not tested"].map((outcome) =>
+      `- *Fast:* ${outcome}. The disk is slow.`
+    ),
   ]);
   expect(users).toContain("- Version: 1.0.0\n- Machine: m\n- MTU: 1 500\n- Form: full\n");
   expect(paper + users).not.toMatch(/not from one run|% busy before|quick form/);
+});
+
+test("a resumed evaluation repeats a run of another build or form, on a busy machine, or in an older format", () => {
+  const data = { ours: [1], theirs: [1] };
+  const others = [{ build: "c" }, { quick: true }, { rounds: 1 }, { busy: 0.9 }].map((run) => ({
+    ...run,
+    data,
+  }));
+  expect(pagesOf({ data }, ...others, { data: {} }).reusable).toEqual([
+    true,
+    false,
+    false,
+    false,
+    false,
+    false,
+  ]);
 });
 
 test("a ratio is bold only if the other system is better in every round", () => {

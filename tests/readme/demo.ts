@@ -26,12 +26,18 @@ export async function expectReadmeOutput(
   // While its page is open, the demo sends messages between the reader's. These are as frequent as this reader is fast.
   let isTyping = true;
   const samples = (async () => {
+    let sent = 0;
     while (isTyping) {
-      await fetch(`${demo.url}/v1/demo/send?groups=fra,iad`, { method: "POST", body: "order 1" });
+      const response = await fetch(`${demo.url}/v1/demo/send?groups=fra,iad`, {
+        method: "POST",
+        body: "order 1",
+      });
+      if (response.ok) sent++;
     }
+    return sent;
   })();
   const printed = await runInShell(examples, ports, environment).finally(() => isTyping = false);
-  await samples;
+  expect(await samples).toBeGreaterThan(0);
   expect(printed.length).toBe(examples.length);
   const reader = new Reader();
   expect(examples.flatMap((example, at) => reader.compare(example, printed[at]!) ?? [])).toEqual([]);

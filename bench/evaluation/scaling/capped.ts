@@ -47,6 +47,11 @@ export function gainOf(pair: Pair): number {
   return rateOf(pair) / rateOf(pair.reference);
 }
 
+/** The reference's count too, since they would inflate the gain. */
+export function failuresOf({ failed, reference }: Pair): number {
+  return failed + reference.failed;
+}
+
 export function meanQuota({ quotas }: Sample): number {
   return sum(quotas) / quotas.length;
 }

@@ -5,7 +5,7 @@ import { median, sum } from "../../report/statistics.ts";
 import { CpuCaps, cpuHierarchy, type Hierarchy } from "../../systems/cpu_caps.ts";
 import { cpuMeter } from "../../systems/processes.ts";
 import { inTurns } from "../experiment.ts";
-import { gainOf, measureCapped, type Pair, runsOf, type Subject, type Tally } from "./capped.ts";
+import { gainOf, measureCapped, type Pair, type Subject, type Tally } from "./capped.ts";
 import {
   allTenants,
   call,
@@ -19,8 +19,11 @@ import {
 
 /** For each shard. Each chooses its replicas at random, so a few would load them unevenly. */
 export const clients = 24;
-/** The load grows with the region. */
-export const callsPerShard = 1_024;
+/**
+ * The load grows with the region. Gets burden only the client's replica, so every client has a burst in flight.
+ * Otherwise a replica that few clients have chosen would be idle.
+ */
+export const callsPerShard: Readonly<Record<Operation, number>> = { put: 2_048, get: 6_144 };
 /** As many calls as a new client sends without waiting. */
 export const fullBurst = 256;
 /** By then, the queues are full. */
@@ -33,8 +36,8 @@ export type Spread = typeof spreads[number];
 export interface Plan extends Host {
   /** Numbers of nodes. The others are compared with the first. */
   readonly sizes: readonly number[];
-  /** Of a core, for each node. */
-  readonly share: number;
+  /** Of a core, for each node of a region of this size and of its reference. */
+  shareOf(nodes: number): number;
   /** A caller makes this many calls at once, and waits for all. With 1, the client has to gather its batches. */
   readonly burst: number;
   readonly rounds: number;
@@ -49,6 +52,7 @@ export interface Row {
   readonly nodes: number;
   /** The number of keys in each shard. */
   readonly shards: readonly number[];
+  readonly share: number;
   readonly operation: Operation;
   readonly spread: Spread;
   /** One for each round. */
@@ -62,7 +66,6 @@ export interface Forwarding {
 }
 
 export interface Growth {
-  readonly share: number;
   readonly measureMs: Plan["measureMs"];
   readonly referenceNodes: number;
   readonly rows: readonly Row[];
@@ -87,52 +90,54 @@ export function gains({ pairs }: Row): number[] {
 
 /** The smallest region gets its load at the same moment as each of the others. */
 export async function measureGrowth(plan: Plan): Promise<Growth> {
-  const { sizes: [referenceNodes = 3, ...sizes], share, measureMs } = plan;
+  const { sizes: [referenceNodes = 3, ...sizes], measureMs } = plan;
   const hierarchy = cpuHierarchy();
   const rows: Row[] = [];
-  for (const run of runsOf(sizes, (nodes) => nodes, { referenceNodes, share })) {
-    // Each run has a new reference, so that it is as old as the others.
-    rows.push(...await measureRun(plan, hierarchy, [referenceNodes, ...run]));
-  }
-  return { share, measureMs, referenceNodes, rows };
+  for (const nodes of sizes) rows.push(...await measureSize(plan, hierarchy, referenceNodes, nodes));
+  return { measureMs, referenceNodes, rows };
 }
 
-async function measureRun(plan: Plan, hierarchy: Hierarchy, sizes: readonly number[]): Promise<Row[]> {
+/** Each size has a new reference, so that both are equally old. */
+async function measureSize(
+  plan: Plan,
+  hierarchy: Hierarchy,
+  referenceNodes: number,
+  nodes: number,
+): Promise<Row[]> {
   await using stack = new AsyncDisposableStack();
-  const sites: Site[] = [];
-  for (const nodes of sizes) sites.push(await startSite(plan, nodes, stack));
-  const caps = stack.use(new CpuCaps(hierarchy));
-  const measure = (load: Load, measureMs: number): Promise<Pair[]> =>
-    measureCapped(sites.map((site) => subjectOf(plan, site, load)), caps, {
-      share: plan.share,
+  const [reference, site] = [
+    await startSite(plan, referenceNodes, stack),
+    await startSite(plan, nodes, stack),
+  ];
+  const [caps, share] = [stack.use(new CpuCaps(hierarchy)), plan.shareOf(nodes)];
+  const measure = async (load: Load, measureMs: number): Promise<Pair> => {
+    const subjects = [reference, site].map((one) => subjectOf(plan, one, load));
+    return (await measureCapped(subjects, caps, {
+      share,
       leadMs: Math.min(leadMsMax, measureMs / 4),
       measureMs,
-    });
-  const rows = loads.map((load) =>
-    sites.slice(1).map(({ region, shards }) => ({
-      nodes: region.nodes.length,
-      shards,
-      ...load,
-      pairs: [] as Pair[],
-    }))
-  );
+    }))[0]!;
+  };
+  const rows = loads.map((load) => ({ nodes, shards: site.shards, share, ...load, pairs: [] as Pair[] }));
   // Capped nodes take other paths, and compiling those would use their quota.
   for (const operation of operations) await measure({ operation, spread: "one" }, plan.measureMs.one / 5);
   for (let round = 0; round < plan.rounds; round++) {
-    for (const [index, load] of inTurns([...loads.entries()], round)) {
-      for (const [at, pair] of (await measure(load, plan.measureMs[load.spread])).entries()) {
-        const { nodes, pairs } = rows[index]![at]!;
-        pairs.push(pair);
-        const [rate, used] = [pair.perSecond.toFixed(0), pair.quotas.map((quota) => Math.round(100 * quota))];
-        plan.say(
-          `round ${round + 1}, ${nodes} nodes, bursts for ${load.spread}: ${rate} ${load.operation}s/s, ${
-            gainOf(pair).toFixed(2)
-          } times as many; quotas used: ${used.join(" ")} %`,
-        );
-      }
+    for (const row of inTurns(rows, round)) {
+      const pair = await measure(row, plan.measureMs[row.spread]);
+      row.pairs.push(pair);
+      const used = [pair, pair.reference].map(({ quotas }) =>
+        quotas.map((quota) => Math.round(100 * quota)).join(" ")
+      );
+      plan.say(
+        `round ${round + 1}, ${nodes} nodes, bursts for ${row.spread}: ${
+          pair.perSecond.toFixed(0)
+        } ${row.operation}s/s, ${gainOf(pair).toFixed(2)} times as many; quotas used: ${
+          used.join(" and ")
+        } %`,
+      );
     }
   }
-  return rows.flat();
+  return rows;
 }
 
 async function startSite(plan: Plan, nodes: number, stack: AsyncDisposableStack): Promise<Site> {
@@ -164,7 +169,7 @@ function subjectOf(
   { region: { nodes }, shards, all }: Site,
   { operation, spread }: Load,
 ): Subject {
-  const callers = Math.ceil(callsPerShard / burst);
+  const callers = Math.ceil(callsPerShard[operation] / burst);
   let next = 0;
   const one = async (client: CarillonWithAdmin, range: Range, tally: Tally): Promise<void> => {
     try {

@@ -25,7 +25,7 @@ export interface Plan extends Host {
 }
 
 export interface Round extends Pair {
-  /** Per second, between the first region's coordinator and other nodes. */
+  /** Per second, between the first region's coordinator and other nodes. It includes the load's start and end. */
   readonly messages: number;
   readonly referenceMessages: number;
 }
