@@ -25,7 +25,10 @@ const options = parseFlags(
       "3,6",
     ),
     share: flag.number("of a core, for each node; 0 for as much as two cores allow", 0),
-    burst: flag.count("calls that a caller makes at once; 1 for independent callers", defaults.burst),
+    burst: flag.count(
+      "the most calls that a caller makes at once; 1 for independent callers",
+      defaults.burst,
+    ),
     rounds: flag.count("rounds", 3),
     seconds: flag.number("duration of each measurement", 6),
     "warm-up": flag.count("puts, and gets, for each shard before measuring", defaults.warmUpCalls),

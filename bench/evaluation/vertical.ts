@@ -20,6 +20,7 @@ import {
   type Forwarding,
   fullBurst,
   gains,
+  getBurstMax,
   type Growth,
   measureForwarding,
   measureGrowth,
@@ -50,7 +51,7 @@ export const vertical: Experiment<Data> = {
     } keys of ${tenants}
 tenants, with values of ${valueBytes} bytes. The other nodes are then invited, and the region creates and fills its shards. A cgroup caps every node at the same
 share of a core, so that one machine can stand for many; this needs root, and leaves latency untested. For each shard, ${clients} clients of the library take turns to
-make ${fullBurst} calls at once, so that ${count(callsPerShard.put)} puts or ${
+make ${fullBurst} puts or ${getBurstMax} gets at once, so that ${count(callsPerShard.put)} puts or ${
       count(callsPerShard.get)
     } gets are in flight. The verdicts are for bursts on the keys of **one shard**, as each of the paper's requests goes to one ring.
 Bursts on **all shards** are shown too. Gets are linearizable. Each larger region runs at the same moment as one of three nodes. A round counts only if the busiest node of both uses ${

@@ -243,7 +243,9 @@ test("the pages warn of mixed builds, a busy machine and the quick form", () => 
 test("results in another format are reported, and the rest of the page is written", () => {
   const { paper, problems } = pagesOf({ data: {} }, { data: { ours: [2], theirs: [1] } });
   expect(problems).toEqual([expect.stringContaining("Cannot show the saved results of e0")]);
-  for (const part of ["npm run evaluate -- --only e0", "|2.00|yes|"]) expect(paper).toContain(part);
+  for (const part of ["npm run evaluate -- --only e0", "|holds|ours ÷ theirs|2.00|"]) {
+    expect(paper).toContain(part);
+  }
 });
 
 test.each(

@@ -19,11 +19,10 @@ import {
 
 /** For each shard. Each chooses its replicas at random, so a few would load them unevenly. */
 export const clients = 24;
-/**
- * The load grows with the region. Gets burden only the client's replica, so every client has a burst in flight.
- * Otherwise a replica that few clients have chosen would be idle.
- */
-export const callsPerShard: Readonly<Record<Operation, number>> = { put: 2_048, get: 6_144 };
+/** The load grows with the region. With more, a replica would refuse calls, and clients would repeat them elsewhere. */
+export const callsPerShard: Readonly<Record<Operation, number>> = { put: 2_048, get: 3_072 };
+/** A get burdens only the client's replica. With larger bursts, fewer clients would be busy, and some replicas idle. */
+export const getBurstMax: number = callsPerShard.get / clients;
 /** As many calls as a new client sends without waiting. */
 export const fullBurst = 256;
 /** By then, the queues are full. */
@@ -165,10 +164,11 @@ async function inBursts(client: CarillonWithAdmin, operation: Operation, calls: 
 }
 
 function subjectOf(
-  { burst }: Plan,
+  plan: Plan,
   { region: { nodes }, shards, all }: Site,
   { operation, spread }: Load,
 ): Subject {
+  const burst = operation === "get" ? Math.min(plan.burst, getBurstMax) : plan.burst;
   const callers = Math.ceil(callsPerShard[operation] / burst);
   let next = 0;
   const one = async (client: CarillonWithAdmin, range: Range, tally: Tally): Promise<void> => {
