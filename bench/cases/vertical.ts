@@ -26,7 +26,7 @@ const options = parseFlags(
     ),
     share: flag.number("of a core, for each node; 0 for as much as two cores allow", 0),
     burst: flag.count(
-      "the most calls that a caller makes at once; 1 for independent callers",
+      "calls that a caller makes at once; 1 for independent callers",
       defaults.burst,
     ),
     rounds: flag.count("rounds", 3),
@@ -61,7 +61,7 @@ const plan: Plan = {
   shareOf: (nodes) => options.share || shareOf(nodes),
   burst: options.burst,
   rounds: options.rounds,
-  measureMs: { one: options.seconds * 1_000, all: options.seconds * 1_000 },
+  measureMsOf: () => options.seconds * 1_000,
   warmUpCalls: options["warm-up"],
   say: (line) => progress(`${(performance.now() / 1_000).toFixed(0).padStart(4)} s  ${line}`),
 };

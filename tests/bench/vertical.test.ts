@@ -72,19 +72,19 @@ test("a round counts only if both regions have used their quota", () => {
   });
   const put = [pair([190, 0.95], [100, 1]), pair([190, 1], [50, 0.5]), pair([150, 1], [100, 1])];
   const { verdicts } = vertical.report({
-    measureMs: { one: 1_000, all: 1_000 },
     referenceNodes: 3,
     rows: [
-      { nodes: 6, shards: [4, 6], share: 0.1, operation: "put", spread: "one", pairs: put },
+      { nodes: 6, shards: [4, 6], share: 0.1, measureMs: 1_000, operation: "put", spread: "one", pairs: put },
       {
         nodes: 6,
         shards: [4, 6],
         share: 0.1,
+        measureMs: 1_000,
         operation: "get",
         spread: "one",
         pairs: [pair([200, 0.8], [100, 1])],
       },
-      { nodes: 6, shards: [4, 6], share: 0.1, operation: "put", spread: "all", pairs: put },
+      { nodes: 6, shards: [4, 6], share: 0.1, measureMs: 1_000, operation: "put", spread: "all", pairs: put },
     ],
     forwarding: { local: [30], forwarded: [50] },
   });

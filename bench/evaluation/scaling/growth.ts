@@ -7,28 +7,26 @@ import { cpuMeter } from "../../systems/processes.ts";
 import { inTurns } from "../experiment.ts";
 import { gainOf, measureCapped, type Pair, type Subject, type Tally } from "./capped.ts";
 import {
-  allTenants,
+  allKeys,
   call,
   type Host,
   type Operation,
   operations,
-  type Range,
   Region,
   retried,
+  type Shard,
 } from "./region.ts";
 
 /** For each shard. Each chooses its replicas at random, so a few would load them unevenly. */
 export const clients = 24;
-/** The load grows with the region. With more, a replica would refuse calls, and clients would repeat them elsewhere. */
-export const callsPerShard: Readonly<Record<Operation, number>> = { put: 2_048, get: 3_072 };
-/** A get burdens only the client's replica. With larger bursts, fewer clients would be busy, and some replicas idle. */
-export const getBurstMax: number = callsPerShard.get / clients;
+/** Each client has this many calls in flight. With many more, a replica would refuse some. */
+export const clientBurst = 128;
 /** As many calls as a new client sends without waiting. */
 export const fullBurst = 256;
 /** By then, the queues are full. */
 const leadMsMax = 2_000;
 
-/** Whether a burst has keys of one shard or of all. */
+/** Whether a client has the URLs and keys of one shard, or of all. */
 export const spreads = ["one", "all"] as const;
 export type Spread = typeof spreads[number];
 
@@ -40,7 +38,7 @@ export interface Plan extends Host {
   /** A caller makes this many calls at once, and waits for all. With 1, the client has to gather its batches. */
   readonly burst: number;
   readonly rounds: number;
-  readonly measureMs: Readonly<Record<Spread, number>>;
+  measureMsOf(load: Load, nodes: number): number;
   /** Puts, and gets, for each shard before the nodes are capped. */
   readonly warmUpCalls: number;
   say(line: string): void;
@@ -52,6 +50,7 @@ export interface Row {
   /** The number of keys in each shard. */
   readonly shards: readonly number[];
   readonly share: number;
+  readonly measureMs: number;
   readonly operation: Operation;
   readonly spread: Spread;
   /** One for each round. */
@@ -65,17 +64,22 @@ export interface Forwarding {
 }
 
 export interface Growth {
-  readonly measureMs: Plan["measureMs"];
   readonly referenceNodes: number;
   readonly rows: readonly Row[];
 }
 
-type Load = Pick<Row, "operation" | "spread">;
+export type Load = Pick<Row, "operation" | "spread">;
+
+/** The clients that a shard adds to the load. */
+interface Pool {
+  readonly keys: readonly string[];
+  readonly members: readonly CarillonWithAdmin[];
+}
 
 interface Site {
   readonly region: Region;
   readonly shards: readonly number[];
-  readonly all: readonly CarillonWithAdmin[];
+  readonly pools: Readonly<Record<Spread, readonly Pool[]>>;
 }
 
 const loads: readonly Load[] = spreads.flatMap((spread) =>
@@ -89,11 +93,11 @@ export function gains({ pairs }: Row): number[] {
 
 /** The smallest region gets its load at the same moment as each of the others. */
 export async function measureGrowth(plan: Plan): Promise<Growth> {
-  const { sizes: [referenceNodes = 3, ...sizes], measureMs } = plan;
+  const { sizes: [referenceNodes = 3, ...sizes] } = plan;
   const hierarchy = cpuHierarchy();
   const rows: Row[] = [];
   for (const nodes of sizes) rows.push(...await measureSize(plan, hierarchy, referenceNodes, nodes));
-  return { measureMs, referenceNodes, rows };
+  return { referenceNodes, rows };
 }
 
 /** Each size has a new reference, so that both are equally old. */
@@ -117,12 +121,21 @@ async function measureSize(
       measureMs,
     }))[0]!;
   };
-  const rows = loads.map((load) => ({ nodes, shards: site.shards, share, ...load, pairs: [] as Pair[] }));
+  const rows = loads.map((load) => ({
+    nodes,
+    shards: site.shards,
+    share,
+    measureMs: plan.measureMsOf(load, nodes),
+    ...load,
+    pairs: [] as Pair[],
+  }));
   // Capped nodes take other paths, and compiling those would use their quota.
-  for (const operation of operations) await measure({ operation, spread: "one" }, plan.measureMs.one / 5);
+  for (const operation of operations) {
+    await measure({ operation, spread: "one" }, plan.measureMsOf({ operation, spread: "all" }, nodes));
+  }
   for (let round = 0; round < plan.rounds; round++) {
     for (const row of inTurns(rows, round)) {
-      const pair = await measure(row, plan.measureMs[row.spread]);
+      const pair = await measure(row, row.measureMs);
       row.pairs.push(pair);
       const used = [pair, pair.reference].map(({ quotas }) =>
         quotas.map((quota) => Math.round(100 * quota)).join(" ")
@@ -142,38 +155,51 @@ async function measureSize(
 async function startSite(plan: Plan, nodes: number, stack: AsyncDisposableStack): Promise<Site> {
   plan.say(`growing a region to ${nodes} nodes`);
   const region = stack.use(await Region.start(plan, nodes));
-  const shards = await region.shardSizes();
-  plan.say(`warming up, with ${shards.join(" + ")} keys`);
-  const urls = region.nodes.map(({ url }) => url);
-  const all = await Promise.all(
-    Array.from({ length: clients * shards.length }, async () => stack.use(await open(urls))),
-  );
-  // The clients also connect, and learn the shards.
-  for (const operation of operations) {
-    for (const client of all) await inBursts(client, operation, plan.warmUpCalls / clients);
+  const shards = await region.shards();
+  const sizes = shards.map(({ keys }) => keys.length);
+  plan.say(`warming up, with ${sizes.join(" + ")} keys`);
+  const poolOf = async ({ keys, urls }: Shard): Promise<Pool> => {
+    const members = await Promise.all(
+      Array.from({ length: clients }, async () => stack.use(await open([...urls]))),
+    );
+    // The clients also connect, and learn the shards.
+    for (const operation of operations) {
+      for (const client of members) await inBursts(client, operation, plan.warmUpCalls / clients / 2, keys);
+    }
+    return { keys, members };
+  };
+  const pools = { one: [] as Pool[], all: [] as Pool[] };
+  for (const shard of shards) {
+    pools.all.push(await poolOf({ keys: allKeys, urls: region.nodes.map(({ url }) => url) }));
+    pools.one.push(await poolOf(shard));
   }
-  return { region, shards, all };
+  return { region, shards: sizes, pools };
 }
 
 /** Returns the number of calls, which is rounded up to whole bursts. */
-async function inBursts(client: CarillonWithAdmin, operation: Operation, calls: number): Promise<number> {
+async function inBursts(
+  client: CarillonWithAdmin,
+  operation: Operation,
+  calls: number,
+  keys: readonly string[] = allKeys,
+): Promise<number> {
   let next = 0;
-  const one = (number: number): Promise<void> => retried(() => call(client, operation, number));
-  while (next < calls) await Promise.all(Array.from({ length: fullBurst }, () => one(next++)));
+  const one = (key: string): Promise<void> => retried(() => call(client, operation, key));
+  while (next < calls) {
+    await Promise.all(Array.from({ length: fullBurst }, () => one(keys[next++ % keys.length]!)));
+  }
   return next;
 }
 
 function subjectOf(
-  plan: Plan,
-  { region: { nodes }, shards, all }: Site,
+  { burst }: Plan,
+  { region: { nodes }, pools }: Site,
   { operation, spread }: Load,
 ): Subject {
-  const burst = operation === "get" ? Math.min(plan.burst, getBurstMax) : plan.burst;
-  const callers = Math.ceil(callsPerShard[operation] / burst);
-  let next = 0;
-  const one = async (client: CarillonWithAdmin, range: Range, tally: Tally): Promise<void> => {
+  const callers = Math.ceil(clients * clientBurst / burst);
+  const one = async (client: CarillonWithAdmin, key: string, tally: Tally): Promise<void> => {
     try {
-      await call(client, operation, next++, range);
+      await call(client, operation, key);
       tally.done++;
     } catch (error) {
       if (!(error instanceof CarillonError)) throw error;
@@ -181,23 +207,23 @@ function subjectOf(
       await Bun.sleep(50);
     }
   };
-  const repeat = async (shard: number, caller: number, tally: Tally): Promise<void> => {
-    const range = spread === "one" ? { index: shard, of: shards.length } : allTenants;
-    // Fewer callers than clients use them in turn.
-    for (let at = caller; !tally.isOver; at += callers < clients ? callers : 0) {
-      await Promise.all(
-        Array.from({ length: burst }, () => one(all[shard * clients + at % clients]!, range, tally)),
-      );
-    }
+  const load = ({ keys, members }: Pool, tally: Tally): Promise<void>[] => {
+    let next = 0;
+    return Array.from({ length: callers }, async (_, caller) => {
+      // Fewer callers than clients use them in turn.
+      for (let at = caller; !tally.isOver; at += callers < clients ? callers : 0) {
+        await Promise.all(
+          Array.from(
+            { length: burst },
+            () => one(members[at % clients]!, keys[next++ % keys.length]!, tally),
+          ),
+        );
+      }
+    });
   };
   return {
     pids: nodes.map(({ pid }) => pid),
-    load: (tally) =>
-      Promise.all(
-        shards.flatMap((_, shard) =>
-          Array.from({ length: callers }, (_, caller) => repeat(shard, caller, tally))
-        ),
-      ),
+    load: (tally) => Promise.all(pools[spread].flatMap((pool) => load(pool, tally))),
   };
 }
 

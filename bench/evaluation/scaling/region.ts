@@ -22,28 +22,19 @@ export interface Host {
 export const operations = ["put", "get"] as const;
 export type Operation = typeof operations[number];
 
-/** One of several equal ranges of the tenants. A balanced region has one shard for each. */
-export interface Range {
-  readonly index: number;
-  readonly of: number;
+/** Keys, and the nodes that have them. */
+export interface Shard {
+  readonly keys: readonly string[];
+  readonly urls: readonly string[];
 }
 
-export const allTenants: Range = { index: 0, of: 1 };
+/** Consecutive keys are of distant tenants, so any few hundred calls cover all shards evenly. */
+export const allKeys: readonly string[] = Array.from({ length: keys }, (_, number) => {
+  const tenant = number * 149 % tenants;
+  return `${name}/t${String(tenant).padStart(3, "0")}/${Math.floor(number / tenants)}`;
+});
 
-/** Consecutive numbers give keys of distant tenants, so any few hundred calls cover the range evenly. */
-function keyOf(number: number, { index, of }: Range = allTenants): string {
-  const width = Math.floor(tenants / of);
-  const tenant = index * width + number * 149 % width;
-  return `${name}/t${String(tenant).padStart(3, "0")}/${Math.floor(number / width) % (keys / tenants)}`;
-}
-
-export async function call(
-  { kv }: CarillonWithAdmin,
-  operation: Operation,
-  number: number,
-  range: Range = allTenants,
-): Promise<void> {
-  const key = keyOf(number, range);
+export async function call({ kv }: CarillonWithAdmin, operation: Operation, key: string): Promise<void> {
   if (operation === "put") await kv.put(key, value);
   else if (await kv.get(key) === null) throw new Error(`Cannot measure: the key ${key} is lost`);
 }
@@ -67,7 +58,7 @@ export class Region implements AsyncDisposable {
       await RealCluster.start({ parent: dir, command, regions: [name, name, name], groups: [policy] }),
     );
     const region = new Region(cluster, command, stack.use(await open(cluster.nodes[0]!.url)));
-    await callAll(keys, (number) => retried(() => call(region.#client, "put", number)), 256);
+    await callAll(keys, (number) => retried(() => call(region.#client, "put", allKeys[number]!)), 256);
     while (cluster.nodes.length < size) await region.#invite();
     await region.#settled();
     stack.move();
@@ -78,14 +69,16 @@ export class Region implements AsyncDisposable {
     return this.#cluster.nodes;
   }
 
-  /** The number of keys in each shard. */
-  async shardSizes(): Promise<number[]> {
+  async shards(): Promise<Shard[]> {
     const { regions = [], groups } = await retried(() => this.#client.admin.config());
-    const all = Array.from({ length: keys }, (_, number) => keyOf(number));
     return regions.find((region) => region.name === name)!.groups.map((shard) => {
-      const ranges = groups.find((group) => group.name === shard)!.keys;
-      return all.filter((key) => ranges.some(({ from, to }) => key >= from && (to === null || key < to)))
-        .length;
+      const { keys: ranges, acceptors } = groups.find((group) => group.name === shard)!;
+      return {
+        keys: allKeys.filter((key) =>
+          ranges.some(({ from, to }) => key >= from && (to === null || key < to))
+        ),
+        urls: this.nodes.filter(({ name }) => acceptors.includes(name)).map(({ url }) => url),
+      };
     });
   }
 
@@ -118,7 +111,7 @@ export class Region implements AsyncDisposable {
     const shards = Math.floor(this.nodes.length / 3);
     for (const end = performance.now() + growthMsMax;; await Bun.sleep(1_000)) {
       const { pending, moves = [] } = await retried(() => admin.config());
-      const sizes = await this.shardSizes();
+      const sizes = (await this.shards()).map(({ keys }) => keys.length);
       if (pending.length + moves.length === 0 && sizes.length === shards && !sizes.includes(0)) return;
       if (performance.now() < end) continue;
       const reports = (await admin.balance()).map(({ description }) => description);
