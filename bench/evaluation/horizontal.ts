@@ -106,8 +106,7 @@ function report(data: Data): Report {
       `Throughput as a share of linear, which is that of one region times the number of regions. A single region has only local commands, so the rows with others include what those cost.`,
       table(
         [
-          "merge",
-          "cross-region",
+          "merge, cross-region commands",
           ...sizes.map((regions) => `${regions} regions`),
           `per second, ${sizes.at(-1)} regions`,
           "a coordinator's messages per second, roughly",
@@ -118,8 +117,7 @@ function report(data: Data): Report {
           mixesOf(merge).map((mix) => {
             const [curve, { pairs }] = [curveOf(rows, merge, mix), largest(merge, mix)];
             return [
-              mergeTitles[merge],
-              mixTitle(mix),
+              `${mergeTitles[merge]}, ${mixTitle(mix)}`,
               ...curve.map((row) => ranged(shareOfLinear(row))),
               figure(median(pairs.map(rateOf))),
               figure(messagesOf(curve.at(-1)!)),
@@ -128,10 +126,9 @@ function report(data: Data): Report {
             ];
           })
         ),
-        2,
       ),
       `Local commands share batches, so one message carries many of them. A transaction has its own votes, splits a batch, and keeps heartbeats between the regions frequent.
-The table counts these messages.`,
+The table counts these messages. Calls fail when a saturated node refuses them, or they time out.`,
       workChart(simulated),
       table(
         [

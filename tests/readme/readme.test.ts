@@ -70,6 +70,8 @@ describe("the README repeats from the generated pages", () => {
         median("Carillon, acceptors in all regions", "put in fra"),
         ...figure("etcd", "put in fra").slice(1),
       ],
+      "Four regions with local commands": [median("our merge, 0 %", "4 regions")],
+      "The same with 1 % across regions": [median("our merge, 1 %", "4 regions")],
       "Puts of 256 callers": [median("rate of single puts of 256 callers", "÷ etcd")],
       "Puts through our etcd port": [median("rate of puts through the etcd port, 64 callers", "÷ etcd")],
       "One caller's appends": [median("rate of appends, one caller", "÷ NATS")],
