@@ -11,7 +11,7 @@ import { plainKey } from "../machines/idempotency/tenant.ts";
 import { binaryBytes } from "../memory/bytes.ts";
 import { Hash } from "../memory/hash.ts";
 import { toBase64Url } from "../memory/text.ts";
-import { noSpanningGroup } from "./parse.ts";
+import { noSpanningGroup } from "./group_names.ts";
 
 export interface Route {
   readonly group: GroupId;

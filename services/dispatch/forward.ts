@@ -4,7 +4,7 @@ import { errorFrom } from "../../core/reasons.ts";
 import type { CallOptions, IdempotentOptions, JobOptions, Value, WriteOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { tracked } from "../call/effects.ts";
-import { parseGroups } from "../call/parse.ts";
+import { parseGroups } from "../call/group_names.ts";
 import { partitionsOf } from "../call/partitions.ts";
 import { type PeerCall, peerCall } from "../call/peers/operations.ts";
 import { trailOf } from "../call/peers/trail.ts";

@@ -4,7 +4,7 @@ import type { GroupId } from "../../core/ids.ts";
 import { groupsReaching, hasGroup, isOpen, spanningGroup } from "../../core/topology.ts";
 import type { Key, LogSettings, ReadOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
-import { parseGroup, parseGroups } from "../call/parse.ts";
+import { parseGroup, parseGroups } from "../call/group_names.ts";
 import { partitionsOf } from "../call/partitions.ts";
 import { routeAdd } from "../kv/added.ts";
 import { catalogGroup } from "../log/catalog_calls.ts";

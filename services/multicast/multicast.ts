@@ -10,7 +10,7 @@ import { replayed } from "../call/idempotency.ts";
 import { orderParts } from "../call/order.ts";
 import { executed } from "../call/blocked.ts";
 import { messagesClaim } from "../machines/parking/claims.ts";
-import { parseGroups } from "../call/parse.ts";
+import { parseGroups } from "../call/group_names.ts";
 import { multicastService } from "../machines/command.ts";
 import { parseValue } from "../call/values.ts";
 import { encodeMessage } from "../machines/multicast/command.ts";

@@ -9,7 +9,8 @@ import { comparePositions, formatPosition, latest, start } from "../../../core/p
 import { groupName, groupsReaching } from "../../../core/topology.ts";
 import type { DeliveryEvent, Stall, Version } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
-import { parseAfter, parseGroups } from "../../call/parse.ts";
+import { parseGroups } from "../../call/group_names.ts";
+import { parseAfter } from "../../call/parse.ts";
 import { peerStream, type Served } from "../../call/peers/operations.ts";
 import { trailOf } from "../../call/peers/trail.ts";
 import { type Arrived, type Message, openMessages } from "../../multicast/deliveries.ts";

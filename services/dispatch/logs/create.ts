@@ -6,7 +6,7 @@ import type { CallOptions, LogInfo, LogSettings } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
 import { carrying, Effects } from "../../call/effects.ts";
 import { indexFull } from "../../call/key_space.ts";
-import { parseGroup } from "../../call/parse.ts";
+import { parseGroup } from "../../call/group_names.ts";
 import { checkConsumers, createConsumers } from "../../log/consumers.ts";
 import { ready } from "../../call/ready.ts";
 import { areShards } from "../../call/residency.ts";
