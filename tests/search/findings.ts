@@ -796,6 +796,44 @@ const operations: readonly Finding[] = [{
     quote: "const status = await this.#node.carillon.status();",
   },
 }, {
+  name: "cross-region-commands-lower-throughput",
+  summary:
+    "With four regions and nodes capped at 0.1 cores, 1 % of cross-region transactions halves the throughput, and 10 % leaves that of one region. A coordinator then handles three to four times the messages.",
+  harm: "usability",
+  evidence: { kind: "code", file: "docs/reference/experiments.md", quote: "our merge, 1 %" },
+}, {
+  name: "global-ring-overhead-grows",
+  summary:
+    "With `rr`, four regions reach 0.63 of linear throughput, because every member of the global ring relays skips and exchanges heartbeats with all others. With `ts` and a spanning group, frequent heartbeats still grow with the square of its size.",
+  harm: "usability",
+  evidence: {
+    kind: "code",
+    file: "core/heartbeats.ts",
+    quote: "if (this.#hasSpans || now < awaitedUntil) return true;",
+  },
+}, {
+  name: "vertical-scaling-of-puts-undecided",
+  summary:
+    "Rounds of 45 s do not decide whether 12 nodes carry three times the puts of 3: they range from 2.98 to 3.87. Six nodes hold with no margin. The experiment needs longer rounds, and the cause of the variance is not measured.",
+  harm: "usability",
+  evidence: { kind: "code", file: "bench/evaluation/vertical.ts", quote: "540 / nodes" },
+}, {
+  name: "dropped-stream-may-print-stack",
+  summary:
+    "Bun prints the reason of an aborted response, so a node may print a stack trace when it drops a slow reader. Seen with a test server, not with a node.",
+  harm: "usability",
+  evidence: {
+    kind: "code",
+    file: "edge/protocols/http/streams/streams.ts",
+    quote: "Cannot continue this stream: its client does not read",
+  },
+}, {
+  name: "demo-keeps-refusal",
+  summary:
+    "After a repair, the demo's page still reports that a region is down, until the next message is sent.",
+  harm: "usability",
+  evidence: { kind: "code", file: "edge/cli/demo/messages.ts", quote: "down, so no group receives it" },
+}, {
   name: "cognito-recipe-misses-host",
   summary: "The recipe for Cognito refuses issuers on the host `issuer-cognito-idp`. Found by reading.",
   harm: "usability",
