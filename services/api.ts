@@ -20,6 +20,7 @@ import type { ClusterStatus } from "./api/status.ts";
 export type * from "./api/common.ts";
 export type * from "./api/erase.ts";
 export type * from "./api/inventory.ts";
+export type * from "./api/job_listing.ts";
 export type * from "./api/jobs.ts";
 export type * from "./api/kv.ts";
 export type * from "./api/log.ts";

@@ -5,6 +5,7 @@ import type {
   ConsumerInfo,
   From,
   Job,
+  JobNames,
   LogDeleted,
   ReadOptions,
   SeekOptions,
@@ -161,7 +162,15 @@ function jobOf(document: Document, log: string, consumer: string): Job {
     consumer,
     id: textOf(document, "id"),
     tries: numberOf(document, "tries"),
-  });
+  }, namesIn(document));
+}
+
+export function namesIn({ key, appendedId, schedule }: Document): JobNames {
+  return {
+    ...typeof key === "string" && { key },
+    ...typeof appendedId === "string" && { appendedId },
+    ...typeof schedule === "string" && { schedule },
+  };
 }
 
 export function consumerOf(document: Document): ConsumerInfo {

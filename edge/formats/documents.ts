@@ -3,6 +3,7 @@ import type {
   Change,
   DeliveryEvent,
   Entry,
+  Job,
   LogRecord,
   Renewal,
   Reverted,
@@ -98,6 +99,18 @@ export function recordData(format: Format, record: LogRecord): Record<string, un
     ? { offset, position, type }
     : { offset, position, appendedAtMs, type };
   return withPayload(format, record.bytes(), data);
+}
+
+export function jobData(format: Format, job: Job): Record<string, unknown> {
+  const { id, tries, key, appendedId, schedule } = job;
+  return {
+    id,
+    tries,
+    ...key !== undefined && { key },
+    ...appendedId !== undefined && { appendedId },
+    ...schedule !== undefined && { schedule },
+    ...recordData(format, job),
+  };
 }
 
 export function eventData(format: Format, event: DeliveryEvent): Record<string, unknown> {

@@ -65,8 +65,21 @@ export interface Delay {
   readonly untilMs: number;
 }
 
+/** What identifies a job across its attempts. Nodes before 0.5.0 report none of it. */
+export interface JobNames {
+  /**
+   * The same at every attempt, and after a move, restore or replay. No other job has it, in any queue or for any consumer. Pass it to
+   * other systems as an idempotency key.
+   */
+  readonly key?: string;
+  /** The `id` with which it was appended, unless a later job has taken that. */
+  readonly appendedId?: string;
+  /** The name of the schedule that appended it. */
+  readonly schedule?: string;
+}
+
 /** A record that has been delivered to a worker. */
-export interface Job extends LogRecord {
+export interface Job extends LogRecord, JobNames {
   /** The names of its log and consumer. Every job that Carillon delivers has them. */
   readonly log?: string;
   readonly consumer?: string;

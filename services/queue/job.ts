@@ -1,8 +1,10 @@
 /** The implementation of `Job`, the format of job ids, and the format of dead-letter records. */
 import { CarillonError } from "../../core/errors.ts";
-import type { Job } from "../api.ts";
+import type { Job, JobNames } from "../api.ts";
 import { OneRecord } from "../log/record.ts";
 import type { StoredRecord } from "../machines/log/tail_run.ts";
+import type { Jobs } from "../machines/queue/jobs.ts";
+import { binaryBytes } from "../memory/bytes.ts";
 import type { Content } from "../memory/content.ts";
 import { toBase64, utf8OrNull } from "../memory/text.ts";
 import type { Cbor } from "../call/values.ts";
@@ -16,12 +18,26 @@ export interface JobId extends LeasedRecord {
 export class OneJob extends OneRecord implements Job {
   readonly id: string;
   readonly tries: number;
+  readonly key: string;
 
-  constructor(record: StoredRecord, { lease, tries }: Pick<JobId, "lease" | "tries">, cbor: Cbor) {
+  constructor(
+    record: StoredRecord,
+    { lease, tries, key }: Pick<JobId, "lease" | "tries"> & { readonly key: string },
+    cbor: Cbor,
+  ) {
     super(record, cbor);
     this.id = formatJobId({ offset: record.offset, lease, tries });
     this.tries = tries;
+    this.key = key;
   }
+}
+
+/** The id and the schedule of an unfinished job. Undefined if it has neither. */
+export function namesOf(jobs: Jobs, offset: number): Omit<JobNames, "key"> | undefined {
+  const names = jobs.namesOf(offset);
+  if (names === undefined) return undefined;
+  const text = utf8OrNull(binaryBytes(names.id ?? names.schedule!)) ?? "";
+  return names.id === undefined ? { schedule: text } : { appendedId: text };
 }
 
 export function formatJobId({ offset, lease, tries }: JobId): string {

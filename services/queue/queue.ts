@@ -37,7 +37,8 @@ import { infoOf } from "./info.ts";
 import { parseDelays } from "./delays.ts";
 import { leasesWithinQuotas } from "../call/quotas/log_demands.ts";
 import { awaitsDeadLetterLog } from "./dead_letter_wait.ts";
-import { OneJob, parseJobId } from "./job.ts";
+import { namesOf, OneJob, parseJobId } from "./job.ts";
+import { jobKeys } from "./job_key.ts";
 import type { DispositionResult, LeasedRecord, QueueResult } from "../machines/queue/machine.ts";
 import { parseSettlement, parseTake, parseUnfinished, type Taking } from "./options.ts";
 import { QueuePostponement } from "./postponement.ts";
@@ -287,6 +288,7 @@ export class OneConsumer implements Consumer {
   ): Promise<readonly Job[]> {
     const { context } = this.#ref.logs;
     const jobs: Job[] = [];
+    const keyOf = jobKeys(this.#ref.log, this.name);
     let left = context.limits.pageBytesMax;
     let at = 0;
     while (at < records.length && left > 0) {
@@ -300,13 +302,16 @@ export class OneConsumer implements Consumer {
         : offset >= next
         ? []
         : await log.machine.read(log.name, offset, count, left);
+      const queues = context.replicas.queues.get(log.home)?.machine;
+      const named = queues?.rows.has(log.name) ? queues.jobs(log.name) : undefined;
       for (const record of read) {
-        jobs.push(
-          new OneJob(dated(record, context.times()), {
-            lease,
-            tries: records[at + record.offset - offset]!.tries,
-          }, context.cbor),
+        const { tries } = records[at + record.offset - offset]!;
+        const job = new OneJob(
+          dated(record, context.times()),
+          { lease, tries, key: keyOf(record) },
+          context.cbor,
         );
+        jobs.push(named === undefined ? job : Object.assign(job, namesOf(named, record.offset)));
         left -= record.bytes.byteLength;
       }
       at += Math.max(read.length, 1);

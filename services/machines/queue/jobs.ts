@@ -20,6 +20,8 @@ import { offsetOf, type QueueRow, type Table, type TableKind, tableOf } from "./
 export const rowsPerStep = 1_024;
 /** With more waiting jobs than this, due retries take turns with new jobs instead of preceding them. */
 export const crowdedFrom = 1_000;
+/** Precedes the name of a schedule in the table `ids`. UTF-8 never has this byte, and 0.4.0 can restore such a row. */
+export const scheduledMark = "\xff";
 /** The tables whose rows end with their records. */
 const trimmedKinds: readonly TableKind[] = ["delays", "cancelled", "kept", "ids", "waiting", "reasons"];
 
@@ -99,6 +101,18 @@ export class Jobs {
     if (earlier !== undefined && !this.cancel(id, now)) this.#dropId(earlier);
     this.#rows.set(this.#table("offsets"), id, [offset]);
     this.#rows.set(this.#table("ids"), orderedKey(offset), [], id);
+  }
+
+  /** Names the schedule of a record that has no id. The row ends like that of an id. */
+  markScheduled(offset: number, schedule: string): void {
+    this.#rows.set(this.#table("ids"), orderedKey(offset), [], scheduledMark + schedule);
+  }
+
+  /** Binary strings, as they are stored. */
+  namesOf(offset: number): { readonly id?: string; readonly schedule?: string } | undefined {
+    const text = this.#get("ids", offset)?.text;
+    if (text === undefined) return undefined;
+    return text.startsWith(scheduledMark) ? { schedule: text.slice(1) } : { id: text };
   }
 
   /** Whether some consumer has neither finished the job nor has it under a lease. */

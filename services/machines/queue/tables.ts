@@ -33,7 +33,7 @@ const layouts = {
   kept: { code: 3, isByOffset: true, numbers: 0 },
   /** By id: the offset of its job. */
   offsets: { code: 4, numbers: 1 },
-  /** The text is the job's id. */
+  /** The text is the job's id, or the name of its schedule; see `Jobs.namesOf`. */
   ids: { code: 5, isByOffset: true, numbers: 0 },
   /** By name. The first number is the next slot, by which those of all logs are indexed. */
   schedules: { code: 6 },
@@ -47,6 +47,10 @@ const layouts = {
   letters: { code: 19, isOfConsumer: true, numbers: 4 },
   /** One row, while the consumer takes over kept jobs: the first offset, the next one and the end. See `Jobs.inherit`. */
   inherits: { code: 20, isOfConsumer: true, numbers: 3 },
+  /** Level 6, like the next. Records that the consumer has yet to reach, and that were cancelled for it alone. */
+  skipped: { code: 21, isOfConsumer: true, isByOffset: true, numbers: 0 },
+  /** Delayed records that the consumer has yet to reach, and whose delay does not apply to it. */
+  hastened: { code: 22, isOfConsumer: true, isByOffset: true, numbers: 0 },
 } as const satisfies Record<string, Layout>;
 
 export type TableKind = keyof typeof layouts;

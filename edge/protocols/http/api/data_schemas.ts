@@ -260,6 +260,9 @@ export const dataSchemas = {
   Job: object({
     id: text("Identifies this delivery of the record (a receipt handle)."),
     tries: count("Delivery attempts, including this one."),
+    "key?": text("The same at every attempt, and unique among all jobs. Use it as an idempotency key."),
+    "appendedId?": text("The id with which the job was appended."),
+    "schedule?": text("The schedule that appended the job."),
     offset: count(),
     position,
     ...appendedAt,

@@ -3,7 +3,7 @@ import { errorFrom } from "../../../../core/reasons.ts";
 import type * as api from "../../../../services/api.ts";
 import { OverwrittenEntry } from "../../../../services/kv/overwritten.ts";
 import type { BatchCall } from "../../../formats/batch_body.ts";
-import { entryData, type Format, keyData, outcomeData, recordData } from "../../../formats/documents.ts";
+import { entryData, type Format, jobData, keyData, outcomeData } from "../../../formats/documents.ts";
 
 /** A response stays small enough for the operating system's buffers, whether its client reads or not. */
 const batchValueBytesMax = 1 << 20;
@@ -59,7 +59,7 @@ export class BatchData {
       case "take": {
         const taken = result as api.Taken;
         this.#reserve(taken.jobs);
-        const jobs = taken.jobs.map((job) => ({ id: job.id, tries: job.tries, ...recordData(format, job) }));
+        const jobs = taken.jobs.map((job) => jobData(format, job));
         return { index, ...taken, jobs };
       }
       default: {

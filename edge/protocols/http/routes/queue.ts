@@ -4,7 +4,7 @@ import type { Delay, Job, Settlement, TakeOptions } from "../../../../services/a
 import { consumerOperations, logOperations } from "../../../../services/operations/log.ts";
 import { jobPageBytesMax } from "../../../../services/queue/backup.ts";
 import { whyLost } from "../../../../services/queue/times.ts";
-import { recordData } from "../../../formats/documents.ts";
+import { jobData } from "../../../formats/documents.ts";
 import { isArray, spansOf } from "../../../formats/json.ts";
 import { JsonObject, refuseField } from "../../../formats/json_object.ts";
 import * as parameter from "../api/parameters.ts";
@@ -298,7 +298,7 @@ async function take(call: RouteCall<TakeOptions>): Promise<Reply> {
   const { server, format, given } = call;
   const signal = given.waitMs === undefined ? call.request.signal : call.linger();
   const { jobs, ...rest } = await call.consumer.take({ ...call.options, ...given, signal });
-  const dataOf = (job: Job) => ({ id: job.id, tries: job.tries, ...recordData(format, job) });
+  const dataOf = (job: Job) => jobData(format, job);
   return await pageReply(server.slices, format, "jobs", jobs, dataOf, rest);
 }
 
