@@ -1,4 +1,5 @@
 /** Consumers of a log over HTTP. */
+import type { CarillonError } from "../../core/errors.ts";
 import type {
   CallOptions,
   Consumer,
@@ -18,6 +19,7 @@ import type {
 import { parseConsumer } from "../../services/log/names.ts";
 import { consumerOperations } from "../../services/operations/log.ts";
 import type { WorkerHost } from "../../services/queue/consume.ts";
+import { needsLevel6, olderSettlement } from "../../services/queue/older_settlement.ts";
 import { takeRemotely } from "../../services/queue/remote_take.ts";
 import { type Batched, batchItem } from "./batch_item.ts";
 import {
@@ -60,15 +62,18 @@ export class RemoteConsumer implements Consumer {
 
   #take(options: TakeOptions = {}): Promise<Taken> {
     const maxTries = options.maxTries === Infinity ? 0 : options.maxTries;
+    let leases = 0;
     const ask = (waitMs: number, generation: number | undefined): Promise<Taken> => {
-      const fields = { ...options, maxTries, waitMs, generation };
+      const mustExist = !options.waitOnly && leases++ > 0 || options.mustExist;
+      const fields = { ...options, maxTries, waitMs, generation, mustExist };
+      // A long poll would hold a batch open, and only headers have the flags.
+      const isPlain = waitMs === 0 && !options.waitOnly && !mustExist && !options.countCrashes;
       return this.#send(consumerOperations.take, options, {
         fields,
         method: "POST",
         path: "/take",
         waitMs,
-        // A long poll would hold a batch open.
-        batched: waitMs === 0 && !options.waitOnly ? this.#item(consumerOperations.take, fields) : undefined,
+        batched: isPlain ? this.#item(consumerOperations.take, fields) : undefined,
         result: (taken) => ({
           jobs: documentsOf(taken, "jobs").map((job) => jobOf(job, this.#log, this.name)),
           ...taken.isolated === true && { isolated: true },
@@ -81,16 +86,28 @@ export class RemoteConsumer implements Consumer {
   }
 
   async settle(settlement: Settlement): Promise<Settled> {
-    const { done, retry, afterMs, release, extend, leaseMs, fail, reason, failures } = settlement;
-    const jobs = { done, retry, release, extend, fail, reason };
-    const body = withQuery("", jobs).length > queryLengthMax ? jsonBody(jobs) : null;
-    return await this.#send(consumerOperations.settle, settlement, {
+    try {
+      return await this.#settle(settlement);
+    } catch (error) {
+      // Nodes before 0.5.0 refuse the whole request.
+      if (!needsLevel6(settlement) || (error as CarillonError).code !== "bad-request") throw error;
+      return await this.#settle(olderSettlement(settlement));
+    }
+  }
+
+  #settle(settlement: Settlement): Promise<Settled> {
+    const { done, retry, postpone, afterMs, release, extend, start, leaseMs, fail, reason, failures } =
+      settlement;
+    const jobs = { done, retry, postpone, release, extend, start, fail, reason };
+    // In a query or a batch, `start` is otherwise the bound of a range.
+    const body = start || withQuery("", jobs).length > queryLengthMax ? jsonBody(jobs) : null;
+    return this.#send(consumerOperations.settle, settlement, {
       fields: body === null ? settlement : { afterMs, leaseMs, failures },
       method: "POST",
       path: "/settle",
       content: () => body ?? {},
       expected: [412],
-      batched: this.#item(consumerOperations.settle, settlement),
+      batched: start ? undefined : this.#item(consumerOperations.settle, settlement),
       result: (result) => ({
         lost: textsOf(result, "lost"),
         ...result["unknown"] !== undefined && { unknown: textsOf(result, "unknown") },
@@ -157,12 +174,17 @@ export function hostOf(transport: Transport): WorkerHost {
 }
 
 function jobOf(document: Document, log: string, consumer: string): Job {
-  return Object.assign(recordOf(document), {
-    log,
-    consumer,
-    id: textOf(document, "id"),
-    tries: numberOf(document, "tries"),
-  }, namesIn(document));
+  return Object.assign(
+    recordOf(document),
+    {
+      log,
+      consumer,
+      id: textOf(document, "id"),
+      tries: numberOf(document, "tries"),
+    },
+    namesIn(document),
+    maybeNumber(document, "crashes"),
+  );
 }
 
 export function namesIn({ key, appendedId, schedule }: Document): JobNames {

@@ -106,6 +106,7 @@ const inQuery: Readonly<Record<string, Place>> = {
     "reason",
     "done",
     "retry",
+    "postpone",
     "release",
     "extend",
     "fail",
@@ -130,6 +131,8 @@ const inHeaders: Readonly<Record<string, Place>> = {
   session: ["carillon-session", String],
   generation: ["carillon-generation", String],
   waitOnly: ["carillon-wait-only", flag],
+  mustExist: ["carillon-must-exist", flag],
+  countCrashes: ["carillon-count-crashes", flag],
   expect: ["carillon-expect-offset", String],
   ttlMs: ["carillon-ttl", ttlText],
 };

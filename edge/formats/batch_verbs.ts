@@ -48,6 +48,7 @@ const allFields: readonly (readonly [name: string, fills: string, kind: Kind])[]
   ["generation", "generation", "count"],
   ["done", "done", "texts"],
   ["retry", "retry", "texts"],
+  ["postpone", "postpone", "texts"],
   ["release", "release", "texts"],
   ["extend", "extend", "texts"],
   ["fail", "fail", "texts"],
@@ -104,7 +105,9 @@ function verbOf(owner: Verb["owner"], operation: Operation): Verb {
   const { parameters, options } = operation;
   const fields = allFields
     .map(([name, fills, kind]) => ({ name, fills, kind, at: parameters.findIndex((one) => one === fills) }))
-    .filter(({ fills, at }) => at !== -1 || fills in options);
+    .filter(({ fills, at }) => at !== -1 || fills in options)
+    // The `start` of a settlement is no bound, and needs a request of its own.
+    .filter(({ kind }) => owner !== "consumer" || !kind.startsWith("bound"));
   return {
     name: operation.verb!,
     operation,

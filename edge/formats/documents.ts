@@ -102,13 +102,14 @@ export function recordData(format: Format, record: LogRecord): Record<string, un
 }
 
 export function jobData(format: Format, job: Job): Record<string, unknown> {
-  const { id, tries, key, appendedId, schedule } = job;
+  const { id, tries, key, appendedId, schedule, crashes } = job;
   return {
     id,
     tries,
     ...key !== undefined && { key },
     ...appendedId !== undefined && { appendedId },
     ...schedule !== undefined && { schedule },
+    ...crashes !== undefined && { crashes },
     ...recordData(format, job),
   };
 }

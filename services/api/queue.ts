@@ -30,6 +30,14 @@ export interface TakeOptions extends HandingOut, CallOptions {
   readonly waitMs?: number;
   /** Leases nothing: it returns no jobs, as soon as some may be available. Nodes before 0.4.0 ignore it. */
   readonly waitOnly?: boolean;
+  /** Throws `not-found` instead of creating the consumer. Set it after a worker's first take. Nodes before 0.5.0 ignore it. */
+  readonly mustExist?: boolean;
+  /**
+   * For a worker that dead-letters failed jobs itself, and reports `start` for suspects (see `Job.crashes`). The take then dead-letters a
+   * job only if it has used `maxTries` and has crashed 4 times in a row, or once with `maxTries: 1`. No job is `isolated`. It is
+   * ignored until all nodes run 0.5.0.
+   */
+  readonly countCrashes?: boolean;
   /** The `generation` from an earlier take. Throws `not-found` if the log has been recreated since. */
   readonly generation?: number;
 }
@@ -87,6 +95,11 @@ export interface Job extends LogRecord, JobNames {
   readonly id: string;
   /** The number of delivery attempts, including this one. */
   readonly tries: number;
+  /**
+   * With `countCrashes`: how many of its leases have expired in a row. Absent if none has. From 2 on the job is a suspect: run one at a time,
+   * and settle it with `start` first. Until then, an expired lease costs it no attempt.
+   */
+  readonly crashes?: number;
 }
 
 export interface Taken {
@@ -104,11 +117,15 @@ export interface Settlement extends CallOptions {
   readonly done?: readonly string[];
   /** Redelivers these jobs after `afterMs` (default 0). */
   readonly retry?: readonly string[];
+  /** Like `retry`, but the attempt does not count. It acts as `retry` until all nodes run 0.5.0. */
+  readonly postpone?: readonly string[];
   readonly afterMs?: number;
   /** Returns jobs that were not started. They are redelivered immediately, and the attempt does not count. */
   readonly release?: readonly string[];
   /** Sets the leases of these jobs to end `leaseMs` (default 30 000) from now. */
   readonly extend?: readonly string[];
+  /** Like `extend`, and reports that these suspects are about to run; see `Job.crashes`. */
+  readonly start?: readonly string[];
   readonly leaseMs?: number;
   /** Moves these jobs to the dead-letter log immediately, with `reason`. */
   readonly fail?: readonly string[];
@@ -170,7 +187,7 @@ export interface Consumer {
    * Leases the oldest available records. The first call creates the consumer, at the oldest retained record.
    */
   take(options?: TakeOptions): Promise<Taken>;
-  /** Acknowledges, retries, releases, extends or dead-letters jobs. */
+  /** Acknowledges, retries, postpones, releases, extends or dead-letters jobs. */
   settle(settlement: Settlement): Promise<Settled>;
   /** Returns the consumer's progress. Throws `not-found` if the consumer does not exist. */
   info(options?: ReadOptions): Promise<ConsumerInfo>;

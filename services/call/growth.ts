@@ -146,14 +146,14 @@ function ofQueue(context: Context, group: GroupId, reader: Reader): Growths {
     reader.skip(reader.u8());
     return readReplayHead(reader).count > 0 ? ofNewEntry : [];
   }
-  const isTake = op === queue.opTakeV2 || op === queue.opTakeBy;
+  const isTake = op === queue.opTakeV2 || op === queue.opTakeBy || op === queue.opTakeFlagged;
   if (!isTake && op !== queue.opSeekV2 && op !== queue.opCreateConsumer) return [];
   const { machine } = context.replicas.queues.get(group)!;
   const name = reader.binary(reader.u8());
   if (context.replicas.logs.get(group)!.machine.refusal(name) !== null) return [];
   const consumerName = reader.binary(reader.u8());
   const consumer = machine.consumer(name, consumerName);
-  if (consumer === undefined) return ["entries"];
+  if (consumer === undefined) return queue.mayCreateConsumer(op, reader) ? ["entries"] : [];
   if (op === queue.opSeekV2) {
     reader.skip(8);
     return reader.u16() > consumer.open.size ? ["entries"] : [];

@@ -13,6 +13,7 @@ const unchanged: ReadonlySet<string> = new Set([
   "lost",
   "moved",
   "named",
+  "no-consumer",
   "noted",
   "past-tail",
   "refused",

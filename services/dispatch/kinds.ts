@@ -1,6 +1,7 @@
 /** How entries, records, jobs and messages travel between nodes. */
 import { parsePosition } from "../../core/position.ts";
 import { noTimes, type Times } from "../../core/timekeeper.ts";
+import type { Job } from "../api.ts";
 import type { Kind } from "../call/peers/codec.ts";
 import type { Cbor } from "../call/values.ts";
 import { KvEntry } from "../kv/entry.ts";
@@ -46,8 +47,9 @@ export function kindsOf(cbor: Cbor, times: () => Times = () => noTimes): readonl
     kind(
       "job",
       OneJob,
-      (job) => [job.id, packRecord(job)] as const,
-      ([id, record]) => new OneJob(unpackRecord(record), parseJobId(id), cbor),
+      (job) => [job.id, packRecord(job), packJobFacts(job)] as const,
+      // Nodes before 0.5.0 send no facts, and ignore them.
+      ([id, record, facts]) => Object.assign(new OneJob(unpackRecord(record), parseJobId(id), cbor), facts),
     ),
     kind(
       "message",
@@ -66,6 +68,11 @@ function kind<T, Packed>(
   unpack: (packed: Packed) => T,
 ): Kind<T> {
   return { name, type, pack, unpack };
+}
+
+/** Fields that are undefined are not sent. */
+function packJobFacts({ key, appendedId, schedule, crashes }: Job): object {
+  return { key, appendedId, schedule, crashes };
 }
 
 type PackedRecord = readonly [

@@ -18,17 +18,18 @@ export interface JobId extends LeasedRecord {
 export class OneJob extends OneRecord implements Job {
   readonly id: string;
   readonly tries: number;
-  readonly key: string;
+  /** Absent if a node before 0.5.0 has delivered the job. */
+  declare readonly key?: string;
 
   constructor(
     record: StoredRecord,
-    { lease, tries, key }: Pick<JobId, "lease" | "tries"> & { readonly key: string },
+    { lease, tries, key }: Pick<JobId, "lease" | "tries"> & { readonly key?: string },
     cbor: Cbor,
   ) {
     super(record, cbor);
     this.id = formatJobId({ offset: record.offset, lease, tries });
     this.tries = tries;
-    this.key = key;
+    if (key !== undefined) this.key = key;
   }
 }
 

@@ -30,6 +30,8 @@ export interface Taking {
   readonly triesMax: number;
   readonly failures: DeadLetterLog;
   readonly waitMs: number;
+  readonly mustExist: boolean;
+  readonly countsCrashes: boolean;
 }
 
 /** Throws `bad-request` or `too-large`. */
@@ -44,6 +46,8 @@ export function parseTake(log: string, options: TakeOptions, context: Context): 
       : parseCount(maxTries, triesDefault, 65_534, "maxTries"),
     failures: parseFailures(log, options),
     waitMs: waitMs === 0 ? 0 : parseCount(Math.ceil(waitMs), 0, context.limits.timeoutMsMax, "waitMs"),
+    mustExist: Boolean(options.mustExist),
+    countsCrashes: Boolean(options.countCrashes),
   };
 }
 
@@ -56,9 +60,11 @@ export function parseSettlement(
   {
     done = [],
     retry = [],
+    postpone = [],
     afterMs,
     release = [],
     extend = [],
+    start = [],
     leaseMs,
     fail = [],
     reason = "",
@@ -70,7 +76,8 @@ export function parseSettlement(
   readonly reason: string;
   readonly failures: DeadLetterLog;
 } {
-  const count = done.length + retry.length + release.length + extend.length + fail.length;
+  const count = done.length + retry.length + postpone.length + release.length + extend.length + start.length +
+    fail.length;
   if (count === 0) throw new CarillonError("bad-request", "Cannot settle records: no job is named");
   parseCount(count, 1, recordsMax, "number of jobs");
   const againMicros = parseDelay(afterMs) * 1_000;
@@ -85,8 +92,10 @@ export function parseSettlement(
     dispositions: [
       ...each(done, (job) => ({ kind: "done", ...job })),
       ...each(retry, (job) => ({ kind: "retry", ...job, micros: againMicros, ...lastError })),
+      ...each(postpone, (job) => ({ kind: "postpone", ...job, micros: againMicros })),
       ...each(release, (job) => ({ kind: "release", ...job })),
       ...each(extend, (job) => ({ kind: "extend", ...job, micros: leaseMicros })),
+      ...each(start, (job) => ({ kind: "start", ...job, micros: leaseMicros })),
     ],
     fail,
     reason: String(reason),

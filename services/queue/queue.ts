@@ -31,8 +31,17 @@ import { parseConsumer } from "../log/names.ts";
 import { parseFrom, pastTail } from "../log/offsets.ts";
 import type { Reply } from "../machines/machine.ts";
 import { queueService } from "../machines/command.ts";
-import { encodeForget, encodeSeek, encodeTake, opSeekV2, opSeekV3 } from "../machines/queue/command.ts";
+import {
+  encodeForget,
+  encodeSeek,
+  encodeTake,
+  opSeekV2,
+  opSeekV3,
+  takeCountsCrashes,
+  takeMustExist,
+} from "../machines/queue/command.ts";
 import { delayedMax, openMax } from "../machines/queue/consumer.ts";
+import { findWithConsumer, isKnownHere, noConsumer } from "./forgotten.ts";
 import { infoOf } from "./info.ts";
 import { parseDelays } from "./delays.ts";
 import { leasesWithinQuotas } from "../call/quotas/log_demands.ts";
@@ -40,6 +49,8 @@ import { awaitsDeadLetterLog } from "./dead_letter_wait.ts";
 import { namesOf, OneJob, parseJobId } from "./job.ts";
 import { jobKeys } from "./job_key.ts";
 import type { DispositionResult, LeasedRecord, QueueResult } from "../machines/queue/machine.ts";
+import { hasLevel6, supportedSettlement } from "./level.ts";
+import { needsLevel6 } from "./older_settlement.ts";
 import { parseSettlement, parseTake, parseUnfinished, type Taking } from "./options.ts";
 import { QueuePostponement } from "./postponement.ts";
 import { type ConsumerRef, deadLetter, orderSettlement } from "./settle.ts";
@@ -76,14 +87,20 @@ export class OneConsumer implements Consumer {
     // Skipping very many records may take longer than the caller waits. Its next take continues.
     const skipsUntil = context.mono() + taking.waitMs +
       Math.min(skippingMsMax, (options.timeoutMs ?? Infinity) / 2);
-    const waiter = { consumer: this.name, limit: taking.limit, signal: options.signal };
+    const waiter = { consumer: this.name, limit: taking.limit, mustExist: true, signal: options.signal };
     try {
-      if (options.waitOnly) return await wait.only(name, waiter, options);
+      if (options.waitOnly) {
+        const { mustExist } = taking;
+        const log = await (mustExist
+          ? findWithConsumer(this.#ref, options, what)
+          : findToRead(context, name, options, what));
+        return await wait.only(log, { ...waiter, mustExist });
+      }
       // This node may not know of the newest records yet, so the first attempt always orders a command.
       let once = await this.#takeOnce(taking, options.generation, options, what);
       const generation = generationOf(once.log.name);
       const again = (): Promise<Once | null> =>
-        this.#takeOnce(taking, generation, options, what).catch((error: unknown) => {
+        this.#takeOnce({ ...taking, mustExist: true }, generation, options, what).catch((error: unknown) => {
           // The log has moved to a group that this node lacks. The caller's next request goes there.
           if (isRedirect(error)) return null;
           throw error;
@@ -104,7 +121,8 @@ export class OneConsumer implements Consumer {
 
   async settle(settlement: Settlement): Promise<Settled> {
     const { logs: { context }, log: name } = this.#ref;
-    const { dispositions, fail, reason, failures } = parseSettlement(name, settlement);
+    const supported = needsLevel6(settlement) ? await supportedSettlement(context, settlement) : settlement;
+    const { dispositions, fail, reason, failures } = parseSettlement(name, supported);
     const what = () => `settle records of log "${name}"`;
     // Before the first command, so that the call can still be redirected.
     const log = fail.length > 0
@@ -201,6 +219,13 @@ export class OneConsumer implements Consumer {
     const checkSignal = (): void => {
       if (signal?.aborted) throw new CarillonError("cancelled", `Cannot ${what()}: it was cancelled`);
     };
+    const hasFlags = context.upgraded.reached(6) || taking.countsCrashes && await hasLevel6(context, options);
+    const flags = !hasFlags
+      ? 0
+      : (taking.mustExist ? takeMustExist : 0) | (taking.countsCrashes ? takeCountsCrashes : 0);
+    if (taking.mustExist && !hasFlags && !isKnownHere(this.#ref)) {
+      await findWithConsumer(this.#ref, { ...options, ...generation !== undefined && { generation } }, what);
+    }
     checkSignal();
     const isBounded = context.upgraded.reached(3) && context.times().steady > 0;
     const postponement = ({ home }: Homed): QueuePostponement =>
@@ -212,7 +237,13 @@ export class OneConsumer implements Consumer {
     const { log, reply: { result, position } } = await orderFor<QueueResult>(context, name, {
       service: queueService,
       encode: (log) =>
-        encodeTake(log.name, this.name, fitting(log), isBounded ? postponement(log).takeBy(log) : null),
+        encodeTake(
+          log.name,
+          this.name,
+          fitting(log),
+          isBounded ? postponement(log).takeBy(log) : null,
+          flags,
+        ),
       what,
       options: generation === undefined ? options : { ...options, generation },
     });
@@ -222,6 +253,7 @@ export class OneConsumer implements Consumer {
       const why = "its group orders commands too slowly; no record was taken, so try again";
       throw new CarillonError("timeout", `Cannot ${what()}: ${why}`, { retryable: true });
     }
+    if (result.kind === "no-consumer") throw noConsumer(this.#ref);
     if (result.kind !== "taken") return { log, jobs: [], isolated: false, hasSkipped: false, position };
     const { lease, records, spent, isolated = false } = result;
     // A checkpoint may have another history, in which these offsets are other records, and this lease does not exist.
@@ -230,14 +262,17 @@ export class OneConsumer implements Consumer {
       (context.replicas.queues.get(log.home)?.replica ?? log.replica) !== log.replica;
     let jobs: readonly Job[] = [];
     try {
-      const reason = async ({ offset, tries }: LeasedRecord): Promise<string> => {
+      const reason = async ({ offset, tries, crashes = 0 }: LeasedRecord): Promise<string> => {
         // An error that cannot be read must not keep its job in the queue.
         const last = await context.replicas.queues.get(log.home)?.machine.lastError(
           log.name,
           this.name,
           offset,
         ).catch(() => undefined);
-        return `handed out ${tries} times, and never finished${last ? `; the last error was: ${last}` : ""}`;
+        const why = crashes === 0
+          ? `handed out ${tries} times, and never finished`
+          : `its worker ended or its lease expired${crashes === 1 ? "" : ` ${crashes} times in a row`}`;
+        return `${why}${last ? `; the last error was: ${last}` : ""}`;
       };
       const dead = spent.map((handed) => ({ ...handed, lease }));
       await deadLetter(this.#ref, log, dead, { reason, failures: taking.failures }, options).catch(
@@ -305,12 +340,13 @@ export class OneConsumer implements Consumer {
       const queues = context.replicas.queues.get(log.home)?.machine;
       const named = queues?.rows.has(log.name) ? queues.jobs(log.name) : undefined;
       for (const record of read) {
-        const { tries } = records[at + record.offset - offset]!;
+        const { tries, crashes } = records[at + record.offset - offset]!;
         const job = new OneJob(
           dated(record, context.times()),
           { lease, tries, key: keyOf(record) },
           context.cbor,
         );
+        if (crashes !== undefined) Object.assign(job, { crashes });
         jobs.push(named === undefined ? job : Object.assign(job, namesOf(named, record.offset)));
         left -= record.bytes.byteLength;
       }

@@ -40,7 +40,8 @@ async function poll(requests: Requests, options: TakeOptions, host: Host): Promi
   for (let leftMs = waitMs;;) {
     const taken = await lease(requests, { ...options, waitMs: Math.min(leftMs, leasingWaitMs) }, host);
     if (taken.jobs.length > 0 || leftMs <= leasingWaitMs) return taken;
-    if (taken.generation !== undefined) options = { ...options, generation: taken.generation };
+    const { generation } = taken;
+    options = { ...options, mustExist: true, ...generation !== undefined && { generation } };
     const waited = await requests.take({
       ...options,
       waitMs: Math.max(1, until - host.mono()),

@@ -5,20 +5,23 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { Micros, Millis } from "../../core/ids.ts";
 import { formatPosition } from "../../core/position.ts";
-import type { Taken, TakeOptions } from "../api.ts";
+import type { Taken } from "../api.ts";
 import type { Context } from "../call/context.ts";
-import { findToRead, type Found } from "../log/find.ts";
+import type { Found } from "../log/find.ts";
 import { generationOf, type Homed } from "../machines/log/command.ts";
 import type { QueueMachine } from "../machines/queue/machine.ts";
 
 interface Waiter {
   readonly limit: number;
+  readonly mustExist: boolean;
   readonly wake: () => void;
 }
 
 interface Wanted {
   readonly consumer: string;
   readonly limit: number;
+  /** The wait ends if the consumer is forgotten. */
+  readonly mustExist: boolean;
   readonly signal: AbortSignal | undefined;
 }
 
@@ -123,6 +126,9 @@ class WaitQueue {
     if (sightings.get(this.#queue)?.applied !== applied) {
       sightings.set(this.#queue, { applied, at: this.#context.mono() });
     }
+    if (this.#queue.consumer(this.#log.name, this.#consumer) === undefined) {
+      for (const waiter of this.#waiting) if (waiter.mustExist) this.#wake(waiter);
+    }
     const available = this.#queue.available(this.#log.name, this.#consumer);
     for (const waiter of this.#waiting) {
       if (available <= this.#claimed) break;
@@ -182,8 +188,7 @@ export class Wait {
   }
 
   /** Serves `waitOnly`. */
-  async only(name: string, wanted: Wanted, options: TakeOptions): Promise<Taken> {
-    const log = await findToRead(this.#context, name, options, this.#what);
+  async only(log: Found, wanted: Wanted): Promise<Taken> {
     if (!this.isOver) await this.enqueue(log, wanted, null);
     return { jobs: [], generation: generationOf(log.name), position: formatPosition(log.replica.applied) };
   }
@@ -191,12 +196,12 @@ export class Wait {
   /** Calls `take` when records may be available. Returns null if the wait ends first, or the caller takes them later. */
   async enqueue<T>(
     log: Found,
-    { consumer, limit, signal }: Wanted,
+    { consumer, limit, mustExist, signal }: Wanted,
     take: (() => Promise<T>) | null,
   ): Promise<T | null> {
     const { requests } = this.#context;
     const waiters = WaitQueue.of(this.#context, log, consumer);
-    const waiter: Waiter = { limit, wake: () => this.#wake() };
+    const waiter: Waiter = { limit, mustExist, wake: () => this.#wake() };
     let isExpected = false;
     try {
       const options = { timeoutMs: this.#waitMs, ...(signal === undefined ? {} : { signal }) };

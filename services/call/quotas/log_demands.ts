@@ -88,6 +88,7 @@ export function ofQueue(context: Context, group: GroupId, reader: Reader): reado
     case queue.opSeekV3:
     case queue.opTakeV2:
     case queue.opTakeBy:
+    case queue.opTakeFlagged:
       return ofConsumer(context, group, name, op, reader);
     default:
       return [];
@@ -138,6 +139,7 @@ function ofConsumer(
     return [{ group, name, keyMemory: created.keyMemory + rowBytes * rows + leaseBytes * leases }];
   }
   if (op === queue.opTakeBy) reader.u53();
+  if (!queue.mayCreateConsumer(op, reader) && consumer === undefined) return [];
   // Each consumer can always work on one job.
   const leases = reader.u16() -
     (consumer !== undefined && leasesMore(context, group, name, consumer) ? 0 : 1);

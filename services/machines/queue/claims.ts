@@ -7,6 +7,7 @@ const settlements: readonly number[] = [command.opSettle, command.opSettleV2, co
 const leaseKeeping: readonly number[] = [
   command.opTakeV2,
   command.opTakeBy,
+  command.opTakeFlagged,
   command.opAppendJobs,
   command.opCancel,
 ];

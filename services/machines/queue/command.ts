@@ -38,6 +38,11 @@
  *   drop:     22 · as 9. Deletes the kept jobs below the offset, as a step of a large trim
  *   timing:   delay in µs, due timestamp 7 bytes each · id (length u8 · UTF-8)
  *
+ * Command level 6:
+ *
+ *   take:   33 · names · the last timestamp at which it applies 7 bytes · flags u8 · the rest of 5
+ *   settle: 16 with the dispositions 6 (start) and 7 (postpone), each followed by µs 7 bytes
+ *
  * Logs are identified by their stored names.
  */
 import type { Micros } from "../../../core/ids.ts";
@@ -75,6 +80,12 @@ export const opSchedule = 28;
 export const opUnschedule = 29;
 export const opSlot = 30;
 export const opSlotWithRuns = 31;
+export const opTakeFlagged = 33;
+
+/** The flags of a take. Without this one, it creates its consumer. */
+export const takeMustExist = 1;
+/** See crashes.ts. */
+export const takeCountsCrashes = 2;
 
 /** A new job is due after `micros`, but not before the timestamp `due`. */
 export interface Timing {
@@ -90,8 +101,15 @@ export type Due = readonly [offset: number, due: Micros];
 /** How a consumer settles a leased record. */
 export type Disposition =
   | { readonly kind: "done"; readonly offset: number; readonly lease: number }
-  /** Extends the lease by this long. */
-  | { readonly kind: "extend"; readonly offset: number; readonly lease: number; readonly micros: number }
+  /** Extends the lease by this long. `start` also reports that a handler is about to run. */
+  | {
+    readonly kind: "extend" | "start";
+    readonly offset: number;
+    readonly lease: number;
+    readonly micros: number;
+  }
+  /** Redelivers the record after this delay, without counting this attempt. */
+  | { readonly kind: "postpone"; readonly offset: number; readonly lease: number; readonly micros: number }
   /** Redelivers the record after this delay. Only `opSettleV3` carries the reason. */
   | {
     readonly kind: "retry";
@@ -112,7 +130,16 @@ export type Disposition =
   };
 
 /** Their indices are in commands, so only append to this list. */
-const dispositions = ["done", "extend", "retry", "release", "fail", "fail-with-original"] as const;
+const dispositions = [
+  "done",
+  "extend",
+  "retry",
+  "release",
+  "fail",
+  "fail-with-original",
+  "start",
+  "postpone",
+] as const;
 
 export function beginForLog(op: number, log: string, more: number): Writer {
   const writer = new Writer(headerBytes + 2 + log.length + more);
@@ -134,11 +161,21 @@ export function encodeTake(
     readonly triesMax: number;
   },
   by: Micros | null = null,
+  flags = 0,
 ): Uint8Array {
-  const writer = by === null
+  const writer = flags !== 0
+    ? begin(opTakeFlagged, log, consumer, 19).u53(by ?? Number.MAX_SAFE_INTEGER).u8(flags)
+    : by === null
     ? begin(opTakeV2, log, consumer, 11)
     : begin(opTakeBy, log, consumer, 18).u53(by);
   return writer.u16(limit).u53(leaseMicros).u16(triesMax).out;
+}
+
+/** `reader` is after the names. For `opTakeFlagged`, it is left after the flags. */
+export function mayCreateConsumer(op: number, reader: Reader): boolean {
+  if (op !== opTakeFlagged) return true;
+  reader.skip(7);
+  return (reader.u8() & takeMustExist) === 0;
 }
 
 export function encodeSettle(
@@ -299,6 +336,9 @@ export function readDisposition(reader: Reader, op: number): Disposition | null 
       return { kind, offset, lease };
     case "extend":
       return { kind, offset, lease, micros: reader.u53() };
+    case "start":
+    case "postpone":
+      return op === opSettleV3 ? { kind, offset, lease, micros: reader.u53() } : null;
     case "retry": {
       const [micros, length] = [reader.u53(), op === opSettleV3 ? reader.u16() : 0];
       return { kind, offset, lease, micros, ...length > 0 && { reason: reader.slice(length) } };

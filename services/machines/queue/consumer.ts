@@ -15,6 +15,12 @@ export interface Open {
   readonly tries: number;
   /** No worker holds it: it was given back, or has not been delivered yet. */
   readonly isBack: boolean;
+  /** How many leases in a row have expired while it ran; see crashes.ts. Absent if none has. */
+  readonly crashes?: number;
+  /** Its worker has yet to report that it starts the job. */
+  readonly isUnstarted?: true;
+  /** When its worker reported that. Like the next, it is not in checkpoints. */
+  readonly startedAt?: Micros;
   /** When a worker last set `due`. It is not in checkpoints, so no command may depend on it. */
   readonly settledAt?: Micros;
 }

@@ -83,7 +83,7 @@ export function postponeJobs(
   for (const [offset, old] of dues) {
     const due = Math.min(old + micros, Number.MAX_SAFE_INTEGER);
     const row = rows.get(table, orderedKey(offset));
-    if (row?.numbers[0] === old) rows.set(table, row.key, row.numbers.with(0, due));
+    if (row?.numbers[0] === old) rows.set(table, row.key, row.numbers.with(0, due), row.text);
     else if (row === undefined && name === "" && offset >= first && offset < next && due > position.major) {
       jobs.delay(offset, due, position.major);
     }

@@ -22,6 +22,8 @@ export const rowsPerStep = 1_024;
 export const crowdedFrom = 1_000;
 /** Precedes the name of a schedule in the table `ids`. UTF-8 never has this byte, and 0.4.0 can restore such a row. */
 export const scheduledMark = "\xff";
+/** The text of the waiting row of a postponed job. Without an attempt, it would pass for a delayed one. */
+export const postponedMark = "p";
 /** The tables whose rows end with their records. */
 const trimmedKinds: readonly TableKind[] = ["delays", "cancelled", "kept", "ids", "waiting", "reasons"];
 
@@ -141,8 +143,14 @@ export class Jobs {
   }
 
   /** Lets a job wait that is not open. */
-  wait(name: string, offset: number, { due, lease, tries }: Omit<Open, "isBack">, begun: Micros): void {
-    this.#rows.set(this.#table("waiting", name), orderedKey(offset), [due, begun, lease, tries]);
+  wait(
+    name: string,
+    offset: number,
+    { due, lease, tries }: Omit<Open, "isBack">,
+    begun: Micros,
+    mark = "",
+  ): void {
+    this.#rows.set(this.#table("waiting", name), orderedKey(offset), [due, begun, lease, tries], mark);
   }
 
   /**
@@ -190,9 +198,10 @@ export class Jobs {
       }
       if (this.#needs(name, consumer, offset)) continue;
       for (const other of others) {
-        const [due = 0, begun = 0, , tries] = this.#rows.get(other, key)?.numbers ?? [];
-        // Retries and replays belong to one consumer.
-        if (tries !== 0 || due <= begun) continue;
+        const row = this.#rows.get(other, key);
+        const [due = 0, begun = 0, , tries] = row?.numbers ?? [];
+        // Retries, postponements and replays belong to one consumer.
+        if (tries !== 0 || due <= begun || row!.text === postponedMark) continue;
         this.wait(name, offset, { due, lease: 0, tries }, begun);
         break;
       }

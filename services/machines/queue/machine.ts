@@ -135,6 +135,10 @@ export class QueueMachine implements Machine {
         return take(target, reader, name, op === command.opTakeV2);
       case command.opTakeBy:
         return now > reader.u53() && reader.ok ? { kind: "late" } : take(target, reader, name, true);
+      case command.opTakeFlagged:
+        return now > reader.u53() && reader.ok
+          ? { kind: "late" }
+          : take(target, reader, name, true, reader.u8());
       case command.opSettle:
       case command.opSettleV2:
       case command.opSettleV3:

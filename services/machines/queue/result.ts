@@ -21,6 +21,8 @@ export interface LeasedRecord {
   readonly offset: number;
   /** The number of delivery attempts, including this one. */
   readonly tries: number;
+  /** See `Open`. Only a take that counts them reports them. */
+  readonly crashes?: number;
 }
 
 /** A lease or delay that has not ended. `begun` is 0 for the delay of a record that was never delivered. */
@@ -48,6 +50,8 @@ export type QueueResult =
     /** It has done the work of one command, and the next take may find more. */
     readonly isPartial?: true;
   }
+  /** The take may not create its consumer. Nothing was changed. */
+  | { readonly kind: "no-consumer" }
   /** A take or a schedule was ordered too late, or another command has made the slot. Nothing was changed. */
   | { readonly kind: "late" }
   | { readonly kind: "settled"; readonly results: readonly DispositionResult[] }

@@ -1,11 +1,13 @@
 /** Applies the settlement of jobs. */
+import type { Micros } from "../../../core/ids.ts";
 import type { Reader } from "../../memory/bytes.ts";
 import { orderedKey } from "../../memory/packed_map.ts";
 import { plainName } from "../log/command.ts";
 import { badRequest } from "../machine.ts";
 import { deadLettersOf, type Disposition, opSettle, opSettleV3, readDisposition } from "./command.ts";
-import type { Consumer } from "./consumer.ts";
+import type { Consumer, Open } from "./consumer.ts";
 import { endedOtherwise, mayBeEvicted, noteEnding } from "./endings.ts";
+import { postponedMark } from "./jobs.ts";
 import { countLetter } from "./letters.ts";
 import type { DispositionResult, QueueResult, Target } from "./result.ts";
 import { consumerKey } from "./state.ts";
@@ -56,7 +58,7 @@ export function applyDisposition(
   const open = consumer.open.get(offset) ?? jobs.waiting(name, consumer, offset);
   if (open === undefined && endedOtherwise(target, name, disposition)) return "lost";
   if (open === undefined) {
-    if (offset >= consumer.next || disposition.kind === "extend") return "lost";
+    if (offset >= consumer.next || keepsLease(disposition)) return "lost";
     // Already finished. This may be a retry after a lost response.
     return mayBeEvicted(target, name, disposition) ? "unknown" : "fine";
   }
@@ -84,11 +86,13 @@ export function applyDisposition(
       }
       return "fine";
     case "release":
+    case "postpone":
       if (isV2 && open.isBack) return "fine";
       if (isV2 && tries > 1 && consumer.retried > 0) consumer.retried--;
       if (!open.isBack) tries--;
       break;
     case "extend":
+    case "start":
       if (isV2 && open.isBack) return "lost";
       break;
     case "retry":
@@ -97,10 +101,26 @@ export function applyDisposition(
       break;
   }
   const due = now + ("micros" in disposition ? disposition.micros : 0);
-  const isBack = disposition.kind !== "extend";
+  const isBack = !keepsLease(disposition);
   if (op === opSettleV3 && isBack && due > now || !consumer.open.has(offset)) {
     consumer.delete(offset);
-    if (!jobs.isGone(offset)) jobs.wait(name, offset, { lease, due, tries }, now);
-  } else consumer.set(offset, { lease, due, tries, isBack, settledAt: now });
+    const mark = disposition.kind === "postpone" ? postponedMark : "";
+    if (!jobs.isGone(offset)) jobs.wait(name, offset, { lease, due, tries }, now, mark);
+  } else {
+    const settled = { lease, due, tries, isBack, settledAt: now };
+    consumer.set(offset, open.crashes ? { ...crashesAfter(open, disposition, now), ...settled } : settled);
+  }
   return "fine";
+}
+
+function keepsLease({ kind }: Disposition): boolean {
+  return kind === "extend" || kind === "start";
+}
+
+/** A handler that has ended without a crash clears the suspicion. */
+function crashesAfter(open: Open, { kind }: Disposition, now: Micros): Partial<Open> {
+  const { crashes = 0, startedAt = now } = open;
+  if (kind === "extend") return open;
+  if (kind === "start") return { crashes, startedAt };
+  return kind === "release" ? { crashes } : {};
 }

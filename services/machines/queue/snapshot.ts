@@ -3,7 +3,8 @@
  *
  *   consumer: size u32 · log (length u8 · name) · consumer (length u8 · name) · next 7 bytes ·
  *             done, retried, failed 7 bytes each · unfinished records, each:
- *             offset, lease, due 7 bytes each · tries u16 · is back u8
+ *             offset, lease, due 7 bytes each · tries u16 · state u8
+ *   state:    is back 1 bit (the lowest) · is unstarted 1 bit · crashes 6 bits. Only level 6 commands set the last two
  *   end:      0 u32 · last lease 7 bytes
  *
  * Only level 2 commands create the following items, which 0.1.1 rejects. A changed layout needs a new kind.
@@ -16,7 +17,7 @@ import { corrupt, type ItemLoader } from "../restore.ts";
 import type { DataFiles } from "../store/data_files.ts";
 import type { Extent } from "../log/outcome.ts";
 import type { Due } from "./command.ts";
-import { Consumer } from "./consumer.ts";
+import { Consumer, type Open } from "./consumer.ts";
 import { OffsetHeap } from "./heap.ts";
 import { consumerKey, logOfKey, QueueState, type QueuesView } from "./state.ts";
 
@@ -75,10 +76,18 @@ function itemOf(
   const writer = new Writer(size).u32(size).u8(log.length).binary(log).u8(name.length).binary(name)
     .u53(next).u53(done).u53(retried).u53(failed);
   for (const offset of new Float64Array(offsets).sort()) {
-    const { lease, due, tries, isBack } = open.get(offset)!;
-    writer.u53(offset).u53(lease).u53(due).u16(tries).u8(isBack ? 1 : 0);
+    const { lease, due, tries, isBack, isUnstarted, crashes = 0 } = open.get(offset)!;
+    writer.u53(offset).u53(lease).u53(due).u16(tries).u8(
+      (isBack ? 1 : 0) | (isUnstarted ? 2 : 0) | crashes << 2,
+    );
   }
   return writer.out;
+}
+
+function readOpen(reader: Reader): Open {
+  const [lease, due, tries, state] = [reader.u53(), reader.u53(), reader.u16(), reader.u8()];
+  const open = { lease, due, tries, isBack: (state & 1) !== 0 };
+  return state < 2 ? open : { ...open, crashes: state >> 2, ...(state & 2) !== 0 && { isUnstarted: true } };
 }
 
 export class ConsumersLoader implements ItemLoader {
@@ -143,7 +152,7 @@ export class ConsumersLoader implements ItemLoader {
     consumer.failed = reader.u53();
     while (reader.ok && reader.left > 0) {
       const offset = reader.u53();
-      const open = { lease: reader.u53(), due: reader.u53(), tries: reader.u16(), isBack: reader.u8() === 1 };
+      const open = readOpen(reader);
       if (offset >= consumer.next) reader.fail();
       consumer.set(offset, open);
     }

@@ -4,7 +4,9 @@ import type { Reader } from "../../memory/bytes.ts";
 import { generationOf } from "../log/command.ts";
 import { badRequest } from "../machine.ts";
 import { delaysAfter } from "./bounded_delays.ts";
+import { takeCountsCrashes, takeMustExist } from "./command.ts";
 import { Consumer, type Open, openMax } from "./consumer.ts";
+import { redeliveryOf, suspectCrashes } from "./crashes.ts";
 import { rowsPerStep } from "./jobs.ts";
 import type { LeasedRecord, QueueResult, Target } from "./result.ts";
 import { consumerKey, type QueuesView } from "./state.ts";
@@ -16,26 +18,38 @@ const deadLetterMicros = 10_000_000;
 const spentMax = 100;
 
 /** Version 2 isolates suspect records, and does not count spent ones towards the limit. */
-export function take(target: Target, reader: Reader, name: string, isV2: boolean): QueueResult {
+export function take(target: Target, reader: Reader, name: string, isV2: boolean, flags = 0): QueueResult {
   const { state, logs, log, jobs, position: { major: now } } = target;
   const limit = reader.u16();
   const leaseMicros = reader.u53();
   const triesMax = reader.u16();
   if (!reader.done || limit === 0 || leaseMicros === 0) return badRequest;
+  if (flags > (takeMustExist | takeCountsCrashes)) return badRequest;
   if (logs.isDeleted(log)) return { kind: "gone" };
   const { first, next } = logs.extent(log);
-  const consumer = ensureConsumer(target, name, isV2 ? now : 0);
+  let consumer = state.consumers.edit(consumerKey(log, name));
+  if (consumer === undefined) {
+    if ((flags & takeMustExist) !== 0) return { kind: "no-consumer" };
+    consumer = ensureConsumer(target, name, isV2 ? now : 0);
+  }
   const lease = state.lastLease = now;
   const records: LeasedRecord[] = [];
   const spent: LeasedRecord[] = [];
   const taken = { kind: "taken", lease, records, spent } as const;
   const isFull = (): boolean =>
     isV2 ? records.length === limit || spent.length === spentMax : records.length + spent.length === limit;
-  const handOut = (offset: number, tries: number): void => {
+  const handOut = (offset: number, tries: number, crashes = 0): void => {
     // A released record does not count as tried.
     if (tries > 1) consumer.retried++;
-    records.push({ offset, tries });
-    consumer.set(offset, { lease, due: now + leaseMicros, tries, isBack: false });
+    const open = { lease, due: now + leaseMicros, tries, isBack: false };
+    records.push(crashes === 0 ? { offset, tries } : { offset, tries, crashes });
+    if (crashes === 0) consumer.set(offset, open);
+    else consumer.set(offset, { ...open, crashes, ...crashes >= suspectCrashes && { isUnstarted: true } });
+  };
+  // Its crashes stay as they are, so a later take reports the same if the caller fails.
+  const spend = (record: LeasedRecord, open: Open): void => {
+    spent.push(record);
+    consumer.set(record.offset, { ...open, lease, due: now + deadLetterMicros, isBack: false });
   };
   const delays = delaysAfter(state, log, now);
   consumer.next = Math.max(consumer.next, first);
@@ -50,10 +64,12 @@ export function take(target: Target, reader: Reader, name: string, isV2: boolean
     // The record has been trimmed, so there is nothing to deliver.
     if (jobs.isGone(offset)) consumer.delete(offset);
     else if (isFull()) break;
-    else if (triesMax > 0 && open.tries >= triesMax) {
-      spent.push({ offset, tries: open.tries });
-      consumer.set(offset, { ...open, lease, due: now + deadLetterMicros, isBack: false });
-    } else {
+    else if ((flags & takeCountsCrashes) !== 0) {
+      const { isSpent, tries, crashes } = redeliveryOf(open, triesMax);
+      if (isSpent) spend({ offset, tries, crashes }, open);
+      else handOut(offset, tries, crashes);
+    } else if (triesMax > 0 && open.tries >= triesMax) spend({ offset, tries: open.tries }, open);
+    else {
       const isolated = isV2 && isSuspect(open, triesMax);
       if (isolated && records.length > 0) return taken;
       handOut(offset, Math.min(open.tries + 1, 0xffff));

@@ -256,12 +256,27 @@ const own: Record<string, Case> = {
     expect((await s.call({ waitOnly: true })).jobs).toEqual([]);
     expect(await s.consumer.info()).toMatchObject({ waiting: 3, leased: 0 });
   },
+  async "consumer.take mustExist"(s) {
+    await s.consumer.forget();
+    expect(await s.outcome({ mustExist: true })).toBe("not-found");
+  },
+  async "consumer.take countCrashes"(s) {
+    await s.consumer.take({ leaseMs: 100 });
+    await s.cluster.sleep(laterMs);
+    expect((await s.call({ countCrashes: true })).jobs[0]).toMatchObject({ offset: 0, crashes: 1 });
+  },
   "consumer.settle done": leaves(({ job }) => ({ done: [job.id] }), { done: 1 }),
   "consumer.settle fail": leaves(({ job }) => ({ fail: [job.id] }), { failed: 1 }),
   "consumer.settle afterMs": leaves(({ job }) => ({ retry: [job.id], afterMs: minuteMs }), { delayed: 1 }),
   "consumer.settle retry": returns("retry", 2),
   "consumer.settle release": returns("release", 1),
+  "consumer.settle postpone": returns("postpone", 1),
   "consumer.settle extend": shared.leaseMs!,
+  async "consumer.settle start"(s) {
+    await s.call({ start: [s.job.id], leaseMs: 100 });
+    await s.cluster.sleep(laterMs);
+    expect((await s.consumer.take()).jobs[0]).toMatchObject({ offset: 0, tries: 2 });
+  },
   async "consumer.settle reason"(s) {
     await s.call({ fail: [s.job.id], reason: "no stock" });
     expect(textsOf(await s.node.log(`${s.name}-failed`).read())[0]).toContain("no stock");

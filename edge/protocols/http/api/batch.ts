@@ -56,7 +56,7 @@ const call = object({
   "maxTries?": count("With `take`: delivery attempts before a record is dead-lettered; 0 for unlimited."),
   "failures?": text(`With ${having("failures")}: the name of the dead-letter log.`),
   ...Object.fromEntries(
-    ["done", "retry", "release", "extend", "fail"].map((
+    ["done", "retry", "postpone", "release", "extend", "fail"].map((
       name,
     ) => [`${name}?`, texts("With `settle`: job ids.")]),
   ),

@@ -260,6 +260,7 @@ export const dataSchemas = {
   Job: object({
     id: text("Identifies this delivery of the record (a receipt handle)."),
     tries: count("Delivery attempts, including this one."),
+    "crashes?": count("With `Carillon-Count-Crashes`: how many of its leases have expired in a row."),
     "key?": text("The same at every attempt, and unique among all jobs. Use it as an idempotency key."),
     "appendedId?": text("The id with which the job was appended."),
     "schedule?": text("The schedule that appended the job."),

@@ -16,7 +16,7 @@ import { route, type RouteCall, type Routes } from "../route.ts";
 import { pageReply } from "./pages.ts";
 import { scheduleRoutes } from "./schedules.ts";
 
-const verbs = ["done", "retry", "release", "extend", "fail"] as const;
+const verbs = ["done", "retry", "postpone", "release", "extend", "start", "fail"] as const;
 const jobsMax = 1_000;
 /** Enough for `jobsMax` ids, or for a long reason. */
 const settlementBytesMax = 256 << 10;
@@ -83,6 +83,16 @@ export const queueRoutes: Routes = {
           "Lease nothing, and respond as soon as records may be available. Such a request can be aborted at no cost.",
         ),
       ),
+      "carillon-must-exist": parameter.filling(
+        "mustExist",
+        parameter.flag("Respond 404 instead of creating the consumer."),
+      ),
+      "carillon-count-crashes": parameter.filling(
+        "countCrashes",
+        parameter.flag(
+          "For a worker that dead-letters failed jobs itself, and reports `start` for each job with 2 or more `crashes`.",
+        ),
+      ),
     },
     refuses: refuses("if the response is lost, the records are redelivered"),
     answers: { 200: { description: "The oldest available records.", body: { json: "Jobs", cbor: "Jobs" } } },
@@ -102,10 +112,11 @@ export const queueRoutes: Routes = {
     query: {
       done: parameter.commaSeparated("Jobs to acknowledge as finished.", id),
       retry: parameter.commaSeparated("Jobs to redeliver.", id),
+      postpone: parameter.commaSeparated("Jobs to redeliver, without counting the attempt.", id),
       delay: parameter.filling(
         "afterMs",
         parameter.duration(
-          "With `retry`: the delay before redelivery; none by default.",
+          "With `retry` and `postpone`: the delay before redelivery; none by default.",
           "10s",
           0,
           "100 years",
@@ -113,7 +124,11 @@ export const queueRoutes: Routes = {
       ),
       release: parameter.commaSeparated("Jobs to redeliver immediately, without counting the attempt.", id),
       extend: parameter.commaSeparated("Jobs whose lease to extend.", id),
-      lease: lease("With `extend`: the new lease duration, from now."),
+      start: parameter.commaSeparated(
+        "Like `extend`, for jobs with 2 or more `crashes` that are about to run.",
+        id,
+      ),
+      lease: lease("With `extend` and `start`: the new lease duration, from now."),
       fail: parameter.commaSeparated("Jobs to move to the dead-letter log.", id),
       reason: parameter.text("With `fail`: the reason to record in the dead-letter log.", "no such address"),
       failures,

@@ -1,0 +1,40 @@
+/** What callers are told about consumers that have been forgotten. */
+import { CarillonError } from "../../core/errors.ts";
+import type { TakeOptions } from "../api.ts";
+import { findToRead, type Found, knownLog, withoutConsistency } from "../log/find.ts";
+import type { ConsumerRef } from "./settle.ts";
+
+/** The error of a take with `mustExist`. */
+export function noConsumer({ log, consumer }: ConsumerRef): CarillonError {
+  return new CarillonError(
+    "not-found",
+    `Cannot take records of log "${log}": consumer "${consumer}" was forgotten, or has never existed. ` +
+      "Stop this worker, or give it the name of a current consumer. " +
+      `These are listed by: carillon queue ls ${log}`,
+    { facts: { log, consumer } },
+  );
+}
+
+/** Whether this node's replica has the consumer. It may be behind. */
+export function isKnownHere({ logs: { context }, log, consumer }: ConsumerRef): boolean {
+  const known = knownLog(context, log);
+  return known !== undefined &&
+    context.replicas.queues.get(known.home)?.machine.consumer(known.name, consumer) !== undefined;
+}
+
+/** Throws `noConsumer`, by a linearizable read. */
+export async function findWithConsumer(
+  ref: ConsumerRef,
+  options: TakeOptions,
+  what: () => string,
+): Promise<Found> {
+  const { context } = ref.logs;
+  const log = await findToRead(context, ref.log, {
+    ...withoutConsistency(options),
+    generation: options.generation,
+  }, what);
+  if (context.replicas.queue(log.home).machine.consumer(log.name, ref.consumer) === undefined) {
+    throw noConsumer(ref);
+  }
+  return log;
+}
