@@ -142,7 +142,7 @@ function ofQueue(context: Context, group: GroupId, reader: Reader): Growths {
   if (op === queue.opAppendDelayed || op === queue.opDelay) return ofNewEntry;
   if (op === queue.opSchedule) return ofNewEntry;
   if (op === queue.opSlot || op === queue.opSlotWithRuns) return ofAppend;
-  if (op === queue.opReplay) {
+  if (op === queue.opReplay || op === queue.opReplayV2 || op === queue.opClearLetter) {
     reader.skip(reader.u8());
     return readReplayHead(reader).count > 0 ? ofNewEntry : [];
   }

@@ -4,15 +4,21 @@ import type { CallOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { type PeerCall, peerCall } from "../call/peers/operations.ts";
 import { followingRedirects } from "../call/peers/redirects.ts";
-import { find, findToRead, type Found, hasArrived, knownLog } from "../log/find.ts";
+import { find, findToRead, hasArrived, knownLog, withoutConsistency } from "../log/find.ts";
 import { type Homed, plainName } from "../machines/log/command.ts";
+import type { Extent } from "../machines/log/outcome.ts";
 import type { StoredRecord } from "../machines/log/tail_run.ts";
-import { type Cursor, deadLetterLogsOf, lettersOf } from "../machines/queue/letters.ts";
-import { Hash } from "../memory/hash.ts";
-import { fromBase64, utf8OrNull } from "../memory/text.ts";
-
-const pageRecords = 1_000;
-const pageBytes = 256 << 10;
+import { countCleared } from "../machines/queue/cleared.ts";
+import { deadLetterLogsOf, lettersOf } from "../machines/queue/letters.ts";
+import type { Letter } from "./letter.ts";
+import { spanRecordsMax } from "./letter_index.ts";
+import {
+  type Anchored,
+  type Candidates,
+  type LetterPage,
+  LetterScan,
+  type WantedLetters,
+} from "./letter_scan.ts";
 
 /** Those that are neither replayed nor discarded, but no more than their logs are known to hold. */
 export function deadLetterCount(
@@ -23,35 +29,71 @@ export function deadLetterCount(
   const { rows } = context.replicas.queue(home).machine;
   let count = 0;
   for (const failures of deadLetterLogsOf(rows, log, consumer)) {
-    const { total, cleared } = lettersOf(rows, log, consumer, failures);
+    const { total, cleared, next } = lettersOf(rows, log, consumer, failures);
     const listed = knownLog(context, failures);
     if (listed === undefined && knownLog(context, plainName(log)) !== undefined) continue;
-    count += Math.min(
-      Math.max(0, total - cleared),
-      listed === undefined ? Infinity : recordsIn(context, listed),
-    );
+    const extent = listed && extentOf(context, listed);
+    let held = extent ? extent.next - extent.first : Infinity;
+    if (extent && extent.first > next) {
+      held -= countCleared(rows, log, consumer, failures, [extent.first, extent.next]);
+    }
+    count += Math.min(Math.max(0, total - cleared), held);
   }
   return count;
 }
 
-/** Infinity if this node cannot tell. */
-function recordsIn(context: Context, log: Homed): number {
+/** Undefined if this node cannot tell. */
+function extentOf(context: Context, log: Homed): Extent | undefined {
   const machine = context.replicas.logs.get(log.home)?.machine;
-  if (machine === undefined || machine.isElsewhere(log.name) || !hasArrived(context, log)) return Infinity;
-  const { first, next } = machine.extent(log.name);
-  return next - first;
+  if (machine === undefined || machine.isElsewhere(log.name) || !hasArrived(context, log)) return undefined;
+  return machine.extent(log.name);
 }
 
-export interface WantedLetters extends Pick<Cursor, "next" | "anchor"> {
-  readonly log: string;
-  readonly consumer: string;
-  readonly failures: string;
-  readonly limit: number;
-  /** The `end` of the first page. Jobs that fail again during a replay must not prolong it. */
-  readonly end: number | null;
+/** Null if the dead-letter log does not exist. Throws `joining` if a node of 0.4.0 serves it. */
+export async function readLetters(
+  context: Context,
+  wanted: WantedLetters,
+  options: CallOptions | undefined,
+): Promise<LetterPage | null> {
+  const read = await readLettersOrJobs(context, wanted, options);
+  if (read === null || "letters" in read) return read;
+  await context.upgraded.check(reading(wanted), options, 6);
+  return await readLetters(context, wanted, options);
 }
 
-export interface LetterPage extends Pick<Cursor, "next" | "anchor"> {
+/** The wanted letters, the newest first. */
+export async function* findLetters(
+  context: Context,
+  sought: Omit<WantedLetters, "limit" | "from" | "end">,
+  options: CallOptions | undefined,
+): AsyncGenerator<Letter, void> {
+  const wanted = { ...sought, limit: spanRecordsMax };
+  const ranges: Candidates["ranges"][number][] = [];
+  for (let from = 0, end: number | null = null; end === null || from < end;) {
+    const found: Candidates | null = await callAtLog(
+      context,
+      candidatesCall,
+      { ...wanted, from, end },
+      options,
+    );
+    if (found === null) return;
+    for (const range of found.ranges) ranges.push(range);
+    ({ next: from, end } = found);
+  }
+  for (let [from, end] of ranges.reverse()) {
+    const letters: Letter[] = [];
+    while (from < end) {
+      const page = await readLetters(context, { ...wanted, from, end }, options);
+      if (page === null) return;
+      letters.push(...page.letters);
+      ({ next: from, end } = page);
+    }
+    yield* letters.reverse();
+  }
+}
+
+/** A page as 0.4.0 has it. */
+export interface JobsOfLetters extends Anchored {
   /** The failed records, each with its offset in the queue, and the position and time of its letter. */
   readonly jobs: readonly StoredRecord[];
   /** The number of letters without content. */
@@ -59,17 +101,26 @@ export interface LetterPage extends Pick<Cursor, "next" | "anchor"> {
   readonly end: number;
 }
 
-/** Null if the dead-letter log does not exist. */
-export async function readLetters(
+/** Like `readLetters`, but a node of 0.4.0 can serve it. */
+export function readLettersOrJobs(
   context: Context,
   wanted: WantedLetters,
   options: CallOptions | undefined,
-): Promise<LetterPage | null> {
-  const what = reading(wanted);
+): Promise<LetterPage | JobsOfLetters | null> {
+  return callAtLog(context, pageCall, { ...wanted, version: 2 }, options);
+}
+
+async function callAtLog<Args extends WantedLetters, Result>(
+  context: Context,
+  call: PeerCall<Args, Result>,
+  wanted: Args,
+  given: CallOptions | undefined,
+): Promise<Result | null> {
+  const [what, options] = [reading(wanted), withoutConsistency(given)];
   try {
     return await followingRedirects(context, what, options, async () => {
       const { home } = await find(context, wanted.failures, options);
-      return await context.peers.call(lettersCall, [home], wanted, { what, options });
+      return await context.peers.call(call, [home], wanted, { what, options });
     });
   } catch (error) {
     if (error instanceof CarillonError && error.code === "not-found") return null;
@@ -77,77 +128,41 @@ export async function readLetters(
   }
 }
 
-const lettersCall: PeerCall<WantedLetters, LetterPage> = peerCall(
+const candidatesCall: PeerCall<WantedLetters, Candidates> = peerCall(
+  "queue.search",
+  (context, wanted, options) => scanning(context, wanted, options, (scan) => scan.candidates()),
+);
+
+const pageCall: PeerCall<WantedLetters & { readonly version?: 2 }, LetterPage | JobsOfLetters> = peerCall(
   "queue.letters",
   async (context, wanted, options) => {
-    for (;;) {
-      const log = await findToRead(context, wanted.failures, options, reading(wanted));
-      const { first } = log.machine.extent(log.name);
-      const { restoredAt } = log.replica;
-      const [page] = await Promise.allSettled([pageOf(log, wanted)]);
-      // A trim, a move or a deletion may have taken records from under the reads.
-      if (log.machine.refusal(log.name) !== null || log.machine.extent(log.name).first !== first) continue;
-      // A checkpoint may have another history.
-      if (log.replica.restoredAt !== restoredAt) continue;
-      if (page.status === "rejected") throw page.reason;
-      return page.value;
-    }
+    const page = await scanning(context, wanted, options, (scan) => scan.page());
+    if (wanted.version !== undefined) return page;
+    const { letters, next, anchor, end } = page;
+    const jobs = letters.flatMap(({ offset, position, failedAtMs, content }) =>
+      content === null ? [] : { offset, position, appendedAtMs: failedAtMs, ...content }
+    );
+    return { jobs, empty: letters.length - jobs.length, next, anchor, end };
   },
 );
 
-async function pageOf({ name, machine }: Found, wanted: WantedLetters): Promise<LetterPage> {
-  const { first, next: tail } = machine.extent(name);
-  const recordAt = async (offset: number): Promise<StoredRecord | undefined> =>
-    offset < tail ? (await machine.read(name, offset, 1, Infinity))[0] : undefined;
-  const end = Math.min(wanted.end ?? tail, tail);
-  const continues = wanted.next >= first && wanted.next <= tail &&
-    (wanted.next === first || wanted.anchor === "" ||
-      wanted.anchor === anchorOf((await recordAt(wanted.next - 1))!));
-  const start = continues ? { next: wanted.next, anchor: wanted.anchor } : { next: first, anchor: "" };
-  const jobs: StoredRecord[] = [];
-  let empty = 0;
-  let last: StoredRecord | undefined;
-  const count = Math.min(pageRecords, end - start.next);
-  for (const record of count > 0 ? await machine.read(name, start.next, count, pageBytes) : []) {
-    if (jobs.length >= wanted.limit) break;
-    if (record.offset === last?.offset) continue;
-    const letter = letterIn(record);
-    const original = letter?.follows === true ? await recordAt(record.offset + 1) : undefined;
-    last = original ?? record;
-    if (letter?.log !== wanted.log || letter.consumer !== wanted.consumer) continue;
-    const [{ offset, type }, bytes] = [letter, original?.bytes ?? bytesIn(letter)];
-    if (bytes === null || typeof type !== "string" || !/^[^\u0100-\uffff]{0,255}$/.test(type)) empty++;
-    else jobs.push({ ...record, offset, type, bytes });
+async function scanning<T>(
+  context: Context,
+  wanted: WantedLetters,
+  options: CallOptions,
+  read: (scan: LetterScan) => Promise<T>,
+): Promise<T> {
+  for (;;) {
+    const scan = new LetterScan(
+      context,
+      await findToRead(context, wanted.failures, options, reading(wanted)),
+      wanted,
+    );
+    const [result] = await Promise.allSettled([read(scan)]);
+    if (!scan.isValid) continue;
+    if (result.status === "rejected") throw result.reason;
+    return result.value;
   }
-  return {
-    ...last === undefined ? start : { next: last.offset + 1, anchor: anchorOf(last) },
-    jobs,
-    empty,
-    end,
-  };
-}
-
-/** As `failureOf` writes it, but anyone with the right `append` may have. */
-type Letter =
-  & { readonly offset: number }
-  & Partial<Record<"log" | "consumer" | "type" | "text" | "base64" | "follows", unknown>>;
-
-function letterIn({ bytes }: StoredRecord): Letter | null {
-  try {
-    const letter = JSON.parse(utf8OrNull(bytes) ?? "") as Letter;
-    return Number.isSafeInteger(letter.offset) && letter.offset >= 0 ? letter : null;
-  } catch {
-    return null;
-  }
-}
-
-function bytesIn({ text, base64 }: Letter): Uint8Array | null {
-  if (typeof text === "string") return new TextEncoder().encode(text);
-  return typeof base64 === "string" ? fromBase64(base64) : null;
-}
-
-export function anchorOf({ bytes }: Pick<StoredRecord, "bytes">): string {
-  return new Hash().bytes(bytes).digest();
 }
 
 function reading({ failures }: WantedLetters): () => string {

@@ -54,29 +54,34 @@ export function parseJobId(id: string): JobId {
   throw new CarillonError("bad-request", `Cannot use ${JSON.stringify(id)} as a job id: it is malformed`);
 }
 
+/** What lets a replay restore a job's key and names. `appendedAtMs` is the stored time. */
+export type JobIdentity = Partial<JobNames> & { readonly appendedAtMs?: number | undefined };
+
 /**
  * What goes to the dead-letter log: why the job failed, and its content. If both together are too large for a record, the
  * content follows as a record of its own. `content` is null if it has been trimmed or is corrupt.
  */
 export function failureOf(
   { offset, tries }: LeasedRecord,
-  { log, consumer, reason, content, bytesMax }: {
+  { log, consumer, reason, content, identity, bytesMax }: {
     readonly log: string;
     readonly consumer: string;
     readonly reason: string;
     readonly content: Content | null;
+    readonly identity: JobIdentity | undefined;
     readonly bytesMax: number;
   },
 ): { readonly record: Content; readonly original?: Content } {
   const facts = { log, offset, consumer, tries, reason };
-  const written = (more: Readonly<Record<string, string | true>>): Content => ({
+  const written = (more: Readonly<Record<string, string | number | true | undefined>>): Content => ({
     type: "application/json",
     bytes: new TextEncoder().encode(JSON.stringify({ ...facts, ...more })),
   });
-  if (content === null) return { record: written({}) };
+  if (content === null) return { record: written({ ...identity }) };
   const { type, bytes } = content;
   const text = utf8OrNull(bytes);
-  const whole = written({ type, ...(text === null ? { base64: toBase64(bytes) } : { text }) });
+  // Scripts match how a letter begins and ends, so newer fields go between the type and the content.
+  const whole = written({ type, ...identity, ...(text === null ? { base64: toBase64(bytes) } : { text }) });
   if (whole.bytes.byteLength <= bytesMax) return { record: whole };
-  return { record: written({ type, follows: true }), original: content };
+  return { record: written({ type, ...identity, follows: true }), original: content };
 }

@@ -1,24 +1,34 @@
 /** `JobLog.replay`: reads a consumer's dead letters page by page, and orders each page together with the cursor after it. */
-import { CarillonError } from "../../core/errors.ts";
 import { formatPosition } from "../../core/position.ts";
 import type { CallOptions, Replayed, ReplayOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { parseCount } from "../call/parse.ts";
 import { checkTimed } from "../call/time.ts";
-import { findToRead, type Found, orderFor, withoutConsistency } from "../log/find.ts";
-import { defaultFailures, parseConsumer, parseLogName } from "../log/names.ts";
+import { orderFor, withoutConsistency } from "../log/find.ts";
+import { parseConsumer, parseLogName } from "../log/names.ts";
 import { queueService } from "../machines/command.ts";
 import { generationOf } from "../machines/log/command.ts";
 import type { StoredRecord } from "../machines/log/tail_run.ts";
-import { timeOfMajor } from "../machines/log/time.ts";
-import { deadLetterLogsOf, encodeReplay, lettersOf } from "../machines/queue/letters.ts";
-import type { QueueMachine, QueueResult } from "../machines/queue/machine.ts";
-import { anchorOf, type LetterPage, readLetters } from "./dead_letters.ts";
+import { allOffsets, countCleared, type OffsetRange } from "../machines/queue/cleared.ts";
+import { rowsPerStep, scheduledMark } from "../machines/queue/jobs.ts";
+import { encodeReplay, type Letters, type ReplayedJob } from "../machines/queue/letters.ts";
+import type { QueueResult } from "../machines/queue/machine.ts";
+import { textBinary } from "../memory/text.ts";
+import { type JobsOfLetters, readLettersOrJobs } from "./dead_letters.ts";
+import type { Letter } from "./letter.ts";
+import { spanRecordsMax } from "./letter_index.ts";
+import { LetterOwner } from "./letter_owner.ts";
+import type { Anchored, LetterPage } from "./letter_scan.ts";
 
-interface Queue extends Found {
-  readonly queues: QueueMachine;
-  /** See `Consumer.since`. */
-  readonly since: number;
+/** What one command does. `next` and `anchor` are those of the cursor after it. */
+interface Step extends Anchored {
+  readonly jobs: readonly ReplayedJob[];
+  /** The number of the consumer's letters that it passes without content. */
+  readonly empty: number;
+  /** The number that it passes because they belong to a predecessor. */
+  readonly foreign: number;
+  /** It stops before a dead letter, because of the limit. */
+  readonly isCut: boolean;
 }
 
 export async function replay(
@@ -28,7 +38,26 @@ export async function replay(
   options: ReplayOptions = {},
 ): Promise<Replayed> {
   checkTimed(context, "replay dead letters");
-  return await new Replay(context, log, parseConsumer(consumer), options).run(options.failures);
+  const [name, limit] = [parseConsumer(consumer), parseCount(options.limit, Infinity, Infinity, "limit")];
+  return await new Replay(context, log, name, { ...options, limit }).run(options.failures);
+}
+
+/** Advances the cursor to the first letter that is still dead, which frees the rows of the cleared ones before it. */
+export function passCleared(
+  context: Context,
+  log: string,
+  consumer: string,
+  failures: string,
+  options: CallOptions | undefined,
+): Promise<void> {
+  return new Replay(context, log, consumer, { ...options, limit: 0 }).pass(failures);
+}
+
+export function replayedJobOf(record: StoredRecord, { appendedId, schedule }: Letter): ReplayedJob {
+  return {
+    ...record,
+    names: schedule === undefined ? textBinary(appendedId ?? "") : scheduledMark + textBinary(schedule),
+  };
 }
 
 class Replay {
@@ -41,97 +70,114 @@ class Replay {
   readonly #result = { count: 0, skipped: 0, position: "" };
   readonly #what = (): string => `replay the dead letters of log "${this.#log}"`;
 
-  constructor(context: Context, log: string, consumer: string, options: ReplayOptions) {
+  constructor(
+    context: Context,
+    log: string,
+    consumer: string,
+    options: ReplayOptions & { readonly limit: number },
+  ) {
     this.#context = context;
     this.#log = log;
     this.#consumer = consumer;
-    this.#limit = parseCount(options.limit, Infinity, Infinity, "limit");
+    this.#limit = options.limit;
     this.#discards = Boolean(options.discard);
     this.#options = withoutConsistency(options);
   }
 
   async run(failures: string | undefined): Promise<Replayed> {
     await this.#context.upgraded.check(this.#what, this.#options, 5);
-    const { queues, name, replica } = await this.#queue();
-    this.#result.position = formatPosition(replica.applied);
-    const all = failures === undefined
-      ? deadLetterLogsOf(queues.rows, name, this.#consumer)
-      : [parseLogName(failures)];
-    // All its letters are from before level 5.
-    if (all.length === 0 && queues.consumer(name, this.#consumer)?.failed) {
-      all.push(defaultFailures(this.#log));
+    const owner = await this.#owner();
+    this.#result.position = formatPosition(owner.queue.replica.applied);
+    for (const one of failures === undefined ? owner.deadLetterLogs() : [parseLogName(failures)]) {
+      if (this.#result.count < this.#limit) await this.pass(one);
     }
-    for (const one of all) await this.#pass(one);
     return this.#result;
   }
 
-  async #pass(failures: string): Promise<void> {
+  async pass(failures: string): Promise<void> {
     const [context, log, consumer, result] = [this.#context, this.#log, this.#consumer, this.#result];
+    const isLevel6 = await context.upgraded.supports(6, this.#options);
     let end: number | null = null;
     /** It is read before `end`, so all these letters precede that. */
     let total: number | undefined;
-    while (result.count < this.#limit) {
-      const queue = await this.#queue();
-      const { restoredAt } = queue.replica;
-      const before = lettersOf(queue.queues.rows, queue.name, consumer, failures);
+    for (;;) {
+      const owner = await this.#owner();
+      const before = owner.cursorIn(failures);
       total ??= before.total;
-      const wanted = {
-        log,
-        consumer,
-        failures,
-        next: before.next,
-        anchor: before.anchor,
-        limit: this.#limit - result.count,
-      };
-      // A missing log keeps its cursor, since a restore may bring it back.
-      const page: LetterPage = await readLetters(context, { ...wanted, end }, this.#options) ??
-        { ...before, jobs: [], empty: 0, end: 0 };
+      const rowsIn = (range: OffsetRange): number =>
+        countCleared(owner.queues.rows, owner.queue.name, consumer, failures, range);
+      const limit = Math.min(spanRecordsMax, Math.max(1, this.#limit - result.count + rowsIn(allOffsets)));
+      const wanted = { log, consumer, failures, next: before.next, anchor: before.anchor, limit };
+      // A missing log keeps its cursor and its rows, since a restore may bring it back.
+      const page: LetterPage | JobsOfLetters =
+        await readLettersOrJobs(context, { ...wanted, end }, this.#options) ??
+          { next: before.next, anchor: before.anchor, jobs: [], empty: 0, end: 0 };
       end = page.end;
-      const jobs: StoredRecord[] = [];
-      for (const job of page.jobs) if (await belongsTo(queue, job)) jobs.push(job);
-      if (queue.machine.refusal(queue.name) !== null) continue;
-      // A checkpoint may have another history, with other jobs at these offsets.
-      if (queue.replica.restoredAt !== restoredAt) continue;
-      const isLast = page.next >= end;
+      const step =
+        await ("letters" in page ? this.#stepOf(owner, failures, before, page) : stepOfJobs(owner, page));
+      if (!owner.isValid) continue;
+      // Rows beyond the tail are left from a deleted log of the same name.
+      const kept: OffsetRange = "letters" in page ? [step.next, page.tail] : allOffsets;
+      const freed = isLevel6 ? rowsIn(allOffsets) - rowsIn(kept) : 0;
+      const isAtEnd = step.next >= end;
+      const isLast = freed <= rowsPerStep &&
+        (isAtEnd || step.isCut || this.#limit > 0 && result.count + step.jobs.length >= this.#limit);
       // The letters that the pass has not met were trimmed.
-      const cleared = Math.max(before.cleared + jobs.length + page.empty, isLast ? total : 0);
-      if (isLast && cleared === before.cleared && page.next === before.next) return;
-      const cursor = { round: before.round, cleared, next: page.next, anchor: page.anchor };
+      const cleared = Math.max(before.cleared + step.jobs.length + step.empty, isAtEnd ? total : 0);
+      if (isLast && cleared === before.cleared && step.next === before.next && freed === 0) return;
+      const cursor = { round: before.round, cleared, next: step.next, anchor: step.anchor };
+      const jobs = this.#discards ? [] : step.jobs;
       const { reply } = await orderFor<QueueResult>(context, log, {
         service: queueService,
-        encode: ({ name }) => encodeReplay(name, consumer, failures, cursor, this.#discards ? [] : jobs),
+        encode: ({ name }) =>
+          encodeReplay(name, consumer, failures, cursor, jobs, isLevel6 ? kept : undefined),
         what: this.#what,
-        options: { ...this.#options, generation: generationOf(queue.name) },
+        options: { ...this.#options, generation: generationOf(owner.queue.name) },
       });
       if (reply.result.kind === "late") continue;
-      result.count += jobs.length;
-      result.skipped += page.empty + page.jobs.length - jobs.length;
+      result.count += step.jobs.length;
+      result.skipped += step.empty + step.foreign;
       result.position = formatPosition(reply.position);
       if (isLast) return;
     }
   }
 
-  async #queue(): Promise<Queue> {
-    const [log, consumer] = [this.#log, this.#consumer];
-    const found = await findToRead(this.#context, log, this.#options, this.#what);
-    const queues = this.#context.replicas.queue(found.home).machine;
-    const state = queues.consumer(found.name, consumer);
-    if (state !== undefined) return { ...found, queues, since: state.since };
-    throw new CarillonError("not-found", `Cannot ${this.#what()}: it has no consumer "${consumer}"`, {
-      facts: { log, consumer },
-    });
+  async #stepOf(owner: LetterOwner, failures: string, before: Letters, page: LetterPage): Promise<Step> {
+    const step = { jobs: [] as ReplayedJob[], empty: 0, foreign: 0 };
+    let passed = page.start;
+    for (const letter of page.letters) {
+      if (!owner.isCleared(failures, letter, before)) {
+        const record = await owner.recordOf(letter, false);
+        if (record === null) step.foreign++;
+        else if (this.#result.count + step.jobs.length >= this.#limit) {
+          return { ...step, next: passed.next, anchor: passed.anchor, isCut: true };
+        } else if (letter.content === null) step.empty++;
+        else step.jobs.push(replayedJobOf(record, letter));
+      }
+      passed = letter;
+    }
+    return { ...step, next: page.next, anchor: page.anchor, isCut: false };
+  }
+
+  #owner(): Promise<LetterOwner> {
+    return LetterOwner.find(this.#context, this.#log, this.#consumer, this.#options, this.#what);
   }
 }
 
-/** False for a letter of a deleted log with the same name, whose offset now means another job. */
-async function belongsTo({ name, machine, queues, since }: Queue, job: StoredRecord): Promise<boolean> {
-  const { offset, position: { major }, appendedAtMs } = job;
-  const { first, next } = machine.extent(name);
-  if (offset >= next) return false;
-  if (appendedAtMs === timeOfMajor(major)) return major >= since;
-  // The position of a restored letter tells nothing.
-  const record = offset < first
-    ? await queues.kept(name, offset)
-    : (await machine.read(name, offset, 1, Infinity))[0];
-  return !record || anchorOf(record) === anchorOf(job);
+/** For a page of 0.4.0. No letter is cleared out of order while such a node runs. */
+async function stepOfJobs(
+  owner: LetterOwner,
+  { next, anchor, empty, jobs: all }: JobsOfLetters,
+): Promise<Step> {
+  const jobs: StoredRecord[] = [];
+  for (const { offset, position, appendedAtMs, type, bytes } of all) {
+    const record = await owner.recordOf({
+      offset,
+      position,
+      failedAtMs: appendedAtMs,
+      content: { type, bytes },
+    }, false);
+    if (record !== null) jobs.push(record);
+  }
+  return { next, anchor, jobs, empty, foreign: all.length - jobs.length, isCut: false };
 }

@@ -17,6 +17,7 @@ import { Hash } from "../memory/hash.ts";
 import { toBase64Url } from "../memory/text.ts";
 import { queueService } from "../machines/command.ts";
 import { encodeAppend, generationOf, type Homed, plainName } from "../machines/log/command.ts";
+import type { StoredRecord } from "../machines/log/tail_run.ts";
 import {
   deadLettersOf,
   type Disposition,
@@ -24,7 +25,8 @@ import {
   opSettleV2,
   opSettleV3,
 } from "../machines/queue/command.ts";
-import { failureOf, formatJobId, type JobId } from "./job.ts";
+import { failureOf, formatJobId, type JobId, type JobIdentity, namesOf } from "./job.ts";
+import { jobKeys } from "./job_key.ts";
 import type { DeadLetterLog } from "./options.ts";
 import type { DispositionResult, QueueResult } from "../machines/queue/machine.ts";
 import { removeFromCatalog } from "../log/catalog_calls.ts";
@@ -83,11 +85,12 @@ export async function deadLetter(
   const results: DispositionResult[] = [];
   let position = "";
   for (const job of jobs) {
-    let content = await contentOf(context, from, job.offset);
-    if (content === null && from.machine.isElsewhere(from.name)) {
-      ({ content } = await inspect(ref, from, job, rest));
+    let failed = await failedJobOf(context, from, consumer, job.offset);
+    if (failed.content === null && from.machine.isElsewhere(from.name)) {
+      failed = await inspect(ref, from, job, rest);
     }
-    const letter = failureOf(job, { log, consumer, reason: await reason(job), content, bytesMax });
+    const { content, identity } = failed;
+    const letter = failureOf(job, { log, consumer, reason: await reason(job), content, identity, bytesMax });
     const settled = await fail(
       ref,
       from,
@@ -242,8 +245,13 @@ async function failApart(
   return await orderSettlement(ref, [{ kind: "fail", offset, lease, record }], options);
 }
 
-interface Inspected {
+interface FailedJob {
   readonly content: Content | null;
+  /** Absent from a node of 0.4.0. */
+  readonly identity?: JobIdentity;
+}
+
+interface Inspected extends FailedJob {
   /** The job is unfinished, and has not been delivered again. */
   readonly isHeld: boolean;
 }
@@ -257,12 +265,9 @@ const inspectCall: PeerCall<{ stored: string; consumer: string; job: JobId }, In
     const queues = context.replicas.queue(log.home).machine;
     const state = queues.consumer(stored, consumer);
     const open = state && (state.open.get(offset) ?? queues.jobs(stored).waiting(consumer, state, offset));
-    const content = await contentOf(context, log, offset);
+    const failed = await failedJobOf(context, log, consumer, offset);
     if (log.machine.isElsewhere(stored)) return await inspectCall.run(context, args, options);
-    return {
-      content: content && { type: content.type, bytes: content.bytes },
-      isHeld: open?.lease === lease,
-    };
+    return { ...failed, isHeld: open?.lease === lease };
   },
 );
 
@@ -284,11 +289,30 @@ function reading(stored: string): () => string {
   return () => `read a record of log "${plainName(stored)}"`;
 }
 
+async function failedJobOf(
+  context: Context,
+  log: Found,
+  consumer: string,
+  offset: number,
+): Promise<FailedJob> {
+  // Before the read, during which the log may move.
+  const jobs = context.replicas.queues.get(log.home)?.machine.jobs(log.name);
+  const names = jobs && namesOf(jobs, offset);
+  const record = await contentOf(context, log, offset);
+  if (record === null) return { content: null, identity: { ...names } };
+  const { type, bytes, appendedAtMs } = record;
+  const key = jobKeys(plainName(log.name), consumer)(record);
+  return {
+    content: { type, bytes },
+    identity: { ...appendedAtMs !== undefined && { appendedAtMs }, ...names, key },
+  };
+}
+
 /**
  * Null if the record is trimmed, has moved or is corrupt. Other errors are thrown, so that the record stays in the queue
  * intact.
  */
-async function contentOf(context: Context, log: Found, offset: number): Promise<Content | null> {
+async function contentOf(context: Context, log: Found, offset: number): Promise<StoredRecord | null> {
   const { restoredAt } = log.replica;
   const content = await storedContent(context, log, offset);
   // A checkpoint may have another history.
@@ -299,7 +323,7 @@ async function storedContent(
   { replicas }: Context,
   { name, home, machine }: Found,
   offset: number,
-): Promise<Content | null> {
+): Promise<StoredRecord | null> {
   const { first, next } = machine.extent(name);
   if (offset >= next) return null;
   try {

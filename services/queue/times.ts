@@ -58,9 +58,13 @@ export function parseJobOptions(options: JobOptions | undefined, records = 1): P
 
 /** Throws `bad-request`. */
 export function parseId(id: string): string {
-  const isText = typeof id === "string" && /^[^\p{Cc}\p{Cs}]+$/u.test(id);
-  if (isText && new TextEncoder().encode(id).length <= idBytesMax) return id;
+  if (isId(id)) return id;
   throw refusal("id", `it must be text of 1 to ${idBytesMax} bytes, without control characters`);
+}
+
+export function isId(id: unknown): id is string {
+  return typeof id === "string" && /^[^\p{Cc}\p{Cs}]+$/u.test(id) &&
+    new TextEncoder().encode(id).length <= idBytesMax;
 }
 
 function parseDueAt(dueAt: Date | number): number {

@@ -71,6 +71,8 @@ export function ofQueue(context: Context, group: GroupId, reader: Reader): reado
     case queue.opDelayJobs:
       return [ofJobs(context, group, name, reader.u16(), { micros: 1, due: 0, id: "" })];
     case queue.opReplay:
+    case queue.opReplayV2:
+    case queue.opClearLetter:
       // Each job waits, and its record may have to be kept aside.
       return [{ group, name, keyMemory: 2 * rowBytes * readReplayHead(reader).count, bytes: reader.left }];
     case queue.opRestoreRows:

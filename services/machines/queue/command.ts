@@ -75,6 +75,9 @@ export const opSeekV3 = 21;
 export const opDropKept = 22;
 /** See letters.ts. */
 export const opReplay = 24;
+export const opReplayV2 = 36;
+/** See clear.ts. */
+export const opClearLetter = 37;
 /** See schedules.ts. */
 export const opSchedule = 28;
 export const opUnschedule = 29;

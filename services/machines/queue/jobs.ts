@@ -110,6 +110,13 @@ export class Jobs {
     this.#rows.set(this.#table("ids"), orderedKey(offset), [], scheduledMark + schedule);
   }
 
+  /** Gives a replayed job the text that it had in the table `ids`, unless another job has that id by now. */
+  rename(offset: number, text: string): void {
+    if (this.#get("ids", offset) !== undefined || this.#offsetOf(text) !== undefined) return;
+    if (!text.startsWith(scheduledMark)) this.#rows.set(this.#table("offsets"), text, [offset]);
+    this.#rows.set(this.#table("ids"), orderedKey(offset), [], text);
+  }
+
   /** Binary strings, as they are stored. */
   namesOf(offset: number): { readonly id?: string; readonly schedule?: string } | undefined {
     const text = this.#get("ids", offset)?.text;

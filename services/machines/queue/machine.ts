@@ -19,6 +19,7 @@ import { orderedKey } from "../../memory/packed_map.ts";
 import { readRecord, type StoredRecord } from "../log/tail_run.ts";
 import { appendDelayed, delay, delaysAfter, postpone } from "./bounded_delays.ts";
 import { queueClaims } from "./claims.ts";
+import { clearLetter } from "./clear.ts";
 import { replayLetters } from "./letters.ts";
 import * as command from "./command.ts";
 import { type Due, readDues, type Timing } from "./command.ts";
@@ -66,7 +67,9 @@ export type { DispositionResult, LeasedRecord, QueueResult, Running, TooManyDela
 const handlers: Readonly<Record<number, (target: Target, reader: Reader) => QueueResult>> = {
   [command.opAppendJobs]: appendJobs,
   [command.opCancel]: cancelJob,
-  [command.opReplay]: replayLetters,
+  [command.opReplay]: (target, reader) => replayLetters(target, reader, false),
+  [command.opReplayV2]: (target, reader) => replayLetters(target, reader, true),
+  [command.opClearLetter]: clearLetter,
   [command.opSchedule]: schedule,
   [command.opUnschedule]: unschedule,
   [command.opSlot]: (target, reader) => appendSlot(target, reader, false),

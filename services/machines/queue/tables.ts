@@ -51,6 +51,8 @@ const layouts = {
   skipped: { code: 21, isOfConsumer: true, isByOffset: true, numbers: 0 },
   /** Delayed records that the consumer has yet to reach, and whose delay does not apply to it. */
   hastened: { code: 22, isOfConsumer: true, isByOffset: true, numbers: 0 },
+  /** Level 6. Dead letters ahead of the cursor that were replayed or discarded; see cleared.ts. */
+  cleared: { code: 23, isOfConsumer: true, numbers: 1 },
 } as const satisfies Record<string, Layout>;
 
 export type TableKind = keyof typeof layouts;
