@@ -193,6 +193,7 @@ export type {
   Reverted,
   RevertedKey,
   RevertOptions,
+  Revived,
   RunningJob,
   ScanOptions,
   Schedule,

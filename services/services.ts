@@ -95,6 +95,8 @@ export interface ServiceOptions {
   readonly freeBytes?: () => Promise<FreeBytes>;
   /** See `Activities`. */
   readonly warn?: (message: string) => void;
+  /** See `Context`. */
+  readonly report?: (message: string) => void;
 }
 
 export interface ServiceStats {
@@ -283,6 +285,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     now: () => orderer.timekeeping.now(),
     times: () => orderer.timekeeping.times(),
     activities: new Activities(options.warn),
+    report: options.report ?? (() => {}),
     feeds,
     sources: new Sources(),
     remaps: new Set(),

@@ -211,6 +211,7 @@ const queues = byOp(queue, {
   opSlot: (reader) => ({ kind: "slot", logs: [logName(reader)] }),
   opSlotWithRuns: (reader) => ({ kind: "slot", logs: [logName(reader)] }),
   opTakeBy: (reader) => ({ kind: "take", ...consumerOf(reader) }),
+  opForgetV2: (reader) => ({ kind: "forget", ...consumerOf(reader) }),
   opTakeFlagged: (reader) => ({ kind: "take", ...consumerOf(reader) }),
   opPostpone: (reader) => ({ kind: "delay", logs: [logName(reader)] }),
   opDelay: (reader) => ({ kind: "delay", logs: [logName(reader)] }),

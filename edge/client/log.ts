@@ -54,7 +54,7 @@ import { laneOfAll, laneOfLog } from "./lanes.ts";
 import { explainMissingRoute } from "./missing_route.ts";
 import { iteratorIn, workerIn } from "./part.ts";
 import type { Parts } from "./parts.ts";
-import { consumerOf, hostOf, RemoteConsumer } from "./queue.ts";
+import { consumerOf, hostOf, RemoteConsumer, revivedOf } from "./queue.ts";
 import { type Body, type DataRequest, headersOf, jsonBody, polled, type Recorded, send } from "./request.ts";
 import type { SendToLog } from "./schedules.ts";
 import type { Transport } from "./transport.ts";
@@ -108,7 +108,7 @@ class RemoteLog implements JobLog {
     this.#path = `/v1/logs/${encodeURIComponent(name)}`;
   }
 
-  async create(settings: LogSettings & CallOptions = {}): Promise<LogInfo & { readonly created: boolean }> {
+  async create(settings: LogSettings & CallOptions = {}): ReturnType<JobLog["create"]> {
     const { group, retention, first, consumers } = settings;
     if (first !== undefined) parseOffset(first, "first");
     parseConsumers(consumers ?? []);
@@ -116,7 +116,11 @@ class RemoteLog implements JobLog {
       method: "PUT",
       path: retention === undefined ? "" : queryOf(retention),
       content: () => jsonBody({ group }),
-      result: (info) => ({ ...infoOf(info), created: info.created === true }),
+      result: (info) => ({
+        ...infoOf(info),
+        created: info.created === true,
+        ...info.revived !== undefined && { revived: documentsOf(info, "revived").map(revivedOf) },
+      }),
     });
   }
 

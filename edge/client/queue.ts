@@ -9,6 +9,7 @@ import type {
   JobNames,
   LogDeleted,
   ReadOptions,
+  Revived,
   SeekOptions,
   Settled,
   Settlement,
@@ -20,7 +21,7 @@ import { parseConsumer } from "../../services/log/names.ts";
 import { consumerOperations } from "../../services/operations/log.ts";
 import type { WorkerHost } from "../../services/queue/consume.ts";
 import { needsLevel6, olderSettlement } from "../../services/queue/older_settlement.ts";
-import { takeRemotely } from "../../services/queue/remote_take.ts";
+import { takeRemotely, withRevival } from "../../services/queue/remote_take.ts";
 import { type Batched, batchItem } from "./batch_item.ts";
 import {
   deletedOf,
@@ -62,9 +63,9 @@ export class RemoteConsumer implements Consumer {
 
   #take(options: TakeOptions = {}): Promise<Taken> {
     const maxTries = options.maxTries === Infinity ? 0 : options.maxTries;
-    let leases = 0;
+    let first: Taken | undefined;
     const ask = (waitMs: number, generation: number | undefined): Promise<Taken> => {
-      const mustExist = !options.waitOnly && leases++ > 0 || options.mustExist;
+      const mustExist = !options.waitOnly && first !== undefined || options.mustExist;
       const fields = { ...options, maxTries, waitMs, generation, mustExist };
       // A long poll would hold a batch open, and only headers have the flags.
       const isPlain = waitMs === 0 && !options.waitOnly && !mustExist && !options.countCrashes;
@@ -74,12 +75,16 @@ export class RemoteConsumer implements Consumer {
         path: "/take",
         waitMs,
         batched: isPlain ? this.#item(consumerOperations.take, fields) : undefined,
-        result: (taken) => ({
-          jobs: documentsOf(taken, "jobs").map((job) => jobOf(job, this.#log, this.name)),
-          ...taken.isolated === true && { isolated: true },
-          ...maybeNumber({ generation, ...taken }, "generation"),
-          position: textOf(taken, "position"),
-        }),
+        result: (document) => {
+          const taken = {
+            jobs: documentsOf(document, "jobs").map((job) => jobOf(job, this.#log, this.name)),
+            ...document.isolated === true && { isolated: true as const },
+            ...document.revived !== undefined && { revived: revivedOf(document.revived as Document) },
+            ...maybeNumber({ generation, ...document }, "generation"),
+            position: textOf(document, "position"),
+          };
+          return withRevival(first ??= taken, taken);
+        },
       });
     };
     return polled(this.#transport, options, ask, ({ jobs }) => jobs.length === 0 && !options.waitOnly);
@@ -192,6 +197,14 @@ export function namesIn({ key, appendedId, schedule }: Document): JobNames {
     ...typeof key === "string" && { key },
     ...typeof appendedId === "string" && { appendedId },
     ...typeof schedule === "string" && { schedule },
+  };
+}
+
+export function revivedOf(document: Document): Revived {
+  return {
+    consumer: textOf(document, "consumer"),
+    forgottenAtMs: numberOf(document, "forgottenAtMs"),
+    text: textOf(document, "text"),
   };
 }
 

@@ -53,6 +53,7 @@ export function servicesOf(
       checkToken: (token) => checkPassedToken(tokens, token),
     },
     warn: warnOnce,
+    report: log,
   });
   const sharedDisk: SharedDisk = new SharedDisk(services.context, node);
   let cancel = () => {};

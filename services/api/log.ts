@@ -1,6 +1,14 @@
 /** The interface of logs. */
 import type { CallOptions, IdempotentOptions, ReadOptions, Value, Version } from "./common.ts";
-import type { ConsumeOptions, Consumer, ConsumerInfo, Delay, JobOptions, LeasedJob } from "./queue.ts";
+import type {
+  ConsumeOptions,
+  Consumer,
+  ConsumerInfo,
+  Delay,
+  JobOptions,
+  LeasedJob,
+  Revived,
+} from "./queue.ts";
 
 /**
  * The retention policy of a log. Records beyond any of these limits are deleted within seconds, oldest first,
@@ -167,7 +175,9 @@ export interface Log {
    * log exists with other settings. An existing log with no records and no retention policy adopts the given
    * policy.
    */
-  create(settings?: LogSettings & CallOptions): Promise<LogInfo & { readonly created: boolean }>;
+  create(
+    settings?: LogSettings & CallOptions,
+  ): Promise<LogInfo & { readonly created: boolean; readonly revived?: readonly Revived[] }>;
   /** Replaces the whole retention policy. Null keeps everything from now on. */
   retain(retention: Retention | null, options?: CallOptions): Promise<LogInfo>;
   /**

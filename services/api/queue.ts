@@ -102,8 +102,18 @@ export interface Job extends LogRecord, JobNames {
   readonly crashes?: number;
 }
 
+/** A consumer that was forgotten, and that the call has created again. Finished jobs that the log still has run again. */
+export interface Revived {
+  readonly consumer: string;
+  /** In Unix milliseconds. */
+  readonly forgottenAtMs: number;
+  /** The warning, which the library also prints. */
+  readonly text: string;
+}
+
 export interface Taken {
   readonly jobs: readonly Job[];
+  readonly revived?: Revived;
   /** The job is delivered alone because its lease keeps expiring: it may be crashing its workers. */
   readonly isolated?: true;
   /** Changes when the log is deleted and recreated. Older nodes omit it. */
@@ -185,6 +195,7 @@ export interface Consumer {
   readonly name: string;
   /**
    * Leases the oldest available records. The first call creates the consumer, at the oldest retained record.
+   * Throws `not-found` if the consumer is forgotten while the call waits.
    */
   take(options?: TakeOptions): Promise<Taken>;
   /** Acknowledges, retries, postpones, releases, extends or dead-letters jobs. */
@@ -196,7 +207,10 @@ export interface Consumer {
    * leases end. Throws `past-tail` for an offset beyond the end of the log.
    */
   seek(from: From, options?: SeekOptions): Promise<Sought>;
-  /** Deletes the consumer and its progress, so that it no longer holds back retention. */
+  /**
+   * Deletes the consumer and its progress, so that it no longer holds back retention. Its workers stop with `not-found`. The log remembers
+   * the name, and a take or `create` that revives it warns.
+   */
   forget(options?: CallOptions): Promise<{ readonly existed: boolean; readonly position: Version }>;
 }
 

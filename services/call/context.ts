@@ -55,6 +55,8 @@ export interface Context {
   readonly mono: () => Millis;
   /** Locks and consumer loops of the program that embeds this node. */
   readonly activities: Activities;
+  /** Writes a line to the node's log. */
+  readonly report: (message: string) => void;
   /** This node's steady time, which is comparable with timestamps. 0 if it has no clock. */
   readonly now: () => Micros;
   readonly times: () => Times;

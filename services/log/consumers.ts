@@ -1,7 +1,7 @@
 /**
  * Keeps retention from deleting jobs: consumers are created before a policy applies, and no trim passes one.
  */
-import type { CallOptions } from "../api.ts";
+import type { CallOptions, Revived } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { generationOf, type Homed, plainName } from "../machines/log/command.ts";
 import { orderAnywhere } from "./find.ts";
@@ -10,6 +10,7 @@ import { queueService } from "../machines/command.ts";
 import { encodeCreateConsumer, encodeTrimFinished } from "../machines/queue/command.ts";
 import type { QueueResult } from "../machines/queue/machine.ts";
 import { checkTimed } from "../call/time.ts";
+import { reportRevival } from "../queue/forgotten.ts";
 import { parseConsumers } from "./names.ts";
 
 /** Call before the log is created, so that a rejection leaves nothing behind. */
@@ -17,14 +18,15 @@ export function checkConsumers(context: Context, names: readonly string[]): void
   if (parseConsumers(names).length > 0) checkTimed(context, "create consumers");
 }
 
-/** Existing consumers keep their progress. */
+/** Existing consumers keep their progress. Returns those whose names were forgotten. */
 export async function createConsumers(
   context: Context,
   log: Homed,
   names: readonly string[],
   options: CallOptions | undefined,
   isNewLog = false,
-): Promise<void> {
+): Promise<readonly Revived[]> {
+  const revived: Revived[] = [];
   for (const name of names) {
     const command = {
       service: queueService,
@@ -33,10 +35,15 @@ export async function createConsumers(
       what: () => `create consumer "${name}" of log "${plainName(log.name)}"`,
       options: { ...options, generation: generationOf(log.name) },
     };
-    while (
-      (await orderAnywhere<QueueResult>(context, plainName(log.name), command)).result.kind === "partial"
-    );
+    for (let isPartial = true; isPartial;) {
+      const { result } = await orderAnywhere<QueueResult>(context, plainName(log.name), command);
+      if ("forgottenAt" in result) {
+        revived.push(reportRevival(context, plainName(log.name), name, result.forgottenAt));
+      }
+      isPartial = result.kind === "partial";
+    }
   }
+  return revived;
 }
 
 /** Deletes the records below `offset` that no consumer needs when the command is applied. Needs command level 2. */

@@ -34,7 +34,7 @@ export function nextTrim(
   now: Micros,
 ): TrimStep {
   const queues = replicas.queue(home).machine;
-  if (!queues.rows.has(name) || !upgraded.reached(5)) {
+  if (!queues.rows.hasJobs(name) || !upgraded.reached(5)) {
     return { to: Math.min(wanted, queues.needed(name)), waiting: [] };
   }
   const [jobs, { first }] = [queues.jobs(name), replicas.log(home).machine.extent(name)];

@@ -173,7 +173,7 @@ export async function applyRetention(
       // A checkpoint may have another history, with newer records at these offsets.
       if (hosted.replica.restoredAt !== restoredAt) continue;
       const { first } = hosted.machine.extent(stored);
-      const hasRows = replicas.queue(home).machine.rows.has(stored);
+      const hasRows = replicas.queue(home).machine.rows.hasJobs(stored);
       await orderTrim(context, limited, step, options);
       const isLarge = step.to - first >= piecesPerTrim || step.waiting.length >= keptPerTrim ||
         hasRows && (step.to - first >= rowsPerStep || hosted.machine.extent(stored).first < step.to);

@@ -58,6 +58,7 @@ export const logOperations: Operations<LogCalls> = operationsOf<LogCalls>("log."
     parameters: [],
     options: { ...call, group: true, retention: true, consumers: true, first: true },
     refusesKey: ["create a log", "creating a log is already idempotent"],
+    warning: ({ revived }) => revived?.map(({ text }) => text).join(". ") ?? null,
   },
   retain: {
     ...manages,
@@ -155,6 +156,7 @@ export const consumerOperations: Operations<Consumer> = operationsOf<Consumer>("
       generation: true,
     },
     refusesKey: ["take records", "records are redelivered if the response is lost"],
+    warning: ({ revived }) => revived?.text ?? null,
   },
   settle: {
     ...consumes,

@@ -152,7 +152,7 @@ export async function restoreJobs(
 
 /** The ids give the offsets, and attempts start anew after a restore. */
 function isPaged({ kind }: Table): boolean {
-  return kind !== "offsets" && kind !== "reasons" && kind !== "endings";
+  return kind !== "offsets" && kind !== "reasons" && kind !== "endings" && kind !== "forgotten";
 }
 
 /** Whether `queueOf` lists the table. */

@@ -170,7 +170,8 @@ export class JobIterator implements AsyncIterableIterator<LeasedJob> {
     });
   }
 
-  #yieldJobs({ jobs, isolated, generation }: Taken): void {
+  #yieldJobs({ jobs, isolated, generation, revived }: Taken): void {
+    if (revived !== undefined) this.#host.activities.warn(revived.text);
     this.#generation ??= generation;
     if (isolated && jobs.length > 0 && this.#loops > 1 && !this.#stop.signal.aborted) this.#isolate(jobs[0]!);
     for (const job of jobs) {

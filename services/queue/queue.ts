@@ -9,6 +9,7 @@ import type {
   From,
   Job,
   ReadOptions,
+  Revived,
   SeekOptions,
   Settled,
   Settlement,
@@ -29,19 +30,22 @@ import {
 import type { Logs } from "../log/logs.ts";
 import { parseConsumer } from "../log/names.ts";
 import { parseFrom, pastTail } from "../log/offsets.ts";
+import { restoreConsumer } from "../machines/log/names.ts";
 import type { Reply } from "../machines/machine.ts";
 import { queueService } from "../machines/command.ts";
 import {
   encodeForget,
   encodeSeek,
   encodeTake,
+  opForget,
+  opForgetV2,
   opSeekV2,
   opSeekV3,
   takeCountsCrashes,
   takeMustExist,
 } from "../machines/queue/command.ts";
 import { delayedMax, openMax } from "../machines/queue/consumer.ts";
-import { findWithConsumer, isKnownHere, noConsumer } from "./forgotten.ts";
+import { findWithConsumer, isKnownHere, noConsumer, reportRevival } from "./forgotten.ts";
 import { infoOf } from "./info.ts";
 import { parseDelays } from "./delays.ts";
 import { leasesWithinQuotas } from "../call/quotas/log_demands.ts";
@@ -65,6 +69,7 @@ interface Once {
   readonly log: Found;
   readonly jobs: readonly Job[];
   readonly isolated: boolean;
+  readonly revived?: Revived | undefined;
   /** It was late, or found records that were dead-lettered or trimmed. There may be more. */
   readonly hasSkipped: boolean;
   readonly position: Position;
@@ -99,6 +104,7 @@ export class OneConsumer implements Consumer {
       // This node may not know of the newest records yet, so the first attempt always orders a command.
       let once = await this.#takeOnce(taking, options.generation, options, what);
       const generation = generationOf(once.log.name);
+      const revival = once.revived && { revived: once.revived };
       const again = (): Promise<Once | null> =>
         this.#takeOnce({ ...taking, mustExist: true }, generation, options, what).catch((error: unknown) => {
           // The log has moved to a group that this node lacks. The caller's next request goes there.
@@ -109,11 +115,19 @@ export class OneConsumer implements Consumer {
         if (once.hasSkipped && context.mono() > skipsUntil) break;
         const { log } = once;
         const next = once.hasSkipped ? await again() : await wait.enqueue(log, waiter, again);
-        if (next === null) return { jobs: [], generation, position: formatPosition(log.replica.applied) };
+        if (next === null) {
+          return { jobs: [], ...revival, generation, position: formatPosition(log.replica.applied) };
+        }
         once = next;
       }
       const { jobs, isolated, position } = once;
-      return { jobs, ...(isolated ? { isolated } : {}), generation, position: formatPosition(position) };
+      return {
+        jobs,
+        ...(isolated ? { isolated } : {}),
+        ...revival,
+        generation,
+        position: formatPosition(position),
+      };
     } finally {
       wait.end();
     }
@@ -181,11 +195,12 @@ export class OneConsumer implements Consumer {
   }
 
   async forget(options?: CallOptions): Promise<{ readonly existed: boolean; readonly position: string }> {
-    const { log: name } = this.#ref;
+    const { logs: { context }, log: name } = this.#ref;
     const what = () => `forget consumer "${this.name}" of log "${name}"`;
+    const op = this.name !== restoreConsumer && await hasLevel6(context, options) ? opForgetV2 : opForget;
     const { result, position } = await this.#orderWhole({
       service: queueService,
-      encode: (log) => encodeForget(log.name, this.name),
+      encode: (log) => encodeForget(log.name, this.name, op),
       what,
       options,
     });
@@ -255,7 +270,10 @@ export class OneConsumer implements Consumer {
     }
     if (result.kind === "no-consumer") throw noConsumer(this.#ref);
     if (result.kind !== "taken") return { log, jobs: [], isolated: false, hasSkipped: false, position };
-    const { lease, records, spent, isolated = false } = result;
+    const { lease, records, spent, isolated = false, forgottenAt } = result;
+    const revived = forgottenAt === undefined
+      ? undefined
+      : reportRevival(context, name, this.name, forgottenAt);
     // A checkpoint may have another history, in which these offsets are other records, and this lease does not exist.
     const isRestored = (): boolean =>
       comparePositions(log.replica.restoredAt, position) >= 0 ||
@@ -305,6 +323,7 @@ export class OneConsumer implements Consumer {
       log,
       jobs,
       isolated,
+      revived,
       hasSkipped: spent.length + records.length > 0 || result.isPartial === true,
       position,
     };
@@ -338,7 +357,7 @@ export class OneConsumer implements Consumer {
         ? []
         : await log.machine.read(log.name, offset, count, left);
       const queues = context.replicas.queues.get(log.home)?.machine;
-      const named = queues?.rows.has(log.name) ? queues.jobs(log.name) : undefined;
+      const named = queues?.rows.hasJobs(log.name) ? queues.jobs(log.name) : undefined;
       for (const record of read) {
         const { tries, crashes } = records[at + record.offset - offset]!;
         const job = new OneJob(

@@ -31,7 +31,8 @@ export const queueCommands: readonly Command[] = [
       const consumers = call.all("as");
       if (consumers.length === 0) call.fail("specify the name of its consumer with --as NAME");
       const info = await carillon.log(name).create({ ...options, consumers });
-      const { created, group, retention } = info;
+      const { created, group, retention, revived = [] } = info;
+      for (const { text } of revived) await output.note(`warning: ${text}`);
       const kept = retention === undefined
         ? ""
         : `, keeps ${retentionText(retention)} and all unfinished records`;

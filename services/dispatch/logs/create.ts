@@ -2,7 +2,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import { groupName, isOpen } from "../../../core/topology.ts";
-import type { CallOptions, LogInfo, LogSettings } from "../../api.ts";
+import type { CallOptions, Log, LogSettings } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
 import { carrying, Effects } from "../../call/effects.ts";
 import { indexFull } from "../../call/key_space.ts";
@@ -33,7 +33,7 @@ export async function createLog(
   context: Context,
   name: string,
   options: (LogSettings & CallOptions) | undefined,
-): Promise<LogInfo & { created: boolean }> {
+): ReturnType<Log["create"]> {
   const logs = new Logs(context);
   const retention = options?.retention === undefined ? null : logs.parseRetention(options.retention);
   const first = parseOffset(options?.first ?? 0, "first");
@@ -104,16 +104,20 @@ export async function createLog(
   const log: Found = { ...listed, ...context.replicas.log(result.home) };
   // Consumers must exist before a new retention policy applies. An existing policy is only compared.
   const hadRetention = retentionOf(context, log) !== null;
-  if (!hadRetention) await createConsumers(context, log, consumers, rest, isNew);
+  let revived = hadRetention ? [] : await createConsumers(context, log, consumers, rest, isNew);
   if (retention !== null) {
     await retainCreated(context, name, retention, log, isNew, rest).catch((error) => {
       throw isNew ? halfCreated(name, error) : error;
     });
   }
-  if (hadRetention) await createConsumers(context, log, consumers, rest);
+  if (hadRetention) revived = await createConsumers(context, log, consumers, rest);
   // A log that has already reached `first` needs no command.
   if (log.machine.extent(log.name).next < first) await beginAt(context, log, first, rest);
-  return { ...await infoAfterChange(context, log, rest), created: isNew };
+  return {
+    ...await infoAfterChange(context, log, rest),
+    created: isNew,
+    ...revived.length > 0 && { revived },
+  };
 }
 
 /** Programs create their logs at every start, so one that exists passes on a full node. */

@@ -2,4 +2,6 @@
 
 /** Valid log names. One with a slash needs command level 2. */
 export const logName = /^(?=.{1,128}$)[\w.-]+(?:\/[\w.-]+)*$/;
+/** The consumer with which a restore holds back retention. */
+export const restoreConsumer = "carillon-restore";
 export const consumerName = /^[\w.-]{1,128}$/;

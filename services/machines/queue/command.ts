@@ -41,6 +41,7 @@
  * Command level 6:
  *
  *   take:   33 · names · the last timestamp at which it applies 7 bytes · flags u8 · the rest of 5
+ *   forget: 34 · names. The log remembers the name
  *   settle: 16 with the dispositions 6 (start) and 7 (postpone), each followed by µs 7 bytes
  *
  * Logs are identified by their stored names.
@@ -84,6 +85,8 @@ export const opUnschedule = 29;
 export const opSlot = 30;
 export const opSlotWithRuns = 31;
 export const opTakeFlagged = 33;
+/** See forgotten.ts. */
+export const opForgetV2 = 34;
 
 /** The flags of a take. Without this one, it creates its consumer. */
 export const takeMustExist = 1;
@@ -225,8 +228,8 @@ function extraBytes(disposition: Disposition, op: number): number {
   );
 }
 
-export function encodeForget(log: string, consumer: string): Uint8Array {
-  return begin(opForget, log, consumer, 0).out;
+export function encodeForget(log: string, consumer: string, op: number = opForget): Uint8Array {
+  return begin(op, log, consumer, 0).out;
 }
 
 export function encodeSeek(

@@ -179,6 +179,9 @@ function restoreRow({ state: { rows, consumers }, logs, log, jobs, position }: T
     case "reasons":
     case "endings":
       return;
+    // Only a forget adds one.
+    case "forgotten":
+      return;
     case "schedules":
       return restoreSchedule(rows, row);
     case "cancelled":

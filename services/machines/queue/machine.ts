@@ -35,6 +35,7 @@ import {
   timeJobs,
   trimFinished,
 } from "./job_ops.ts";
+import { forgottenAt, rememberForgotten } from "./forgotten.ts";
 import { Jobs } from "./jobs.ts";
 import type { QueueResult, Running, Target } from "./result.ts";
 import { adoptRows } from "./row_copy.ts";
@@ -151,7 +152,8 @@ export class QueueMachine implements Machine {
       case command.opSeekV3:
         return this.#seek(target, reader, name, op);
       case command.opForget:
-        return this.#forget(target, reader, name);
+      case command.opForgetV2:
+        return this.#forget(target, reader, name, op);
       case command.opCreateConsumer:
         return this.#create(target, reader, name);
       default:
@@ -274,7 +276,7 @@ export class QueueMachine implements Machine {
   soonest(log: string, name: string): Micros {
     const consumer = this.consumer(log, name);
     if (consumer === undefined) return Infinity;
-    const mayOpen = this.rows.has(log) && roomOf(this.#state, log, consumer) > 0;
+    const mayOpen = this.rows.hasJobs(log) && roomOf(this.#state, log, consumer) > 0;
     return Math.min(consumer.soonest, mayOpen ? this.jobs(log).soonest(name) : Infinity);
   }
 
@@ -384,7 +386,8 @@ export class QueueMachine implements Machine {
     for (const watchers of [...this.#watchers.values()]) for (const changed of watchers) changed();
   }
 
-  #forget({ log, jobs, position }: Target, reader: Reader, name: string): QueueResult {
+  #forget(target: Target, reader: Reader, name: string, op: number): QueueResult {
+    const { log, jobs, position } = target;
     if (!reader.done) return badRequest;
     if (this.#logs.isDeleted(log)) return { kind: "gone" };
     const consumer = this.#state.consumers.edit(consumerKey(log, name));
@@ -393,6 +396,7 @@ export class QueueMachine implements Machine {
       return { kind: "partial" };
     }
     this.rows.clear(log, name);
+    if (consumer !== undefined && op === command.opForgetV2) rememberForgotten(target, name);
     return { kind: "forgotten", existed: this.#state.forget(log, name) };
   }
 
@@ -443,10 +447,12 @@ export class QueueMachine implements Machine {
     if (!reader.done) return badRequest;
     if (this.#logs.isDeleted(target.log)) return { kind: "gone" };
     const now = this.#state.lastLease = target.position.major;
+    const at = forgottenAt(target, name);
+    const revival = at === undefined ? {} : { forgottenAt: at };
     const consumer = ensureConsumer(target, name, now);
     return target.jobs.inherit(name, consumer)
-      ? { kind: "sought", next: consumer.next }
-      : { kind: "partial" };
+      ? { kind: "sought", next: consumer.next, ...revival }
+      : { kind: "partial", ...revival };
   }
 
   #changed(log: string): void {

@@ -63,6 +63,14 @@ export class RowsView {
     return !this.isEmpty && this.#tables.first(`${log}\0`, `${log}\x01`) !== undefined;
   }
 
+  /** Whether the log has any row besides its forgotten names. */
+  hasJobs(log: string): boolean {
+    if (this.isEmpty) return false;
+    const names = tableKey({ log, consumer: "", kind: "forgotten" });
+    return (this.#tables.first(`${log}\0`, names) ?? this.#tables.first(`${names}\0`, `${log}\x01`)) !==
+      undefined;
+  }
+
   size(table: Table): number {
     return this.summary(table)?.[1] ?? 0;
   }

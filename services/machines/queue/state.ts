@@ -74,7 +74,7 @@ export class QueueState implements QueuesView {
       !rows.get(tableOf(log, "kept"), orderedKey(offset))
     );
     const plain = next - from + consumer.open.size - gone.length;
-    if (!rows.has(log)) return plain;
+    if (!rows.hasJobs(log)) return plain;
     const waiting = tableOf(log, "waiting", name);
     return plain + rows.size(waiting) - rows.count(waiting, orderedKey(from)) -
       countCancelled(rows, log, from, next);

@@ -37,6 +37,8 @@ const layouts = {
   ids: { code: 5, isByOffset: true, numbers: 0 },
   /** By name. The first number is the next slot, by which those of all logs are indexed. */
   schedules: { code: 6 },
+  /** Level 6. By the name of a consumer: when it was forgotten. It is the log's only table that says nothing about jobs. */
+  forgotten: { code: 7, numbers: 1 },
   /** Jobs that the consumer has reached, and that were not due. The last two numbers are `lease` and `tries` of `Open`. */
   waiting: { code: 16, isOfConsumer: true, isByOffset: true, numbers: 4, isTimed: true },
   /** The body is the last error of an unfinished job, in UTF-8. */

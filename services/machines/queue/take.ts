@@ -7,9 +7,11 @@ import { delaysAfter } from "./bounded_delays.ts";
 import { takeCountsCrashes, takeMustExist } from "./command.ts";
 import { Consumer, type Open, openMax } from "./consumer.ts";
 import { redeliveryOf, suspectCrashes } from "./crashes.ts";
+import { forgottenAt } from "./forgotten.ts";
 import { rowsPerStep } from "./jobs.ts";
 import type { LeasedRecord, QueueResult, Target } from "./result.ts";
 import { consumerKey, type QueuesView } from "./state.ts";
+import { tableOf } from "./tables.ts";
 
 /** How long the caller has to dead-letter exhausted records before another take reports them. */
 const deadLetterMicros = 10_000_000;
@@ -28,6 +30,7 @@ export function take(target: Target, reader: Reader, name: string, isV2: boolean
   if (logs.isDeleted(log)) return { kind: "gone" };
   const { first, next } = logs.extent(log);
   let consumer = state.consumers.edit(consumerKey(log, name));
+  const revived = consumer === undefined ? forgottenAt(target, name) : undefined;
   if (consumer === undefined) {
     if ((flags & takeMustExist) !== 0) return { kind: "no-consumer" };
     consumer = ensureConsumer(target, name, isV2 ? now : 0);
@@ -35,7 +38,8 @@ export function take(target: Target, reader: Reader, name: string, isV2: boolean
   const lease = state.lastLease = now;
   const records: LeasedRecord[] = [];
   const spent: LeasedRecord[] = [];
-  const taken = { kind: "taken", lease, records, spent } as const;
+  const plain = { kind: "taken", lease, records, spent } as const;
+  const taken = revived === undefined ? plain : { ...plain, forgottenAt: revived };
   const isFull = (): boolean =>
     isV2 ? records.length === limit || spent.length === spentMax : records.length + spent.length === limit;
   const handOut = (offset: number, tries: number, crashes = 0): void => {
@@ -53,7 +57,7 @@ export function take(target: Target, reader: Reader, name: string, isV2: boolean
   };
   const delays = delaysAfter(state, log, now);
   consumer.next = Math.max(consumer.next, first);
-  const hasRows = state.rows.has(log);
+  const hasRows = state.rows.hasJobs(log);
   if (hasRows) {
     if (!jobs.inherit(name, consumer)) return { ...taken, isPartial: true };
     jobs.expire(now, rowsPerStep);
@@ -105,6 +109,7 @@ export function ensureConsumer({ state, logs, log, jobs }: Target, name: string,
   if (consumer === undefined) {
     consumer = consumers.add(key, new Consumer(logs.extent(log).first));
     if (generationOf(log) > 0) consumer.since = since;
+    state.rows.delete(tableOf(log, "forgotten"), name);
     jobs.beginInheriting(name, 0);
   }
   return consumer;

@@ -63,6 +63,10 @@ const consumer = {
   needed: count("The offset of the oldest unfinished record."),
   position,
 };
+const revived = object(
+  { consumer: text(), forgottenAtMs: count("Milliseconds since 1970."), text: text("A warning for people.") },
+  "A forgotten consumer that the request has created again. Finished jobs that the log still has run again.",
+);
 const amounts = {
   keys: count(),
   bytes: count("Of current entries and retained records."),
@@ -205,7 +209,7 @@ export const dataSchemas = {
     ],
   },
   Log: object(logInfo),
-  CreatedLog: object({ ...logInfo, created: boolean }),
+  CreatedLog: object({ ...logInfo, created: boolean, "revived?": { type: "array", items: revived } }),
   LogList: object({ logs: list("Log"), "cursor?": orNull(text("Present if the response is a page.")) }),
   Record: object({ offset: count(), position, ...appendedAt, ...payload }),
   NewRecord: object({
@@ -271,6 +275,7 @@ export const dataSchemas = {
   }),
   Jobs: object({
     jobs: list("Job"),
+    "revived?": revived,
     "isolated?": {
       ...boolean,
       description: "The job is delivered alone, because its lease keeps expiring.",
@@ -345,6 +350,7 @@ export const dataSchemas = {
     },
     "jobs?": { ...list("Job"), description: "For `take`." },
     "isolated?": boolean,
+    "revived?": revived,
     ...generation,
     "lost?": { ...nameList, description: "For `settle`: the jobs that were not settled." },
     "replayed?": { ...boolean, description: "The write had been applied under the same idempotency key." },

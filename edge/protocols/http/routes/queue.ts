@@ -298,7 +298,7 @@ export const queueRoutes: Routes = {
     summary: "Delete a consumer",
     runs: consumerOperations.forget,
     details:
-      "Retention no longer keeps records for it. A new consumer with the same name starts from the beginning.",
+      "Retention no longer keeps records for it. A new consumer with the same name starts from the beginning, and the response that creates it has `revived`.",
     refuses: refuses(harmless),
     answers: {
       200: { description: "`existed` reports whether the consumer existed.", body: { json: "Deleted" } },
