@@ -4,12 +4,11 @@
  *
  * @module
  */
-import type { CarillonWithAdmin } from "./edge/admin/api.ts";
 import { checkConnectOptions } from "./edge/client/option_warnings.ts";
 import { lazyParts } from "./edge/client/parts.ts";
 import { type ClientOptions, connectWith } from "./edge/client/remote.ts";
+import type { CarillonHandle } from "./edge/library/handle.ts";
 import { checked } from "./edge/library/warnings.ts";
-import type { Extensions, Jobs, Purging } from "./services/api.ts";
 
 export type * from "./client.ts";
 export { CarillonError } from "./core/errors.ts";
@@ -19,7 +18,7 @@ export { version } from "./edge/version.ts";
 export function open(
   urls: string | readonly string[],
   options: ClientOptions = {},
-): Promise<Jobs & CarillonWithAdmin & Extensions & Purging> {
+): Promise<CarillonHandle> {
   checkConnectOptions(options);
   return new Promise((resolve) =>
     resolve(checked(connectWith(lazyParts, urls, options), async (credential) =>

@@ -16,12 +16,11 @@
  *
  * @module
  */
-import type { CarillonWithAdmin } from "./edge/admin/api.ts";
 import { type ClientOptions, connect } from "./edge/client.ts";
 import { checkConnectOptions } from "./edge/client/option_warnings.ts";
+import type { CarillonHandle } from "./edge/library/handle.ts";
 import { checked } from "./edge/library/warnings.ts";
 import { grantWarnings } from "./edge/security/credentials/grant_warnings.ts";
-import type { Extensions, Jobs, Purging } from "./services/api.ts";
 
 export type {
   Admin,
@@ -96,6 +95,7 @@ export type {
 } from "./edge/admin/api.ts";
 export type { Quota, QuotaRule } from "./services/api/quota.ts";
 export type { ClientOptions, ConnectOptions } from "./edge/client.ts";
+export type { CarillonHandle } from "./edge/library/handle.ts";
 export type { TokenFunction } from "./edge/client/token.ts";
 export { CarillonError, type ErrorCode, type ErrorDetails, type Outcome } from "./core/errors.ts";
 export type { Reason } from "./core/reasons.ts";
@@ -139,9 +139,15 @@ export type {
   Inventory,
   Job,
   JobCalls,
+  JobChanged,
+  JobInfo,
   JobLog,
+  JobNames,
   JobRef,
   Jobs,
+  JobsOptions,
+  JobsPage,
+  JobState,
   JobTransaction,
   JobTxn,
   Key,
@@ -178,7 +184,9 @@ export type {
   Purging,
   PurgingKv,
   PutOptions,
+  Queue,
   QueuePage,
+  Queues,
   QueuesOptions,
   RangeDeleted,
   ReadOptions,
@@ -219,6 +227,7 @@ export type {
   WatchOptions,
   WatchRange,
   Worker,
+  WorkerJob,
   WorkOptions,
   WriteOptions,
   WriteResult,
@@ -232,7 +241,7 @@ export { version } from "./edge/version.ts";
 export function open(
   urls: string | readonly string[],
   options: ClientOptions = {},
-): Promise<Jobs & CarillonWithAdmin & Extensions & Purging> {
+): Promise<CarillonHandle> {
   checkConnectOptions(options);
   return new Promise((resolve) => resolve(checked(connect(urls, options), grantWarnings)));
 }

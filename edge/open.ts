@@ -1,8 +1,9 @@
 /** `open` starts an embedded node or connects over HTTP. Both have the same interface. */
-import type { Extensions, Jobs, Purging } from "../services/api.ts";
+import type { Extensions } from "../services/api.ts";
 import type { CarillonWithAdmin } from "./admin/api.ts";
 import { type ClientOptions, connect } from "./client.ts";
 import { checkConnectOptions } from "./client/option_warnings.ts";
+import type { CarillonHandle } from "./library/handle.ts";
 import { checked } from "./library/warnings.ts";
 import type { LocalCarillon, NodeOptions } from "./node/options.ts";
 import { neverSent } from "./requests/failure.ts";
@@ -22,20 +23,20 @@ export type { LocalCarillon, NodeOptions, PublicKeys } from "./node/options.ts";
 export function open(
   urls: string | readonly string[],
   options?: ClientOptions,
-): Promise<Jobs & CarillonWithAdmin & Extensions & Purging>;
+): Promise<CarillonHandle>;
 /**
  * Starts a node in this process. Resolves once it listens; a standalone node, or one with `readyWithinMs`, also waits
  * until it is ready. Throws CarillonError `config` for an unusable topology, directory or address, `corrupt` for a
  * damaged journal, and `joining` if it is not ready in time. If `data` is already open in this process with the same options,
  * this returns another handle of that node, which closes with its last handle.
  */
-export function open(options?: NodeOptions): Promise<Jobs & LocalCarillon & Extensions & Purging>;
+export function open(options?: NodeOptions): Promise<CarillonHandle & LocalCarillon>;
 export async function open(
   ...given: [
     target?: string | readonly string[] | NodeOptions | undefined,
     options?: ClientOptions | undefined,
   ]
-): Promise<Jobs & (CarillonWithAdmin | LocalCarillon) & Extensions & Purging> {
+): Promise<CarillonHandle> {
   const [target = {}, options = {}] = given;
   if (typeof target === "string" || Array.isArray(target)) {
     checkConnectOptions(options);
@@ -55,7 +56,7 @@ export async function open(
 function handleOf(
   node: LocalCarillon & Extensions,
   close: () => Promise<void>,
-): Jobs & LocalCarillon & Extensions & Purging {
+): CarillonHandle & LocalCarillon {
   return {
     ...checked(node, grantWarnings),
     get url() {

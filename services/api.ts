@@ -10,6 +10,7 @@ import type { CallOptions, IdempotentOptions, Value, Version } from "./api/commo
 import type { PrefixErasing } from "./api/erase.ts";
 import type { Erasing } from "./api/erasure.ts";
 import type { Inventory } from "./api/inventory.ts";
+import type { Queue } from "./api/job_listing.ts";
 import type { JobCalls } from "./api/jobs.ts";
 import type { Kv } from "./api/kv.ts";
 import type { Appended, Log, LogInfo, LogsOptions } from "./api/log.ts";
@@ -152,6 +153,12 @@ export type Session = Pick<
 /** What the handle that `open` returns has for jobs. */
 export interface Jobs extends JobCalls {
   session(token?: string | null): JobCalls & Session;
+}
+
+/** What the handle that `open` returns has for single jobs. */
+export interface Queues {
+  log(name: string): Queue;
+  session(token?: string | null): Pick<Queues, "log"> & JobCalls & Session;
 }
 
 /** Whether a write that threw was applied. Re-exported so that clients need not import `core`. */

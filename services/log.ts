@@ -10,7 +10,10 @@ import type {
   Delay,
   GenerationOptions,
   IdempotentOptions,
+  JobChanged,
   JobLog,
+  JobsOptions,
+  JobsPage,
   JobsRestored,
   Log,
   LogInfo,
@@ -27,6 +30,8 @@ import { parseCount } from "./call/parse.ts";
 import { declareSchedule, deleteSchedule, listSchedules } from "./queue/schedule/calls.ts";
 import { appendDelayed, cancelJob, delayRecords } from "./queue/delays.ts";
 import { restoreJobs } from "./queue/backup.ts";
+import { changeJob } from "./queue/listing/change.ts";
+import { listJobs } from "./queue/listing/list.ts";
 import { replay } from "./queue/replay.ts";
 import { infoOf } from "./queue/info.ts";
 import { parseJobOptions } from "./queue/times.ts";
@@ -216,6 +221,22 @@ export class OneLog implements Omit<Log, "create" | "retain" | "delete" | "tail"
 
   replay(consumer: string, options?: ReplayOptions): Promise<Replayed> {
     return replay(this.#logs.context, this.name, consumer, options);
+  }
+
+  jobs(options?: JobsOptions): Promise<JobsPage> {
+    return listJobs(this.#logs.context, this.name, options);
+  }
+
+  runJob(key: string, options?: CallOptions): Promise<JobChanged> {
+    return changeJob(this.#logs.context, this.name, key, "run", options);
+  }
+
+  replayJob(key: string, options?: CallOptions): Promise<JobChanged> {
+    return changeJob(this.#logs.context, this.name, key, "replay", options);
+  }
+
+  cancelJob(key: string, options?: CallOptions): Promise<JobChanged> {
+    return changeJob(this.#logs.context, this.name, key, "cancel", options);
   }
 
   async consumers(options?: ReadOptions): Promise<readonly ConsumerInfo[]> {

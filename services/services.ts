@@ -6,7 +6,7 @@ import { CarillonError } from "../core/errors.ts";
 import type { GroupId, Micros, Millis, NodeId, Now } from "../core/ids.ts";
 import { formatPosition } from "../core/position.ts";
 import { Activities } from "./call/activities.ts";
-import type { Blocked, CallOptions, Carillon, Inventory, Jobs, Kv, Purging, Version } from "./api.ts";
+import type { Blocked, CallOptions, Carillon, Inventory, Kv, Purging, Queues, Version } from "./api.ts";
 import type { Backup, BackupOptions } from "./backup/backup.ts";
 import { takeBackup } from "./dispatch/gather/backup.ts";
 import { ClientOrder } from "./call/client_order.ts";
@@ -112,7 +112,7 @@ export interface ServiceStats {
 export interface Services
   extends
     Purging,
-    Pick<Jobs, "log">,
+    Pick<Queues, "log">,
     Pick<Carillon, "txn" | "logs" | "append" | "multicast" | "deliveries" | "close">,
     Pick<CarillonCalls, "commit"> {
   /**

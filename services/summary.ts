@@ -223,6 +223,7 @@ const queues = byOp(queue, {
   opDropKept: (reader) => ({ kind: "trim", logs: [logName(reader)] }),
   opTrimKeeping: (reader) => ({ kind: "trim", logs: [logName(reader)] }),
   opCancel: (reader) => ({ kind: "delay", logs: [logName(reader)] }),
+  opChangeJob: (reader) => ({ kind: "delay", logs: [logName(reader)] }),
   opDelayJobs: (reader) => ({ kind: "delay", logs: [logName(reader)] }),
   opPostponeJobs: (reader) => ({ kind: "delay", logs: [logName(reader)] }),
   opRestoreRows: (reader) => ({ kind: "delay", logs: [logName(reader)] }),

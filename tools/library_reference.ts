@@ -113,6 +113,7 @@ const handles: Readonly<Record<string, string>> = {
   Transaction: "tx",
   Log: "log",
   JobLog: "log",
+  Queue: "log",
   Worker: "worker",
   Consumer: "consumer",
   Placement: "carillon",

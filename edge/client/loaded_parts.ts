@@ -1,6 +1,7 @@
 /** The whole client, for programs whose size does not matter, and whose files may be replaced while they run. */
 import * as locks from "../../services/kv/lock.ts";
 import * as workers from "../../services/queue/worker.ts";
+import * as jobs from "./jobs.ts";
 import * as management from "./management.ts";
 import type { Part } from "./part.ts";
 import type { Parts } from "./parts.ts";
@@ -11,6 +12,7 @@ export const loadedParts: Parts = {
   management: loaded(management),
   locks: loaded(locks),
   schedules: loaded(schedules),
+  jobs: loaded(jobs),
   passing: loaded(passing),
   workers: loaded(workers),
 };

@@ -12,7 +12,10 @@ import type {
   Delay,
   GenerationOptions,
   IdempotentOptions,
+  JobChanged,
   JobLog,
+  JobsOptions,
+  JobsPage,
   JobsRestored,
   LeasedJob,
   LogDeleted,
@@ -22,6 +25,7 @@ import type {
   LogRecord,
   LogSettings,
   LogsOptions,
+  Queue,
   ReadOptions,
   Replayed,
   ReplayOptions,
@@ -86,12 +90,12 @@ export class ClientLog extends InvokedLog {
     return this.#log.consumer(name);
   }
 
-  work(...args: Parameters<JobLog["work"]>): Worker {
+  work(...args: Parameters<Queue["work"]>): Worker {
     return this.#log.work(...args);
   }
 }
 
-class RemoteLog implements JobLog {
+class RemoteLog implements Queue {
   readonly name: string;
   readonly #transport: Transport;
   readonly #parts: Parts;
@@ -275,7 +279,7 @@ class RemoteLog implements JobLog {
     );
   }
 
-  work(...[consumer, handler, given]: Parameters<JobLog["work"]>): Worker {
+  work(...[consumer, handler, given]: Parameters<Queue["work"]>): Worker {
     const [transport, calls, options] = [this.#transport, this.#callsOf(consumer), given ?? {}];
     return workerIn(
       this.#parts.workers,
@@ -330,6 +334,38 @@ class RemoteLog implements JobLog {
       this.#transport,
       options,
       ({ replay }) => replay(this.#sender(), consumer, options),
+    );
+  }
+
+  jobs(options: JobsOptions = {}): Promise<JobsPage> {
+    return this.#parts.jobs.use(
+      this.#transport,
+      options,
+      ({ jobs }) => jobs(this.#sender(), this.name, options),
+    );
+  }
+
+  runJob(key: string, options: CallOptions = {}): Promise<JobChanged> {
+    return this.#changeJob("runJob", key, options);
+  }
+
+  replayJob(key: string, options: CallOptions = {}): Promise<JobChanged> {
+    return this.#changeJob("replayJob", key, options);
+  }
+
+  cancelJob(key: string, options: CallOptions = {}): Promise<JobChanged> {
+    return this.#changeJob("cancelJob", key, options);
+  }
+
+  #changeJob(
+    call: "runJob" | "replayJob" | "cancelJob",
+    key: string,
+    options: CallOptions,
+  ): Promise<JobChanged> {
+    return this.#parts.jobs.use(
+      this.#transport,
+      options,
+      ({ changeJob }) => changeJob(this.#sender(), call, key, options),
     );
   }
 

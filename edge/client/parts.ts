@@ -8,6 +8,7 @@ export interface Parts {
   readonly management: Part<typeof import("./management.ts")>;
   readonly locks: Part<typeof import("../../services/kv/lock.ts")>;
   readonly schedules: Part<typeof import("./schedules.ts")>;
+  readonly jobs: Part<typeof import("./jobs.ts")>;
   readonly passing: Part<typeof import("./passing.ts")>;
   readonly workers: Part<typeof import("../../services/queue/worker.ts")>;
 }
@@ -16,6 +17,7 @@ export const lazyParts: Parts = {
   management: new LazyPart("admin, place, locate and revert", () => import("./management.ts")),
   locks: new LazyPart("lock", () => import("../../services/kv/lock.ts")),
   schedules: new LazyPart("schedules and replay", () => import("./schedules.ts")),
+  jobs: new LazyPart("jobs", () => import("./jobs.ts")),
   passing: new LazyPart("fetch", () => import("./passing.ts")),
   workers: new LazyPart("consume", () => import("../../services/queue/worker.ts")),
 };

@@ -11,6 +11,7 @@ import type {
   Schedule,
 } from "../../services/api.ts";
 import { parseConsumer, parseScheduleName } from "../../services/log/names.ts";
+import type { logOperations } from "../../services/operations/log.ts";
 import { ruleOf } from "../../services/queue/schedule/timing.ts";
 import {
   contentOf,
@@ -27,7 +28,7 @@ import type { DataRequest } from "./request.ts";
 
 /** Sends a request whose path follows that of the log. Importing the operations here would split a page's first download. */
 export type SendToLog = <T>(
-  method: "schedule" | "schedules" | "unschedule" | "replay" | "restoreJobs",
+  method: keyof typeof logOperations,
   options: object,
   request: Omit<DataRequest<T>, "lane">,
 ) => Promise<T>;

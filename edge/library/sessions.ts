@@ -77,7 +77,7 @@ export class TrackedSession implements api.Session {
     return this.#state.token;
   }
 
-  log(name: string): api.JobLog {
+  log(name: string): api.Queue {
     return new TrackedLog(this.#calls.log(name), this.#state);
   }
 
@@ -248,7 +248,7 @@ class TrackedLog extends InvokedLog {
     return new InvokedConsumer(consumer.name, new Tracker(consumer, this.#state, this.name));
   }
 
-  work(...args: Parameters<api.JobLog["work"]>): api.Worker {
-    return (this.#log as api.JobLog).work(...args);
+  work(...args: Parameters<api.Queue["work"]>): api.Worker {
+    return (this.#log as api.Queue).work(...args);
   }
 }

@@ -28,6 +28,7 @@ import type { grantWarnings } from "../security/credentials/grant_warnings.ts";
 import { asksForDryRun, checkOptions, refuseIgnored, warnOfMonths, warnOnce } from "../util/warnings.ts";
 import { copyOfOperand, copyOfOptions } from "./copies.ts";
 import { transactRefusesKey } from "./transact.ts";
+import type { CarillonHandle } from "./handle.ts";
 
 /** The methods that return a handle, and take no options. */
 const handles = {
@@ -47,7 +48,7 @@ type WarningsOf = (credential: Credential) => readonly string[] | Promise<readon
 export function checked(
   carillon: CarillonWithAdmin & api.Extensions,
   warningsOf: WarningsOf = () => [],
-): api.Jobs & CarillonWithAdmin & api.Extensions & api.Purging {
+): CarillonHandle {
   const checker = new Checker(carillon, null);
   return {
     ...checkedSession(carillon),
@@ -85,7 +86,9 @@ function checkedAdmin(admin: Admin, warningsOf: WarningsOf): Admin {
   };
 }
 
-function checkedSession(carillon: api.Session): api.JobCalls & api.Session & api.Purging {
+function checkedSession(
+  carillon: api.Session,
+): Pick<api.Queues, "log"> & api.JobCalls & api.Session & api.Purging {
   const checker = new Checker(carillon, null);
   return {
     kv: bound(new InvokedKv(new Checker(carillon.kv, null)), kvOperations),
@@ -175,7 +178,7 @@ class CheckedLog extends InvokedLog {
     return bound(new InvokedConsumer(consumer.name, checker), consumerOperations);
   }
 
-  work(...args: Parameters<api.JobLog["work"]>): api.Worker {
+  work(...args: Parameters<api.Queue["work"]>): api.Worker {
     return checkedCall(this.#log, workSignature, args);
   }
 }

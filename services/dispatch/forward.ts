@@ -87,7 +87,9 @@ export function routesKeys(operation: Operation): boolean {
 
 function returnsPage({ operation: { scope, options }, args }: Call): boolean {
   // The calls that can wait for records are those that return them.
-  return scope === "steps" ? reads(args[0] as Step[]) : scope === "catalog" || "waitMs" in options;
+  return scope === "steps"
+    ? reads(args[0] as Step[])
+    : scope === "catalog" || "waitMs" in options || "cursor" in options && scope === "log";
 }
 
 /** The arguments before the options, as plain data. */

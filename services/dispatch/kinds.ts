@@ -11,6 +11,7 @@ import type { StoredRecord } from "../machines/log/tail_run.ts";
 import { binaryString } from "../memory/bytes.ts";
 import { Arrived } from "../multicast/deliveries.ts";
 import { OneJob, parseJobId } from "../queue/job.ts";
+import { type JobFacts, OneJobInfo } from "../queue/listing/job_info.ts";
 import { ChangeList, packChanges, unpackChanges } from "./gather/change_list.ts";
 
 export function kindsOf(cbor: Cbor, times: () => Times = () => noTimes): readonly Kind[] {
@@ -50,6 +51,12 @@ export function kindsOf(cbor: Cbor, times: () => Times = () => noTimes): readonl
       (job) => [job.id, packRecord(job), packJobFacts(job)] as const,
       // Nodes before 0.5.0 send no facts, and ignore them.
       ([id, record, facts]) => Object.assign(new OneJob(unpackRecord(record), parseJobId(id), cbor), facts),
+    ),
+    kind<OneJobInfo, readonly [PackedRecord, JobFacts]>(
+      "job-info",
+      OneJobInfo,
+      (job) => [packRecord(job), OneJobInfo.factsOf(job)],
+      ([record, facts]) => new OneJobInfo(unpackRecord(record), facts, cbor),
     ),
     kind(
       "message",

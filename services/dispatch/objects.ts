@@ -39,7 +39,7 @@ import { IncrementingKv } from "./txn/increment.ts";
 export function dispatched(
   context: Context,
 ):
-  & Pick<api.Jobs, "log">
+  & Pick<api.Queues, "log">
   & api.Purging
   & Pick<api.Carillon, "txn" | "logs" | "append" | "multicast">
   & Pick<CarillonCalls, "commit"> {
@@ -204,7 +204,7 @@ class DispatchedLog extends InvokedLog {
     return consume(this.consumer(consumer), this.name, options, hostOf(this.#context));
   }
 
-  work(...[consumer, handler, options]: Parameters<api.JobLog["work"]>): api.Worker {
+  work(...[consumer, handler, options]: Parameters<api.Queue["work"]>): api.Worker {
     return work(this.consumer(consumer), this.name, handler, options ?? {}, hostOf(this.#context));
   }
 }

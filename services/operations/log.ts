@@ -1,6 +1,6 @@
 /** The operations of a log and of its consumers. */
 import type * as api from "../api.ts";
-import type { Consumer, JobLog as Log } from "../api.ts";
+import type { Consumer, Queue as Log } from "../api.ts";
 import {
   type ArgsOf,
   type Invoker,
@@ -50,6 +50,16 @@ export const workSignature: Signature = {
     signal: true,
   } satisfies Known<api.WorkOptions>,
 };
+
+const changesJob = {
+  ...consumes,
+  leavesStrict: true,
+  effect: "write",
+  deletes: true,
+  parameters: ["other"] as ["other"],
+  options: call,
+  refusesKey: ["change a job", "after an error, read its state instead"],
+} as const;
 
 export const logOperations: Operations<LogCalls> = operationsOf<LogCalls>("log.", {
   // A retention rejects unknown names itself.
@@ -128,6 +138,13 @@ export const logOperations: Operations<LogCalls> = operationsOf<LogCalls>("log."
     options: { ...call, limit: true, discard: true, failures: true },
     refusesKey: ["replay dead letters", "each is replayed only once"],
   },
+  jobs: {
+    ...describes,
+    options: { ...read, consumer: true, state: true, key: true, id: true, limit: true, cursor: true },
+  },
+  runJob: changesJob,
+  replayJob: changesJob,
+  cancelJob: changesJob,
   consume: {
     ...consumes,
     effect: "ongoing",
@@ -275,6 +292,22 @@ export abstract class InvokedLog implements ServedLog {
 
   replay(...args: ArgsOf<Log, "replay">): ResultOf<Log, "replay"> {
     return this.#invoker.invoke(logOperations.replay, args);
+  }
+
+  jobs(...args: ArgsOf<Log, "jobs">): ResultOf<Log, "jobs"> {
+    return this.#invoker.invoke(logOperations.jobs, args);
+  }
+
+  runJob(...args: ArgsOf<Log, "runJob">): ResultOf<Log, "runJob"> {
+    return this.#invoker.invoke(logOperations.runJob, args);
+  }
+
+  replayJob(...args: ArgsOf<Log, "replayJob">): ResultOf<Log, "replayJob"> {
+    return this.#invoker.invoke(logOperations.replayJob, args);
+  }
+
+  cancelJob(...args: ArgsOf<Log, "cancelJob">): ResultOf<Log, "cancelJob"> {
+    return this.#invoker.invoke(logOperations.cancelJob, args);
   }
 
   consume(...args: ArgsOf<Log, "consume">): ResultOf<Log, "consume"> {

@@ -10,6 +10,7 @@ import type { QueueMachine } from "../machines/queue/machine.ts";
 import { offsetOf, tableOf } from "../machines/queue/tables.ts";
 import { orderedKey } from "../memory/packed_map.ts";
 import { deadLetterCount } from "./dead_letters.ts";
+import { firstPlain } from "./unreached.ts";
 
 /** Of the delays that have ended but have not been dropped. There are more only while no worker takes jobs. */
 const visitedMax = 2_000;
@@ -29,6 +30,11 @@ export function infoOf(
   const now = Math.max(replica.applied.major, context.now());
   const from = Math.max(state.next, machine.extent(stored).first);
   let { waiting, delayed, oldest } = unreached(queues, found, from, now);
+  for (const kind of ["skipped", "hastened"] as const) {
+    const exceptions = tableOf(stored, kind, name);
+    if (kind === "skipped") waiting -= rows.size(exceptions);
+    delayed = Math.max(0, delayed - rows.size(exceptions) + rows.countDue(exceptions, now));
+  }
   const reached = rows.size(table) - rows.count(table, orderedKey(from));
   waiting += reached;
   delayed += Math.max(0, reached - rows.countDue(table, now));
@@ -71,12 +77,8 @@ function unreached(
 ): { readonly waiting: number; readonly delayed: number; readonly oldest: Micros } {
   const [{ rows }, { next }] = [queues, machine.extent(name)];
   if (from >= next) return { waiting: 0, delayed: 0, oldest: Infinity };
-  const count = (kind: "delays" | "cancelled", to: number): number =>
-    kind === "cancelled"
-      ? countCancelled(rows, name, from, to)
-      : rows.count(tableOf(name, kind), orderedKey(from), orderedKey(to));
   const delays = tableOf(name, "delays");
-  let [delayed, oldest, visited] = [count("delays", next), Infinity, 0];
+  let [delayed, oldest, visited] = [rows.count(delays, orderedKey(from)), Infinity, 0];
   for (const { key, numbers: [due = 0] } of rows.byDue(delays)) {
     if (due > now || delayed === 0 || visited++ === visitedMax) break;
     if (offsetOf(key) < from) continue;
@@ -84,15 +86,7 @@ function unreached(
     oldest = Math.min(oldest, due);
   }
   const bounded = queues.delayed(name, now).filter(([offset]) => offset >= from);
-  const isWithheldUpTo = (to: number): boolean =>
-    count("delays", to) + count("cancelled", to) + bounded.findLastIndex(([offset]) => offset < to) + 1 >=
-      to - from;
-  let plain = from;
-  for (let high = isWithheldUpTo(from + 1) ? next : from; plain < high;) {
-    const middle = Math.ceil((plain + high) / 2);
-    if (isWithheldUpTo(middle)) plain = middle;
-    else high = middle - 1;
-  }
+  const plain = firstPlain({ state: queues.current, log: name, now }, next)(from);
   if (plain < next) {
     oldest = Math.min(
       oldest,
@@ -100,7 +94,7 @@ function unreached(
     );
   }
   return {
-    waiting: next - from - count("cancelled", next),
+    waiting: next - from - countCancelled(rows, name, from, next),
     delayed: Math.min(delayed, rows.size(delays) - rows.countDue(delays, now)) + bounded.length,
     oldest,
   };

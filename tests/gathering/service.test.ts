@@ -146,6 +146,13 @@ test("every method works, and stores nothing on the node that is called", async 
     reason: "no",
   });
   expect(await log.replay("worker")).toMatchObject({ count: 1 });
+  const [delayed] = (await log.jobs({ state: "delayed" })).jobs;
+  expect([
+    await log.replayJob(delayed!.key),
+    await log.runJob(delayed!.key),
+    await log.cancelJob(delayed!.key),
+  ])
+    .toMatchObject([{ changed: false }, { changed: true }, { changed: true }]);
   expect(await log.cancel("none")).toMatchObject({ cancelled: false });
   expect(await log.restoreJobs(new Uint8Array(0))).toMatchObject({ missing: 0 });
   expect(await consumer.seek(1)).toMatchObject({ next: 1 });

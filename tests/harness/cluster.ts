@@ -15,14 +15,7 @@ import { isRemoval } from "../../edge/node/resolve.ts";
 import type { RunningNode } from "../../edge/node/start_node.ts";
 import type { Runtime } from "../../edge/runtime.ts";
 import { sleep } from "../../edge/util/timer.ts";
-import {
-  type CarillonWithAdmin,
-  type Extensions,
-  type Jobs,
-  type NodeOptions,
-  open,
-  type Purging,
-} from "../../mod.ts";
+import { type CarillonHandle, type CarillonWithAdmin, type NodeOptions, open } from "../../mod.ts";
 import { currentLevel } from "../../services/call/command_levels.ts";
 import { partitionsOf } from "../../services/call/partitions.ts";
 import type { PeerTransport } from "../../services/call/peers/transport.ts";
@@ -148,7 +141,7 @@ export class Cluster implements AsyncDisposable {
   }
 
   /** An HTTP client of this node alone. It is closed with the cluster. */
-  async client(node: Node, token?: string): Promise<Jobs & CarillonWithAdmin & Extensions & Purging> {
+  async client(node: Node, token?: string): Promise<CarillonHandle> {
     const client = await open(this.url(node), token === undefined ? {} : { token });
     this.#clients.push(client);
     return client;

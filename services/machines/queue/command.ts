@@ -92,6 +92,8 @@ export const opForgetV2 = 34;
 export const takeMustExist = 1;
 /** See crashes.ts. */
 export const takeCountsCrashes = 2;
+/** See one_job.ts. */
+export const opChangeJob = 32;
 
 /** A new job is due after `micros`, but not before the timestamp `due`. */
 export interface Timing {

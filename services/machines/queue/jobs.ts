@@ -4,6 +4,7 @@
  *  - A job is either open or waiting for a consumer, never both.
  *  - A record before the log's first offset is a job only while it is kept, and is kept only while it is unfinished.
  *  - A waiting row from the consumer's `next` on was left by a seek. It is void, and goes when it is reached or due.
+ *  - The tables `skipped` and `hastened` have only records of the log that the consumer has yet to reach, and that are not cancelled.
  */
 import type { Micros } from "../../../core/ids.ts";
 import { orderedKey } from "../../memory/packed_map.ts";
@@ -25,7 +26,17 @@ export const scheduledMark = "\xff";
 /** The text of the waiting row of a postponed job. Without an attempt, it would pass for a delayed one. */
 export const postponedMark = "p";
 /** The tables whose rows end with their records. */
-const trimmedKinds: readonly TableKind[] = ["delays", "cancelled", "kept", "ids", "waiting", "reasons"];
+const trimmedKinds: readonly TableKind[] = [
+  "delays",
+  "cancelled",
+  "kept",
+  "ids",
+  "waiting",
+  "reasons",
+  "skipped",
+  "hastened",
+];
+const exceptions = ["skipped", "hastened"] as const;
 
 export class Jobs {
   readonly #state: QueueState;
@@ -66,6 +77,11 @@ export class Jobs {
   /** When a consumer that reaches the record may get it: 0 without a delay, and Infinity if it was cancelled. */
   dueOf(offset: number): Micros {
     return this.#get("delays", offset)?.numbers[0] ?? (this.#isCancelled(offset) ? Infinity : 0);
+  }
+
+  /** Whether a record that the consumer has yet to reach was cancelled or made due for it alone. */
+  exceptionFor(name: string, offset: number): "skipped" | "hastened" | undefined {
+    return exceptions.find((kind) => this.#get(kind, offset, name) !== undefined);
   }
 
   delay(offset: number, due: Micros, begun: Micros): void {
@@ -240,12 +256,17 @@ export class Jobs {
       this.firstIn("delays", from),
       uncancelledUntil(this.#rows, this.#log, from),
       this.firstIn("waiting", from, name),
+      this.firstIn("skipped", from, name),
+      this.firstIn("hastened", from, name),
     );
   }
 
   /** Returns whether a record that the consumer has just reached is delivered now. A delayed one waits instead. */
   reach(name: string, offset: number, now: Micros): boolean {
+    const exception = this.exceptionFor(name, offset);
     this.#leave(name, offset);
+    if (exception === "hastened") this.wait(name, offset, { due: now, lease: 0, tries: 0 }, now);
+    if (exception !== undefined) return false;
     const [due = 0, begun = 0] = this.#get("delays", offset)?.numbers ?? [];
     if (due <= now) return !this.#isCancelled(offset);
     this.wait(name, offset, { due, lease: 0, tries: 0 }, begun);
@@ -304,6 +325,13 @@ export class Jobs {
       if (steps-- === 0) return false;
       this.end(name, consumer, offsetOf(key));
     }
+    for (const kind of exceptions) {
+      const table = this.#table(kind, name);
+      for (const { key } of this.#rows.entries(table, "", orderedKey(consumer.next))) {
+        if (steps-- === 0) return false;
+        this.#rows.delete(table, key);
+      }
+    }
     return true;
   }
 
@@ -355,13 +383,16 @@ export class Jobs {
   }
 
   #needs(name: string, { next, open }: Consumer, offset: number): boolean {
-    if (offset >= next) return offset >= this.#extent.first;
+    if (offset >= next) {
+      return offset >= this.#extent.first && this.#get("skipped", offset, name) === undefined;
+    }
     return open.has(offset) || this.#get("waiting", offset, name) !== undefined;
   }
 
   #leave(name: string, offset: number): void {
     this.#delete("waiting", offset, name);
     this.#delete("reasons", offset, name);
+    for (const kind of exceptions) this.#delete(kind, offset, name);
   }
 
   #offsetOf(id: string): number | undefined {

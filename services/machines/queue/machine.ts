@@ -37,6 +37,7 @@ import {
 } from "./job_ops.ts";
 import { forgottenAt, rememberForgotten } from "./forgotten.ts";
 import { Jobs } from "./jobs.ts";
+import { changeJob } from "./one_job.ts";
 import type { QueueResult, Running, Target } from "./result.ts";
 import { adoptRows } from "./row_copy.ts";
 import type { QueueRows } from "./rows.ts";
@@ -48,7 +49,15 @@ import { bytesOf, ConsumersLoader, sectionOf } from "./snapshot.ts";
 import { itemsOf, mergePiece, piecesOf } from "./transfer.ts";
 import { lazyItems } from "../log/lazy_items.ts";
 import type { DataFiles } from "../store/data_files.ts";
-import { consumerKey, consumersOf, delayedIn, queueNames, QueueState, type QueuesView } from "./state.ts";
+import {
+  consumerKey,
+  consumersOf,
+  type CurrentQueues,
+  delayedIn,
+  queueNames,
+  QueueState,
+  type QueuesView,
+} from "./state.ts";
 
 /** Only an append or a cancellation has an idempotency key. One that is refused leaves the key unused. */
 const outcomes: Outcomes = {
@@ -71,6 +80,7 @@ const handlers: Readonly<Record<number, (target: Target, reader: Reader) => Queu
   [command.opReplay]: (target, reader) => replayLetters(target, reader, false),
   [command.opReplayV2]: (target, reader) => replayLetters(target, reader, true),
   [command.opClearLetter]: clearLetter,
+  [command.opChangeJob]: changeJob,
   [command.opSchedule]: schedule,
   [command.opUnschedule]: unschedule,
   [command.opSlot]: (target, reader) => appendSlot(target, reader, false),
@@ -201,7 +211,7 @@ export class QueueMachine implements Machine {
   }
 
   /** Valid until the next command. */
-  get current(): QueuesView {
+  get current(): CurrentQueues {
     return this.#state;
   }
 

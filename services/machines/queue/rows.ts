@@ -40,6 +40,8 @@ export interface RowChanges {
 
 export const pageRows = 1_000;
 export const pageBytes: number = 256 << 10;
+/** The halves of a table's index, so that a listing finds a few jobs in back-off among millions of delayed ones, and vice versa. */
+const [untried, tried] = ["\0", "\x01"];
 const noBytes = new Uint8Array(0);
 const writer = new Writer(0);
 
@@ -255,16 +257,42 @@ export class QueueRows extends RowsView {
   /** The number of rows of a timed table that are due at this timestamp. */
   countDue(table: Table, now: number): number {
     const id = this.summary(table)?.[0];
-    return id === undefined ? 0 : this.#byDue.count(...rangeOf(id, "", orderedKey(Math.floor(now) + 1)));
+    if (id === undefined) return 0;
+    const end = orderedKey(Math.floor(now) + 1);
+    const count = (half: string): number => this.#byDue.count(...rangeOf(id, half, half + end));
+    return count(untried) + (table.kind === "waiting" ? count(tried) : 0);
   }
 
   /** The rows of a timed table, the earliest first. */
   *byDue(table: Table): Generator<StoredRow, void> {
     const id = this.summary(table)?.[0];
     if (id === undefined) return;
-    const { length } = orderedKey(id);
-    for (const [key] of this.#byDue.entries(...rangeOf(id))) {
-      yield this.get(table, key.slice(length + 1 + key.charCodeAt(length)))!;
+    if (this.#byDue.first(...rangeOf(id, tried)) === undefined) return yield* this.byDueFrom(table, false, 0);
+    // Each step seeks again, since the caller may change the table.
+    for (let from = "";;) {
+      const [a, b] = [untried, tried].map((half) => this.#indexed(id, half, from).next().value);
+      const key = a === undefined || b !== undefined && b < a ? b : a;
+      if (key === undefined) return;
+      from = `${key}\0`;
+      yield this.get(table, key.slice(1 + key.charCodeAt(0)))!;
+    }
+  }
+
+  /** Like `byDue`, from this due time and offset on. Waiting jobs that have been tried are indexed apart from all other rows. */
+  *byDueFrom(table: Table, areTried: boolean, due: number, offset?: number): Generator<StoredRow, void> {
+    const id = this.summary(table)?.[0];
+    if (id === undefined) return;
+    const from = orderedKey(due) + (offset === undefined ? "" : orderedKey(offset));
+    for (const key of this.#indexed(id, areTried ? tried : untried, from)) {
+      yield this.get(table, key.slice(1 + key.charCodeAt(0)))!;
+    }
+  }
+
+  /** Each is a due time, followed by the key of a row. */
+  *#indexed(id: number, half: string, from: string): Generator<string, undefined> {
+    const { length } = orderedKey(id) + half;
+    for (const [key] of this.#byDue.entries(...rangeOf(id, half + from, `${half}\xff`))) {
+      yield key.slice(length);
     }
   }
 
@@ -361,7 +389,9 @@ function heldBytesOfRow({ log, kind }: Table, { key, numbers, text }: QueueRow):
 /** Schedules are indexed together, under the number 0, which no table has. */
 function indexKey({ log, kind }: Table, id: number, { key, numbers }: QueueRow): string | null {
   if (kind === "schedules") return `${orderedKey(0)}${orderedKey(numbers[0] ?? 0)}${log}\0${key}`;
-  return tableLayouts[kind].isTimed ? orderedKey(id) + orderedKey(numbers[0]!) + key : null;
+  if (!tableLayouts[kind].isTimed) return null;
+  return orderedKey(id) + (kind === "waiting" && numbers[3]! > 0 ? tried : untried) +
+    orderedKey(numbers[0]!) + key;
 }
 
 function rangeOf(id: number, from = "", to?: string): [from: string, to: string] {

@@ -25,6 +25,11 @@ export interface QueuesView {
   readonly lastLease: number;
 }
 
+/** The state itself, whose rows have indexes. */
+export interface CurrentQueues extends QueuesView {
+  readonly rows: QueueRows;
+}
+
 export class QueueState implements QueuesView {
   readonly consumers: ObjectMap<Consumer> = new ObjectMap();
   readonly delays: ObjectMap<OffsetHeap> = new ObjectMap();
@@ -77,6 +82,7 @@ export class QueueState implements QueuesView {
     if (!rows.hasJobs(log)) return plain;
     const waiting = tableOf(log, "waiting", name);
     return plain + rows.size(waiting) - rows.count(waiting, orderedKey(from)) -
+      rows.size(tableOf(log, "skipped", name)) -
       countCancelled(rows, log, from, next);
   }
 

@@ -49,10 +49,10 @@ const layouts = {
   letters: { code: 19, isOfConsumer: true, numbers: 4 },
   /** One row, while the consumer takes over kept jobs: the first offset, the next one and the end. See `Jobs.inherit`. */
   inherits: { code: 20, isOfConsumer: true, numbers: 3 },
-  /** Level 6, like the next. Records that the consumer has yet to reach, and that were cancelled for it alone. */
-  skipped: { code: 21, isOfConsumer: true, isByOffset: true, numbers: 0 },
-  /** Delayed records that the consumer has yet to reach, and whose delay does not apply to it. */
-  hastened: { code: 22, isOfConsumer: true, isByOffset: true, numbers: 0 },
+  /** Level 6. Records that the consumer has yet to reach, and that were cancelled for it alone. The due time is that of their delay. */
+  skipped: { code: 21, isOfConsumer: true, isByOffset: true, numbers: 2, isTimed: true },
+  /** As `skipped`, for records whose delay does not apply to the consumer. */
+  hastened: { code: 22, isOfConsumer: true, isByOffset: true, numbers: 2, isTimed: true },
   /** Level 6. Dead letters ahead of the cursor that were replayed or discarded; see cleared.ts. */
   cleared: { code: 23, isOfConsumer: true, numbers: 1 },
 } as const satisfies Record<string, Layout>;

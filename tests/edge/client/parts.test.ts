@@ -3,10 +3,11 @@ import { expect, test } from "bun:test";
 import { AsyncLocalStorage } from "node:async_hooks";
 import { adminCalls } from "../../../edge/admin/calls.ts";
 import { connectWith } from "../../../edge/client/remote.ts";
+import * as jobs from "../../../edge/client/jobs.ts";
 import * as management from "../../../edge/client/management.ts";
 import { LazyPart } from "../../../edge/client/part.ts";
 import * as schedules from "../../../edge/client/schedules.ts";
-import type { JobLog } from "../../../services/api.ts";
+import type { JobLog, Queue } from "../../../services/api.ts";
 import type { Pass } from "../../../edge/requests/send.ts";
 import * as locks from "../../../services/kv/lock.ts";
 import * as workers from "../../../services/queue/worker.ts";
@@ -35,6 +36,7 @@ function page() {
     management: part(management),
     locks: part(locks),
     schedules: part(schedules),
+    jobs: part(jobs),
     passing: part(passing),
     workers: part(workers),
   };
@@ -47,6 +49,7 @@ const calls: Record<string, (client: ReturnType<typeof connectWith>, options: ob
   place: (client, options) => client.place("a/", "eu", options),
   lock: (client, options) => client.kv.lock("a", options),
   schedules: (client, options) => (client.log("a") as JobLog).schedules(options),
+  jobs: (client, options) => (client.log("a") as Queue).jobs(options),
   consume: (client, options) => client.log("a").consume("b", options).next(),
 };
 

@@ -40,6 +40,6 @@ test("every write without that option refuses a key: locally, through a peer and
     }
   }
   expect([...refused].join(" ")).toBe(
-    "kv.renew kv.deleteRange kv.revert kv.purge log.create log.retain log.schedule log.unschedule log.restoreJobs log.delay log.replay consumer.take consumer.settle consumer.seek consumer.forget",
+    "kv.renew kv.deleteRange kv.revert kv.purge log.create log.retain log.schedule log.unschedule log.restoreJobs log.delay log.replay log.runJob log.replayJob log.cancelJob consumer.take consumer.settle consumer.seek consumer.forget",
   );
 });

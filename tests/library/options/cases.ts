@@ -288,6 +288,26 @@ const own: Record<string, Case> = {
   "log.replay limit": leaves(() => ({ limit: 1 }), { waiting: 1, deadLetters: 2 }),
   "log.replay discard": leaves(() => ({ discard: true }), { waiting: 0, deadLetters: 0 }),
   "log.replay failures": leaves(() => ({ failures: "unused" }), { waiting: 0, deadLetters: 3 }),
+  async "log.jobs consumer"(s) {
+    await s.log.consumer("v").seek(2);
+    expect((await s.call({ consumer: "v", consistency: "linearizable" })).jobs).toHaveLength(1);
+  },
+  async "log.jobs state"(s) {
+    await s.consumer.take();
+    expect((await s.call({ state: "running", consistency: "linearizable" })).jobs).toHaveLength(1);
+  },
+  async "log.jobs key"(s) {
+    const { key } = (await s.consumer.take()).jobs[0]!;
+    expect((await s.call({ key })).jobs).toMatchObject([{ key }]);
+  },
+  async "log.jobs id"(s) {
+    await s.log.append("4", { id: "a" });
+    expect((await s.call({ id: "a", consistency: "linearizable" })).jobs).toMatchObject([{ offset: 3 }]);
+  },
+  async "log.jobs cursor"(s) {
+    const { cursor } = await s.call({ limit: 2 });
+    expect((await s.call({ cursor })).jobs).toMatchObject([{ offset: 2 }]);
+  },
   "consumer.seek unfinished": leaves(() => ({ unfinished: [0] }), { waiting: 2 }),
   "consumer.seek delays": leaves(() => ({ delays: [{ offset: 0, untilMs: Date.now() + minuteMs }] }), {
     delayed: 1,

@@ -23,6 +23,7 @@ const payload = {
   "base64?": { type: "string", contentEncoding: "base64", description: "The value, if it is not UTF-8." },
   "bytes?": { description: "The value in CBOR, as a byte string." },
 };
+const jobState: Schema = { type: "string", enum: ["running", "waiting", "backing-off", "delayed", "dead"] };
 const key = {
   key: text("The key. Bytes that are not UTF-8 are shown as replacement characters."),
   "key64?": {
@@ -283,6 +284,24 @@ export const dataSchemas = {
     generation: count("The number of times that a log with this name has been deleted."),
     position,
   }),
+  JobInfo: object({
+    key: text("Identifies the job, at every attempt."),
+    consumer: text(),
+    state: jobState,
+    tries: count("Attempts so far, including a running one."),
+    "dueAtMs?": count("When a worker may take it, in milliseconds since 1970."),
+    "startedAtMs?": count("When the running attempt began."),
+    "failedAtMs?": count("When it was dead-lettered."),
+    "appendedId?": text("The id with which the job was appended."),
+    "schedule?": text("The schedule that appended the job."),
+    "lastError?": text("Why the latest failed attempt failed."),
+    offset: count(),
+    position,
+    ...appendedAt,
+    ...payload,
+  }),
+  JobPage: object({ jobs: list("JobInfo"), "cursor?": text("Absent on the last page."), position }),
+  JobChanged: object({ changed: boolean, "state?": jobState, position }),
   Cancelled: object({ cancelled: boolean, position }),
   JobsRestored: object({ missing: count("Jobs whose records have been trimmed."), position }),
   Delayed: object({ position }),

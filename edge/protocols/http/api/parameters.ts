@@ -153,6 +153,7 @@ export const paths: Parameters = {
     pattern: "^[A-Za-z0-9_.-]{1,128}$",
   }),
   schedule: plain("The name of a schedule.", "report", { pattern: "^[A-Za-z0-9_.-]{1,128}$" }),
+  job: plain("The key of a job.", "0-5d2c90ab41f07c3e88b1a6d4"),
   offset: number("Offsets count the records of a log from 0.", 0, 0),
   code: plain("The `code` of an error.", "no-quorum"),
   node: plain("The name of a node.", "n1"),

@@ -13,6 +13,7 @@ import { readBody, readObject } from "../body.ts";
 import type { Mutable } from "../params.ts";
 import { problemReply, type Reply } from "../reply.ts";
 import { route, type RouteCall, type Routes } from "../route.ts";
+import { jobRoutes } from "./jobs.ts";
 import { pageReply } from "./pages.ts";
 import { scheduleRoutes } from "./schedules.ts";
 
@@ -44,6 +45,7 @@ const failures = parameter.text(
 
 export const queueRoutes: Routes = {
   ...scheduleRoutes,
+  ...jobRoutes,
   "GET /v1/logs/{log}/consumers": route({
     id: "listConsumers",
     summary: "List the consumers of a log",

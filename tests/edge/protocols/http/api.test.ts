@@ -60,7 +60,7 @@ async function told(what: Described, additions?: Additions): Promise<string> {
 function exampleOf({ operation: { id } }: Described, name: string, { example }: Parameter): string {
   if (id === "listEvents" && (name === "after" || name === "last-event-id")) return real["event"]!;
   if (id === "getBackup" && name === "at") return String(Date.now() + 200);
-  if (id === "listLogs" || id === "revertEntries") return example;
+  if (id === "listLogs" || id === "listJobs" && name === "cursor" || id === "revertEntries") return example;
   // Every write needs a key of its own.
   if (name === "idempotency-key") return id;
   return name === "last-event-id" && id !== "readRecords" ? real["after"]! : real[name] ?? example;

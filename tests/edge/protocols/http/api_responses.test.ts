@@ -6,6 +6,7 @@ import { expect, spyOn, test } from "bun:test";
 import { runtime } from "#runtime";
 import { CarillonError, type ErrorCode } from "../../../../core/errors.ts";
 import type { TopologyInput } from "../../../../core/topology.ts";
+import type { Queue } from "../../../../services/api.ts";
 import { Admission } from "../../../../edge/access/admission.ts";
 import { Tokens } from "../../../../edge/access/tokens.ts";
 import type { ClusterControl } from "../../../../edge/cluster/control.ts";
@@ -439,7 +440,18 @@ test("a node that is overloaded, draining, or out of disk space", async () => {
   await using stopping = await start({ draining: () => true });
   await askAll(stopping.node, described);
   await using full = await start();
+  const jobs = full.node.services.log("jobs") as Queue;
+  await jobs.create({ consumers: ["w"] });
+  await jobs.append("dead");
+  await jobs.consumer("w").settle({ fail: [(await jobs.consumer("w").take()).jobs[0]!.id] });
+  await jobs.append("delayed", { delayMs: 3_600_000 });
+  const keys = (await jobs.jobs()).jobs.map(({ key }) => key);
   full.node.orderer.full = true;
+  for (const job of keys) {
+    await askAll(full.node, called("runJobByKey", "replayJobByKey", "cancelJobByKey"), {
+      path: { log: "jobs", job },
+    });
+  }
   await askAll(full.node, writes);
   full.node.orderer.isLeftBehind = () => true;
   await askAll(full.node, described.filter((one) => !writes.includes(one)));

@@ -22,7 +22,7 @@ const table: readonly (readonly [RegExp, string])[] = [
   [/^GET \/v1\/(logs|queues)/, "logs read"],
   [/^POST \/v1\/(append|logs\/\{log\}\/records)$/, "logs append"],
   [/\/jobs$/, "logs append"],
-  [/\/consumers\//, "logs consume"],
+  [/\/consumers\/|\/\{job\}/, "logs consume"],
   [/^\w+ \/v1\/logs\/\{log\}/, "logs manage"],
   [/^POST \/v1\/multicast$/, "groups send"],
   [/^GET \/v1\/deliveries$/, "groups listen"],

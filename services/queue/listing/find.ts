@@ -1,0 +1,38 @@
+/** Finds the job of one consumer by its key or its id. */
+import type { JobInfo, ReadOptions } from "../../api.ts";
+import type { Context } from "../../call/context.ts";
+import { plainName } from "../../machines/log/command.ts";
+import { liveJob } from "../../machines/queue/one_job.ts";
+import { tableOf } from "../../machines/queue/tables.ts";
+import { findDead } from "../dead_jobs.ts";
+import { storedId } from "../delays.ts";
+import { parseJobKey } from "../job_key.ts";
+import type { QueueReader } from "./job_info.ts";
+
+export type Wanted = { readonly key: string } | { readonly id: string };
+
+/** Null if it is neither unfinished nor dead. */
+export async function findJob(
+  context: Context,
+  reader: QueueReader,
+  consumer: string,
+  wanted: Wanted,
+  options: ReadOptions | undefined,
+): Promise<JobInfo | null> {
+  const live = await findLive(reader, consumer, wanted);
+  if (live !== null) return live;
+  const dead = await findDead(context, plainName(reader.found.name), consumer, wanted, options);
+  // It may have been replayed between the two lookups.
+  return dead === null ? await findLive(reader, consumer, wanted) : reader.describeDead(consumer, dead);
+}
+
+async function findLive(reader: QueueReader, consumer: string, wanted: Wanted): Promise<JobInfo | null> {
+  const queue = reader.current;
+  const offset = "key" in wanted
+    ? parseJobKey(wanted.key).offset
+    : queue.state.rows.get(tableOf(queue.log, "offsets"), storedId(wanted.id))?.numbers[0];
+  const live = offset === undefined ? undefined : liveJob(queue, consumer, offset);
+  const job = live === undefined ? null : await reader.describe(consumer, live);
+  // The key may be from a deleted log, or from a history that a restore has replaced.
+  return "key" in wanted && job?.key !== wanted.key ? null : job;
+}
