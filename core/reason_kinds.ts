@@ -95,6 +95,7 @@ export type UnmetKind =
   | "partition-diverged"
   | "snapshots-failing"
   | "jobs-overdue"
+  | "job-stuck"
   | "dead-letters";
 
 export type StopKind =

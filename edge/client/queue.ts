@@ -209,6 +209,7 @@ export function revivedOf(document: Document): Revived {
 }
 
 export function consumerOf(document: Document): ConsumerInfo {
+  const longest = document.longestRunning as Document | undefined;
   return {
     log: textOf(document, "log"),
     name: textOf(document, "name"),
@@ -221,6 +222,7 @@ export function consumerOf(document: Document): ConsumerInfo {
     failed: numberOf(document, "failed"),
     ...maybeNumber(document, "deadLetters"),
     ...maybeNumber(document, "oldestDueMs"),
+    ...longest && { longestRunning: { offset: numberOf(longest, "offset"), ms: numberOf(longest, "ms") } },
     needed: numberOf(document, "needed"),
     position: textOf(document, "position"),
   };

@@ -8,9 +8,13 @@ import { count, span } from "../util/units.ts";
 /** Longer than a restart of the workers. */
 export const overdueMs: Millis = 5 * 60_000;
 
+/** A worker renews the lease of a handler that hangs, so only its age shows it. */
+export const stuckMs: Millis = 5 * 60_000;
+
 /** The kinds, each with its text for a caller that may not learn the names. */
 export const anonymousQueueTexts: Readonly<Record<string, string>> = {
   "jobs-overdue": "a queue has a due job that no worker has taken, or that its schedule cannot append",
+  "job-stuck": "a job of a queue has been running for over five minutes",
   "dead-letters": "a consumer of a queue has dead letters",
 };
 
@@ -44,6 +48,24 @@ export function queueGoals(
     });
   }
   return goals;
+}
+
+/** For a consumer whose `longestRunning` is at least `stuckMs`. */
+export function stuckGoal({ log, name, longestRunning }: ConsumerInfo): UnmetReason {
+  const { offset, ms } = longestRunning!;
+  const names = operands(log, name);
+  return {
+    kind: "job-stuck",
+    subject: log,
+    key: name,
+    needsOperator: true,
+    text: `consumer ${name} of queue ${log} has been running the job of record ${offset} for ${span(ms)}`,
+    outlook: "retention cannot pass it; if its handler hangs, restart the worker, and give it a timeLimitMs",
+    next: `carillon queue jobs ${
+      names.startsWith("-- ") ? `--state running ${names}` : `${names} --state running`
+    }`,
+    ageMs: ms - stuckMs,
+  };
 }
 
 /** For a slot that has been due for `dueMs`, which is at least `overdueMs`. */

@@ -1,4 +1,4 @@
-/** Finds the consumers with overdue jobs or dead letters, and the overdue schedules, among this node's replicas. It reads only memory, in bounded passes. */
+/** Finds the consumers with overdue jobs, stuck jobs or dead letters, and the overdue schedules, among this node's replicas. It reads only memory, in bounded passes. */
 import type { GroupId } from "../../core/ids.ts";
 import type { NodeView } from "../../core/view.ts";
 import type { ConsumerInfo } from "../../services/api.ts";
@@ -9,7 +9,7 @@ import { logOfKey } from "../../services/machines/queue/state.ts";
 import { infoOf } from "../../services/queue/info.ts";
 import { scheduleTimeMs } from "../../services/queue/schedule/slots.ts";
 import type { UnmetReason } from "../cluster/document/unmet.ts";
-import { overdueMs, queueGoals, scheduleGoal } from "../health/queue_goals.ts";
+import { overdueMs, queueGoals, scheduleGoal, stuckGoal, stuckMs } from "../health/queue_goals.ts";
 import { currentGroups } from "./partitions.ts";
 
 interface Address {
@@ -51,13 +51,16 @@ export class QueueWatch {
       const info = current.has(home) ? this.#infoAt({ home, key }) : null;
       if (info !== null) examined.set(key, { home, key, info });
     }
-    const worst = (field: "oldestDueMs" | "deadLetters", min: number): Examined[] =>
-      [...examined.values()].filter(({ info }) => (info[field] ?? 0) >= min)
-        .sort((a, b) => b.info[field]! - a.info[field]!).slice(0, this.#limits.goalsMax);
-    const [overdue, failed] = [worst("oldestDueMs", overdueMs), worst("deadLetters", 1)];
-    this.#troubled = [...new Set([...overdue, ...failed])];
+    const worst = (measure: (info: ConsumerInfo) => number | undefined, min: number): Examined[] =>
+      [...examined.values()].filter(({ info }) => (measure(info) ?? 0) >= min)
+        .sort((a, b) => measure(b.info)! - measure(a.info)!).slice(0, this.#limits.goalsMax);
+    const overdue = worst(({ oldestDueMs }) => oldestDueMs, overdueMs);
+    const stuck = worst(({ longestRunning }) => longestRunning?.ms, stuckMs);
+    const failed = worst(({ deadLetters }) => deadLetters, 1);
+    this.#troubled = [...new Set([...overdue, ...stuck, ...failed])];
     return [
       ...overdue.flatMap(({ info }) => queueGoals({ ...info, deadLetters: 0 })),
+      ...stuck.map(({ info }) => stuckGoal(info)),
       ...failed.flatMap(({ info }) => queueGoals({ ...info, oldestDueMs: 0 })),
       ...this.#overdueSchedules(current),
     ];

@@ -185,6 +185,8 @@ export interface ConsumerInfo {
   readonly deadLetters?: number;
   /** For how long the oldest job that a worker could take has been due. Absent if there is none, and from older nodes. */
   readonly oldestDueMs?: number;
+  /** The job whose current attempt has run longest, if that is a minute or more. Older nodes omit it. */
+  readonly longestRunning?: { readonly offset: number; readonly ms: number };
   /** The offset of the oldest unfinished record. It precedes the log's first one if retention has passed a waiting job. */
   readonly needed: number;
   readonly position: Version;

@@ -15,6 +15,9 @@ import { firstPlain } from "./unreached.ts";
 /** Of the delays that have ended but have not been dropped. There are more only while no worker takes jobs. */
 const visitedMax = 2_000;
 
+/** Shorter attempts are ordinary, and are not reported. */
+const longRunningMicros = 60_000_000;
+
 /** `log`: the name as users see it. */
 export function infoOf(
   context: Context,
@@ -40,9 +43,11 @@ export function infoOf(
   delayed += Math.max(0, reached - rows.countDue(table, now));
   oldest = Math.min(oldest, jobs.soonest(name));
   let [leased, needed] = [0, Math.min(from, jobs.firstIn("waiting", 0, name))];
-  for (const [offset, { isBack, due }] of state.open) {
+  let longest = { offset: 0, since: now };
+  for (const [offset, { isBack, due, isUnstarted, lease, startedAt = lease }] of state.open) {
     const isLeased = !isBack && due > now;
     if (isLeased) leased++;
+    if (isLeased && !isUnstarted && startedAt < longest.since) longest = { offset, since: startedAt };
     if (jobs.isGone(offset)) continue;
     needed = Math.min(needed, offset);
     if (isLeased) continue;
@@ -51,6 +56,11 @@ export function infoOf(
     oldest = Math.min(oldest, due);
   }
   const { done, retried, failed } = state;
+  // Time that the clock has skipped does not count.
+  const runningMicros = context.times().leaps.reduce(
+    (micros, { from, to }) => longest.since <= from ? micros - (to - from) : micros,
+    now - longest.since,
+  );
   return {
     log,
     name,
@@ -64,6 +74,8 @@ export function infoOf(
     needed,
     ...oldest <= now && context.orderer.topology.order.merge === "ts" &&
       { oldestDueMs: Math.floor((now - oldest) / 1_000) },
+    ...runningMicros >= longRunningMicros &&
+      { longestRunning: { offset: longest.offset, ms: Math.floor(runningMicros / 1_000) } },
     position: formatPosition(replica.applied),
   };
 }

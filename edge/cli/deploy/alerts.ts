@@ -295,6 +295,13 @@ export function alertsOf(job: string): readonly Alert[] {
       "Run carillon doctor, which names the queue. Start or add workers, or make room for its schedule.",
     ),
     warning(
+      "JobStuck",
+      unmet("job-stuck", 600),
+      "1m",
+      "A job has been running for over 5 minutes",
+      "Run carillon doctor, which names the job. If its handler hangs, restart the worker, and give it a timeLimitMs.",
+    ),
+    warning(
       "DeadLetters",
       unmet("dead-letters", 0),
       "1m",

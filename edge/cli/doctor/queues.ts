@@ -1,7 +1,7 @@
 /** A summary of the queues. The consumers that need attention are unmet goals. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Inventory } from "../../../services/api.ts";
-import { overdueMs } from "../../health/queue_goals.ts";
+import { overdueMs, stuckMs } from "../../health/queue_goals.ts";
 import { count, span } from "../../util/units.ts";
 import { type Finding, fine } from "./findings.ts";
 
@@ -14,8 +14,8 @@ export async function queueFindings(carillon: Pick<Inventory, "queues">): Promis
     throw error;
   });
   if (page === null) return [];
-  const well = page.consumers.filter(({ oldestDueMs = 0, deadLetters = 0 }) =>
-    oldestDueMs < overdueMs && deadLetters === 0
+  const well = page.consumers.filter(({ oldestDueMs = 0, deadLetters = 0, longestRunning }) =>
+    oldestDueMs < overdueMs && deadLetters === 0 && (longestRunning?.ms ?? 0) < stuckMs
   )
     .sort((a, b) => (b.oldestDueMs ?? -1) - (a.oldestDueMs ?? -1));
   const findings = well.slice(0, shownMax).map(({ log, name, delayed, oldestDueMs }) => {

@@ -21,6 +21,7 @@ const topics: Readonly<Record<string, string>> = {
   "upgrade-held": "upgrade",
   "erasure-overdue": "erasure",
   "jobs-overdue": "queues",
+  "job-stuck": "queues",
   "dead-letters": "queues",
   "partition-stalled": "state machine",
   "partition-diverged": "state machine",

@@ -109,6 +109,35 @@ slow.test("overdue jobs and dead letters reach doctor and the metrics, until the
   expect((await node.admin.unmet()).unmet).toEqual([]);
 });
 
+slow.test("doctor names a job that has run for five minutes, not counting the time before its start", async () => {
+  await using cluster = await Cluster.start(one);
+  await cluster.settled();
+  const log = (await cluster.client(1)).log("hooks");
+  const consumer = log.consumer("w");
+  await log.create();
+  await log.appendAll(["unstarted", "late"]);
+  const take = async (leaseMs: number): Promise<string[]> => {
+    await cluster.sleep(10);
+    return (await consumer.take({ limit: 9, leaseMs, countCrashes: true })).jobs.map(({ id }) => id);
+  };
+  await take(1);
+  await take(1);
+  await log.append("hangs");
+  const [, late, hangs] = await take(900_000);
+  await cluster.sleep(200_000);
+  await consumer.settle({ start: [late!], extend: [hangs!], leaseMs: 900_000 });
+  await cluster.sleep(110_000);
+  const { code, stdout } = await cluster.carillon(1, ["doctor"]);
+  expect([code, stdout.match(/^.*queue hooks.*$/gm)]).toEqual([0, [expect.stringMatching(
+    /^!.*consumer w of queue hooks .* record 2 for 5 min.*timeLimitMs.*\tcarillon queue jobs hooks w --state running$/,
+  )]]);
+  expect(await cluster.node(1).admin.metrics()).toContain('carillon_unmet_goals{kind="job-stuck"} 1');
+  await consumer.settle({ done: [hangs!] });
+  expect((await cluster.node(1).admin.unmet()).unmet).toEqual([]);
+  const { offset, ms } = (await consumer.info()).longestRunning!;
+  expect([offset, Math.floor(ms / 10_000)]).toEqual([1, 11]);
+});
+
 test("a pass examines a bounded number of consumers, and keeps the worst", async () => {
   await using cluster = await Cluster.start(one);
   await cluster.settled();

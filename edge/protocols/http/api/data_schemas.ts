@@ -61,6 +61,10 @@ const consumer = {
   failed: count("Records moved to the dead-letter log."),
   "deadLetters?": count("Those that are neither replayed, discarded nor trimmed."),
   "oldestDueMs?": count("For how long the oldest available job has been due."),
+  "longestRunning?": object(
+    { offset: count(), ms: count() },
+    "The job whose current attempt has run longest, if that is a minute or more.",
+  ),
   needed: count("The offset of the oldest unfinished record."),
   position,
 };

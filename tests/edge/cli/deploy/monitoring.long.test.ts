@@ -84,6 +84,7 @@ const stories: Readonly<Record<string, Story>> = {
   ]],
   Overloaded: [["carillon_admission_refused_total", "0x57 9 9 9", "0+9x60"]],
   JobsOverdue: unmet("jobs-overdue", 600),
+  JobStuck: unmet("job-stuck", 600),
   DeadLetters: unmet("dead-letters", 0),
   QueueGrowing: [['carillon_queue_unfinished{group="fra"}', "1000+100x60", "1000+100x60"], [
     'carillon_unmet_goals{kind="jobs-overdue"}',
