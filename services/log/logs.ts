@@ -67,6 +67,9 @@ export class Logs {
     };
     const beginning = untilBegun(context, [home], what, options);
     if (beginning !== null) await beginning;
+    if (mayRepeatTimes(context, name)) {
+      await new Promise<void>((resolve) => context.after(nextMillisecondMs, resolve));
+    }
     const create = (): Promise<Exclude<CatalogResult, BadRequest>> =>
       pastFence<Exclude<CatalogResult, BadRequest>>(
         context,
@@ -196,4 +199,16 @@ export function unexpectedResult(
   return new CarillonError("internal", `Cannot ${what}: group ${home} answered "${result.kind}"`, {
     outcome: "unknown",
   });
+}
+
+/** Timestamps may run at half speed, and a timer may be a millisecond early. */
+const nextMillisecondMs = 4;
+
+/**
+ * Whether a log of this name may have been deleted in the current millisecond. A new record could then have the offset, bytes and
+ * append time of an old one, and with them its job key.
+ */
+function mayRepeatTimes(context: Context, name: string): boolean {
+  const [{ machine, replica }, now] = [context.replicas.catalog(), context.now()];
+  return now > 0 && machine.wasDeleted(name) && timeOfMajor(now) <= timeOfMajor(replica.applied.major);
 }

@@ -464,6 +464,11 @@ export class Catalog implements Machine {
     return this.#entry(name)?.home || undefined;
   }
 
+  /** Whether a log of this name has been deleted, and its entry has not been swept yet. */
+  wasDeleted(name: string): boolean {
+    return this.#entry(name)?.home === 0;
+  }
+
   /** The log's stored name and home group. Undefined if there is no such log. */
   find(name: string): Homed | undefined {
     const entry = this.#entry(name);
