@@ -8,7 +8,7 @@ import { parseCount } from "../call/parse.ts";
 import type { Disposition } from "../machines/queue/command.ts";
 import { delayedMax, openMax } from "../machines/queue/consumer.ts";
 import { parseJobId } from "./job.ts";
-import { parseDelay, parseLease, recordsMax, triesDefault } from "./times.ts";
+import { parseDelay, parseLease, recordsMax, triesDefault, wholeMs } from "./times.ts";
 import { checkTimed } from "../call/time.ts";
 
 export interface FailuresOptions {
@@ -45,7 +45,7 @@ export function parseTake(log: string, options: TakeOptions, context: Context): 
       ? 0
       : parseCount(maxTries, triesDefault, 65_534, "maxTries"),
     failures: parseFailures(log, options),
-    waitMs: waitMs === 0 ? 0 : parseCount(Math.ceil(waitMs), 0, context.limits.timeoutMsMax, "waitMs"),
+    waitMs: waitMs === 0 ? 0 : parseCount(wholeMs(waitMs), 0, context.limits.timeoutMsMax, "waitMs"),
     mustExist: Boolean(options.mustExist),
     countsCrashes: Boolean(options.countCrashes),
   };

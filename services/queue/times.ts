@@ -17,12 +17,17 @@ export const msMax: number = 7 * 24 * 60 * 60 * 1_000;
 
 /** Throws `bad-request` or `too-large`. */
 export function parseLease(ms: number = leaseMsDefault): number {
-  return parseCount(Math.ceil(ms), 0, msMax, "leaseMs");
+  return parseCount(wholeMs(ms), 0, msMax, "leaseMs");
 }
 
 /** Throws `bad-request` or `too-large`. */
 export function parseDelay(ms: number = 0, name: string = "afterMs"): number {
-  return ms === 0 ? 0 : parseCount(Math.ceil(ms), 0, durationMsMax, name);
+  return ms === 0 ? 0 : parseCount(wholeMs(ms), 0, durationMsMax, name);
+}
+
+/** What is no positive number stays as it is, so that the refusal shows what the caller gave. */
+export function wholeMs(ms: number): number {
+  return ms > 0 ? Math.ceil(ms) : ms;
 }
 
 /** `JobOptions` as they are sent: valid, in whole milliseconds, and without those that have no effect. */

@@ -1,0 +1,9 @@
+/** The validation of leases and delays. */
+import { expect, test } from "bun:test";
+import { parseJobOptions, parseLease } from "../../../services/queue/times.ts";
+
+test("a refusal shows the duration that was given", () => {
+  expect(() => parseJobOptions({ delayMs: null as never })).toThrow("Cannot use delayMs null:");
+  expect(() => parseLease(null as never)).toThrow("Cannot use leaseMs null:");
+  expect(() => parseLease("5s" as never)).toThrow("Cannot use leaseMs 5s:");
+});
