@@ -133,3 +133,30 @@ for (const commit of ["d04397d", "c2bd5cb", "3731bca9", "a419f3e2", "1c42a026", 
     expect(types).toEqual(["application/cbor-seq"]);
   }, 120_000);
 }
+
+needsRelease("337f80f8")(
+  "a node of 0.4.0 ignores the flags of a take, and gets the nearest settlements",
+  async () => {
+    await using older = await OlderRelease.of("337f80f8");
+    await using cluster = await RealCluster.start({ nodes: 1, command: older.command });
+    const http = await newHttpClient(() => false);
+    await using client = connect(cluster.nodes[0]!.url, {
+      send: http.send,
+      batch: true,
+      onClose: http.close,
+    });
+    const log = client.log("jobs");
+    const consumer = log.consumer("w");
+    await log.create();
+    await log.appendAll(["a", "b", "c"]);
+    const flagged = { mustExist: true, countCrashes: true };
+    const taken = await Promise.all([1, 2, 3].map(() => consumer.take(flagged)));
+    const [a, b, c] = taken.map(({ jobs }) => [jobs[0]!.id]);
+    const settlements = [{ postpone: a!, afterMs: 60_000 }, { postpone: b!, afterMs: 60_000 }, { start: c! }];
+    expect(await Promise.all(settlements.map((one) => consumer.settle(one)))).toMatchObject(
+      Array(3).fill({ lost: [] }),
+    );
+    expect(await consumer.info()).toMatchObject({ delayed: 2, leased: 1 });
+  },
+  120_000,
+);

@@ -1,6 +1,7 @@
 /** Takes that count crashes, and the settlements `start` and `postpone`: at the replica, forwarded, and over HTTP. */
 import { describe, expect, test } from "bun:test";
 import type { Job, TakeOptions } from "../../../services/api.ts";
+import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { moveLog, startQueue } from "./job_kit.ts";
 
@@ -107,4 +108,17 @@ test("crashes and starts survive a move and a restart", async () => {
   await cluster.open("us1");
   await cluster.ready();
   expect(shown(await afterCrash())).toEqual(["started: try 4, 3 crashes", "unstarted: try 3, 2 crashes"]);
+});
+
+test("a new consumer gets the delayed jobs that retention has passed, but not another's postponed ones", async () => {
+  await using queue = await start("embedded", "eu1");
+  const { log, consumer, take } = queue;
+  await log.append("delayed", { delayMs: 86_400_000 });
+  await log.appendAll(["postponed", "last"]);
+  const [postponed, last] = await take();
+  await consumer.settle({ postpone: [postponed!.id], done: [last!.id], afterMs: 86_400_000 });
+  await log.retain({ records: 1 });
+  await until("retention has passed both", async () => (await log.info()).first === 2);
+  await log.create({ consumers: ["new"] });
+  expect(await log.consumer("new").info()).toMatchObject({ waiting: 2, delayed: 1 });
 });
