@@ -89,10 +89,10 @@ export class Share {
   /** Whether the node has used up its time. */
   over = false;
 
-  /** `waitMs`: the long-poll part of the timeout, which every node gets in full. */
-  constructor(deadline: Deadline, nodes: number, waitMs = 0) {
+  /** `waitMs`: the long-poll part of the timeout, which is not shared. `wholeWaitMs`: that before earlier attempts. */
+  constructor(deadline: Deadline, nodes: number, waitMs = 0, wholeWaitMs = 0) {
     this.#controller = deadline.newController();
-    this.ms = waitMs + Math.ceil((deadline.ms - waitMs) / nodes);
+    this.ms = waitMs + Math.ceil((deadline.ms - wholeWaitMs) / nodes);
     const end = (): void => this.#controller.abort(deadline.reason);
     this.#cancel = deadline.clock.after(this.ms + graceFor(this.ms, 1 / nodes), () => {
       this.over = true;
@@ -104,6 +104,11 @@ export class Share {
 
   get signal(): AbortSignal {
     return this.#controller.signal;
+  }
+
+  /** Ends it early. */
+  abort(): void {
+    this.#controller.abort();
   }
 
   /** Call this once the node starts responding. The body may take the rest of the call's timeout. */

@@ -62,6 +62,8 @@ export class Nodes {
   hasResponded = false;
   /** Grows whenever `current` or `neighbours` may have changed. */
   changes = 0;
+  /** What ends each long poll that only waits, with its node. */
+  readonly waits: Map<() => void, Node> = new Map();
   readonly #given: number;
   #sharesOfGiven: number;
 
@@ -121,12 +123,13 @@ export class Nodes {
     this.changes++;
   }
 
-  /** Starts the next call at another node, because this one has failed. */
+  /** Starts the next call at another node, because this one has failed. The polls that wait there follow. */
   leave(node: Node): void {
     node.avoidedUntil = this.platform.clock.mono() + avoidMs;
     node.failingSince = Infinity;
     node.isReady = node.isChosen = node.isResponsive = false;
     this.changes++;
+    for (const [end, at] of this.waits) if (at === node) end();
     if (node !== this.current) return;
     this.current = this.from(node)[1] ?? node;
     this.current.isChosen = true;

@@ -74,6 +74,7 @@ export class RemoteConsumer implements Consumer {
         method: "POST",
         path: "/take",
         waitMs,
+        onlyReads: options.waitOnly === true,
         batched: isPlain ? this.#item(consumerOperations.take, fields) : undefined,
         result: (document) => {
           const taken = {

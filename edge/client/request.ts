@@ -20,7 +20,8 @@ import type { Call, CallSettings, Subject } from "./call.ts";
 import { type Document, resultIn } from "./items.ts";
 import type { Transport } from "./transport.ts";
 
-export interface DataRequest<T> extends Pick<Call, "method" | "path" | "expected" | "waitMs">, Subject {
+export interface DataRequest<T>
+  extends Pick<Call, "method" | "path" | "expected" | "waitMs" | "onlyReads">, Subject {
   readonly lane: string;
   /** Absent if it cannot be part of a batch. */
   readonly batched?: Batched | undefined;
@@ -44,6 +45,7 @@ export function send<T>(
     method,
     expected = [],
     waitMs,
+    onlyReads = false,
     lane,
     key,
     log,
@@ -62,7 +64,9 @@ export function send<T>(
   };
   // A long poll does no work at the node while it waits.
   if (waitMs) {
-    return transport.callNow({ ...request(), ...settings, waitMs, subject: { key, log } }).then(resultIn)
+    return transport.callNow({ ...request(), ...settings, waitMs, onlyReads, subject: { key, log } }).then(
+      resultIn,
+    )
       .then(result);
   }
   const writes = operation.effect !== "read";

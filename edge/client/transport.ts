@@ -26,6 +26,7 @@ import {
   defaultTimeoutMs,
   type FullAnswer,
   type Operation,
+  remainderOf,
   type Subject,
   timeoutOf,
   writes,
@@ -94,6 +95,10 @@ interface Attempt {
   source: Source;
   /** See `Resends.token`. */
   readonly resend: string | undefined;
+  /** Whether a long poll ends when the client leaves this node. */
+  readonly mayMove: boolean;
+  /** That has happened. */
+  isMoved?: true;
 }
 
 export class Transport {
@@ -275,9 +280,17 @@ export class Transport {
     const timeoutMs = timeoutOf(call) +
       (call.waitMs === undefined ? 0 : checkDuration(call.waitMs, "waitMs"));
     const deadline = new Deadline(this.clock, call.signal, this.#closing, timeoutMs, this.#newController);
+    let firstAt: number | undefined;
     try {
       return await this.#exchange(sendingOf(call), deadline, attempts, async (attempt) => {
-        const answer = await this.#ask(attempt, call, deadline);
+        // At another node, a long poll waits only for the rest of its time.
+        const waitedMs = isPoll(call) ? Math.floor(this.clock.mono() - (firstAt ??= this.clock.mono())) : 0;
+        const answer = await this.#ask(
+          attempt,
+          waitedMs > 0 ? remainderOf(call, waitedMs) : call,
+          deadline,
+          call.waitMs,
+        );
         const bytes = await answer.bytes();
         if (answer.status >= 300 && !call.expected?.includes(answer.status)) {
           throw failureOf(answer, bytes, writes(call));
@@ -401,16 +414,24 @@ export class Transport {
     const held = earlier === null ? this.#scheduler?.flush(deadline.signal) : undefined;
     if (held !== undefined) await held;
     const nodes = this.#nodes;
-    const first = subject && this.#routes?.nodeOf(this.#routes.shardOf(subject));
-    const attempts = earlier ??
-      new Attempts(nodes, this.#throttle, first ?? nodes.current, settings, this.clock.mono() + deadline.ms);
-    for (;;) {
+    const endsAt = this.clock.mono() + deadline.ms;
+    const begin = (): Attempts => {
+      const first = subject && this.#routes?.nodeOf(this.#routes.shardOf(subject));
+      return new Attempts(nodes, this.#throttle, first ?? nodes.current, settings, endsAt);
+    };
+    // Moves are limited, since polls that fail at all nodes would keep moving each other.
+    for (let attempts = earlier ?? begin(), moves = 0;;) {
       const { node } = attempts;
       const before = this.#ended(deadline, node, attempts.mayHaveApplied);
       if (before !== null) throw before;
       const began = sentNow(this.clock, nodes.seen.position);
       let sent = false;
-      const attempt: Attempt = { node, source: "node", resend: attempts.resends?.token };
+      const attempt: Attempt = {
+        node,
+        source: "node",
+        resend: attempts.resends?.token,
+        mayMove: moves < nodes.all.length,
+      };
       try {
         if (isWrite && attempts.resends === null && !nodes.isTrusted(node)) await this.#probe(node, deadline);
         sent = isWrite;
@@ -425,6 +446,11 @@ export class Transport {
           nodes.timedOut(node, began.monoMs, ended.ms);
         }
         if (ended !== null) throw attempts.ended(ended, began);
+        if (attempt.isMoved) {
+          // Its node has not failed this call, and may be the only one that works. So all get another attempt.
+          [attempts, moves] = [begin(), moves + 1];
+          continue;
+        }
         const next = error instanceof CarillonError
           ? attempts.failed(error, attempt.source, began)
           : attempts.failed(unreachable(node.url, error, unknown), "connection", began);
@@ -434,12 +460,12 @@ export class Transport {
     }
   }
 
-  /** If the request can fail over, this node gets only a share of the timeout, in case it hangs. */
-  async #ask(attempt: Attempt, call: Call, deadline: Deadline): Promise<Answer> {
+  /** If the request can fail over, this node gets only a share of the timeout, in case it hangs. `wholeWaitMs`: the part of the deadline that is a long poll. */
+  async #ask(attempt: Attempt, call: Call, deadline: Deadline, wholeWaitMs: number = 0): Promise<Answer> {
     const { node, node: { url } } = attempt;
     const { method, path, body, idempotencyKey, timeoutMs = defaultTimeoutMs, waitMs = 0 } = call;
     const nodes = !writes(call) || idempotencyKey !== undefined ? this.#nodes.shares : 1;
-    const share = nodes === 1 ? null : new Share(deadline, nodes, waitMs);
+    const share = nodes === 1 ? null : new Share(deadline, nodes, waitMs, wholeWaitMs);
     const headers: Record<string, string> = {
       "carillon-timeout": `${Math.ceil(timeoutMs / nodes)}ms`,
       ...call.headers,
@@ -455,6 +481,11 @@ export class Transport {
     }
     const { signal, ms } = share ?? deadline;
     const cancelPing = this.#pingBefore(node, ms, waitMs);
+    const move = share !== null && isPoll(call) && attempt.mayMove && !writes(call) && ((): void => {
+      attempt.isMoved = true;
+      share.abort();
+    });
+    if (move) this.#nodes.waits.set(move, node);
     try {
       const outgoing = body === undefined ? { method, headers, signal } : { method, headers, signal, body };
       const answer = await this.#sendFor(call)(`${url}${path}`, outgoing);
@@ -469,6 +500,7 @@ export class Transport {
     } finally {
       share?.disarm();
       cancelPing();
+      if (move) this.#nodes.waits.delete(move);
     }
   }
 
@@ -544,6 +576,11 @@ export class Transport {
         return null;
     }
   }
+}
+
+/** Whether it waits for the records of a log, which any node can deliver. */
+function isPoll({ waitMs = 0, subject }: Call): boolean {
+  return waitMs > 0 && subject !== undefined;
 }
 
 function sendingOf(call: Call): Sending {
