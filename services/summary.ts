@@ -207,6 +207,7 @@ const queues = byOp(queue, {
   opCreateConsumer: (reader) => ({ kind: "create-consumer", ...consumerOf(reader) }),
   opTrimFinished: (reader) => ({ kind: "trim", logs: [logName(reader)] }),
   opSchedule: (reader) => ({ kind: "schedule", logs: [logName(reader)] }),
+  opScheduleV2: (reader) => ({ kind: "schedule", logs: [logName(reader)] }),
   opUnschedule: (reader) => ({ kind: "unschedule", logs: [logName(reader)] }),
   opSlot: (reader) => ({ kind: "slot", logs: [logName(reader)] }),
   opSlotWithRuns: (reader) => ({ kind: "slot", logs: [logName(reader)] }),
@@ -226,6 +227,7 @@ const queues = byOp(queue, {
   opChangeJob: (reader) => ({ kind: "delay", logs: [logName(reader)] }),
   opDelayJobs: (reader) => ({ kind: "delay", logs: [logName(reader)] }),
   opPostponeJobs: (reader) => ({ kind: "delay", logs: [logName(reader)] }),
+  opRestoreRowsV2: (reader) => ({ kind: "delay", logs: [logName(reader)] }),
   opRestoreRows: (reader) => ({ kind: "delay", logs: [logName(reader)] }),
   opAppendJobs: (reader, nameOf) => {
     reader.skip(reader.u8());

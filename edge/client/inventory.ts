@@ -1,8 +1,9 @@
 /** `usage`, `largest` and `queues` over HTTP. */
-import type { Inventory, InventoryOptions } from "../../services/api.ts";
+import type { Inventory, InventoryOptions, QueuePage } from "../../services/api.ts";
 import { checkedInventory } from "../library/inventory.ts";
 import { documentIn, documentsOf } from "./items.ts";
 import { explainMissingRoute } from "./missing_route.ts";
+import { explainSchedules } from "./older_inventory.ts";
 import type { Transport } from "./transport.ts";
 
 export function remoteInventory(transport: Transport): Inventory {
@@ -31,6 +32,14 @@ export function remoteInventory(transport: Transport): Inventory {
         "stored-at": storedAt,
         ...options,
       }),
-    queues: (options = {}) => get("list the queues", "/v1/queues", "consumers", options),
+    queues: ({ schedules, ...options } = {}) =>
+      schedules
+        ? get<QueuePage>("list the schedules of all logs", "/v1/queues", "schedules", {
+          schedules: 1,
+          ...options,
+        }).catch(
+          explainSchedules,
+        )
+        : get("list the queues", "/v1/queues", "consumers", options),
   }));
 }

@@ -12,6 +12,7 @@ import type {
 } from "../../services/api.ts";
 import { parseConsumer, parseScheduleName } from "../../services/log/names.ts";
 import type { logOperations } from "../../services/operations/log.ts";
+import { dialectWarning } from "../../services/queue/schedule/dialects.ts";
 import { ruleOf } from "../../services/queue/schedule/timing.ts";
 import {
   contentOf,
@@ -44,7 +45,7 @@ export async function schedule(
   );
   return await send("schedule", options, {
     method: "PUT",
-    path: `/schedules/${parseScheduleName(name)}?${query}`,
+    path: `/schedules/${encodeURIComponent(parseScheduleName(name))}?${query}`,
     content: () => ({ headers: typeHeader(content), body: content.bytes }),
     result: scheduleOf,
   }).catch(explain);
@@ -58,7 +59,7 @@ export async function schedules(send: SendToLog, options: ReadOptions): Promise<
 }
 
 export async function unschedule(send: SendToLog, name: string, options: CallOptions): Promise<LogDeleted> {
-  const path = `/schedules/${parseScheduleName(name)}`;
+  const path = `/schedules/${encodeURIComponent(parseScheduleName(name))}`;
   return await send("unschedule", options, { method: "DELETE", path, result: deletedOf }).catch(
     explain,
   );
@@ -94,6 +95,8 @@ export async function restoreJobs(
 }
 
 function scheduleOf(document: Document): Schedule {
+  // Nodes before 0.5.0 send none.
+  const warning = document.cron === undefined ? undefined : dialectWarning(textOf(document, "cron"));
   return {
     name: textOf(document, "name"),
     ...maybeNumber(document, "everyMs"),
@@ -101,6 +104,7 @@ function scheduleOf(document: Document): Schedule {
       { cron: textOf(document, "cron"), timeZone: textOf(document, "timeZone") },
     nextAtMs: numberOf(document, "nextAtMs"),
     ...maybeNumber(document, "lastAtMs"),
+    ...warning !== undefined && { warning },
     position: textOf(document, "position"),
   };
 }

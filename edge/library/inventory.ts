@@ -19,6 +19,7 @@ const largestOptions = object({
 const queuesOptions = object({
   ...call,
   prefix: optional(text),
+  schedules: optional(flag),
   limit: optional(integer(1, 10_000)),
   cursor: optional(nonEmpty),
 });

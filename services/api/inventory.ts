@@ -1,4 +1,5 @@
 /** What a prefix stores, and which queues there are. */
+import type { Schedule } from "./jobs.ts";
 import type { ConsumerInfo } from "./queue.ts";
 import type { Quota } from "./quota.ts";
 
@@ -75,6 +76,8 @@ export interface Largest {
 export interface QueuesOptions extends InventoryOptions {
   /** Only the logs whose names begin with this. */
   readonly prefix?: string | undefined;
+  /** Also lists the schedules of the logs. They count towards `limit`. */
+  readonly schedules?: boolean | undefined;
   /** A page ends with the log with which it has this many consumers. Default 1 000, at most 10 000. */
   readonly limit?: number | undefined;
   /** The `cursor` of the previous page. */
@@ -86,9 +89,15 @@ export interface ListedConsumer extends ConsumerInfo {
   readonly group: string;
 }
 
+export interface ListedSchedule extends Schedule {
+  readonly log: string;
+}
+
 export interface QueuePage {
   /** Sorted by log, and then by name. */
   readonly consumers: readonly ListedConsumer[];
+  /** Present with the option `schedules`. Sorted like the consumers. */
+  readonly schedules?: readonly ListedSchedule[];
   /** Null on the last page. An earlier one may be empty, if there are many logs without consumers. */
   readonly cursor: string | null;
   /** The groups that did not respond, and whose queues are missing. */

@@ -38,7 +38,7 @@ export interface JobLog extends Log {
   /**
    * Makes the cluster append `value` once for each slot of `timing`, with the slot as its `appendedAtMs`. It replaces the schedule
    * of this name, and is safe to call at every start. After an outage, only the latest missed slot makes a job. It needs the
-   * rights `manage` and `append`.
+   * rights `manage` and `append`. A name has up to 128 letters, digits, `_`, `.`, `-`, `:` and `/`.
    */
   schedule(name: string, timing: ScheduleTiming, value: Value, options?: CallOptions): Promise<Schedule>;
   /** Lists the log's schedules, sorted by name. */
@@ -98,6 +98,8 @@ export interface Schedule extends ScheduleTiming {
   readonly nextAtMs: number;
   /** The slot of the latest job. Absent before the first. */
   readonly lastAtMs?: number;
+  /** Present if `cron` looks like that of another scheduler, where it means other times. It gives the expression to use. */
+  readonly warning?: string;
   readonly position: Version;
 }
 

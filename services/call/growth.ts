@@ -140,7 +140,7 @@ function ofQueue(context: Context, group: GroupId, reader: Reader): Growths {
   if (op === queue.opAppendJobs || op === queue.opDelayJobs || op === queue.opRestoreRows) return ofNewEntry;
   if (op === queue.opSeekV3) return ["entries"];
   if (op === queue.opAppendDelayed || op === queue.opDelay) return ofNewEntry;
-  if (op === queue.opSchedule) return ofNewEntry;
+  if (op === queue.opSchedule || op === queue.opScheduleV2 || op === queue.opRestoreRowsV2) return ofNewEntry;
   if (op === queue.opSlot || op === queue.opSlotWithRuns) return ofAppend;
   if (op === queue.opReplay || op === queue.opReplayV2 || op === queue.opClearLetter) {
     reader.skip(reader.u8());

@@ -1,6 +1,6 @@
 /** Validates the names of logs and consumers, for an embedded node and for the client. */
 import { CarillonError } from "../../core/errors.ts";
-import { consumerName, logName } from "../machines/log/names.ts";
+import { consumerName, logName, scheduleName } from "../machines/log/names.ts";
 import { parseCount } from "../call/parse.ts";
 
 /** Throws `bad-request`. */
@@ -13,9 +13,14 @@ export function parseConsumer(name: string): string {
   return parseName(name, "a consumer", consumerName, "");
 }
 
-/** Throws `bad-request`. In a URL, ".." would name the log. */
+/** Throws `bad-request`. */
 export function parseScheduleName(name: string): string {
-  return parseName(name, "a schedule", /^(?!\.+$)[\w.-]{1,128}$/, ", and not only dots");
+  return parseName(
+    name,
+    "a schedule",
+    scheduleName,
+    ', or ":", with single slashes between parts that are not only dots',
+  );
 }
 
 function parseName(name: string, what: string, rule: RegExp, more: string): string {

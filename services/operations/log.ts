@@ -102,6 +102,7 @@ export const logOperations: Operations<LogCalls> = operationsOf<LogCalls>("log."
     parameters: ["other", "other", "value"],
     options: call,
     refusesKey: ["set a schedule", isIdempotent],
+    warning: ({ warning }) => warning ?? null,
   },
   schedules: describes,
   unschedule: {

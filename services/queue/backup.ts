@@ -32,6 +32,7 @@ import { Reader } from "../memory/bytes.ts";
 import { orderedKey } from "../memory/packed_map.ts";
 import { toBase64 } from "../memory/text.ts";
 import { delayOf, stampAt } from "./delays.ts";
+import { restoringOp } from "./schedule/calls.ts";
 
 /** Stands for the log in a page, since a restored log has another generation. */
 const anyLog = "-";
@@ -136,9 +137,10 @@ export async function restoreJobs(
     throw refusal("these are not the bytes of a backup's J block");
   }
   const dueOf = (ms: number): Micros => stampAt(ms, context.times());
+  const op = await restoringOp(context, rows, what, options);
   const { log, reply: { result, position } } = await orderFor<QueueResult>(context, name, {
     service: queueService,
-    encode: (log) => encodeRestoreRows(log.name, encodeRows(converted(rows, log.name, dueOf))),
+    encode: (log) => encodeRestoreRows(log.name, encodeRows(converted(rows, log.name, dueOf)), op),
     what,
     options: withoutConsistency(options),
   });

@@ -23,6 +23,7 @@ test("place, locate and purge tell that the node needs an upgrade", async () => 
     'locate "t/"': () => carillon.locate("t/"),
     "measure this prefix": () => carillon.usage("t/"),
     "list the queues": () => carillon.queues(),
+    "list the schedules of all logs": () => carillon.queues({ schedules: true }),
     "purge these keys": () => carillon.kv.purge({ prefix: "t/" }),
   };
   for (const [what, call] of Object.entries(calls)) {

@@ -1,11 +1,11 @@
 /** Commands for jobs that recur. */
-import type { JobLog, Schedule } from "../../../services/api.ts";
+import type { JobLog } from "../../../services/api.ts";
 import type { Command } from "../command.ts";
 import { onNode } from "../data/on_node.ts";
 import { timeText } from "../io/content.ts";
 import { log, type, value } from "./data_flags.ts";
 
-const name = { name: "NAME", help: "name of the schedule" };
+const name = { name: "NAME", help: "name of the schedule; it may contain : and /" };
 
 export const scheduleCommands: readonly Command[] = [
   {
@@ -35,18 +35,18 @@ export const scheduleCommands: readonly Command[] = [
         call.fail("specify either --every or --cron");
       }
       const schedule = await (carillon.log(log) as JobLog).schedule(name, timing, await value(), options);
+      if (schedule.warning !== undefined) await output.note(`warning: ${schedule.warning}`);
       await output.result(schedule, `${name} runs next at ${timeText(schedule.nextAtMs)}`);
     }),
   },
   {
     words: ["queue", "schedules"],
-    summary: "list the schedules of a log with their next and last slots",
-    operands: [log],
-    examples: ["queue schedules jobs"],
-    ...onNode(async ({ carillon, operands: [log], options, output }) => {
-      const schedules = await (carillon.log(log) as JobLog).schedules(options);
-      await output.list(schedules, ["SCHEDULE", "WHEN", "TIME ZONE", "NEXT", "LAST"], row);
-    }),
+    summary: "list the schedules of all logs or of one, with their next and last slots",
+    operands: [{ ...log, optional: true }],
+    flags: [{ name: "prefix", value: "PREFIX", help: "only the logs that begin with this" }],
+    client: true,
+    examples: ["queue schedules", "queue schedules jobs"],
+    run: async (call) => (await import("../data/inventory.ts")).listSchedules(call),
   },
   {
     words: ["queue", "unschedule"],
@@ -62,8 +62,3 @@ export const scheduleCommands: readonly Command[] = [
     }),
   },
 ];
-
-function row({ name, everyMs, cron, timeZone = "-", nextAtMs, lastAtMs }: Schedule): string[] {
-  const last = lastAtMs === undefined ? "-" : timeText(lastAtMs);
-  return [name, cron ?? `every ${everyMs! / 1_000}s`, timeZone, timeText(nextAtMs), last];
-}

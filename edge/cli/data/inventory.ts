@@ -1,12 +1,23 @@
-/** carillon usage and queue ls. */
-import type { Amounts, ConsumerInfo, Usage } from "../../../services/api.ts";
+/** carillon usage, queue ls and queue schedules. */
+import type {
+  Amounts,
+  ConsumerInfo,
+  Inventory,
+  JobLog,
+  QueuePage,
+  QueuesOptions,
+  Schedule,
+  Usage,
+} from "../../../services/api.ts";
 import { amountNames, amountTexts } from "../../health/usage_text.ts";
 import { span } from "../../util/units.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
+import { timeText } from "../io/content.ts";
 
 const usageHeadings = ["PREFIX", "REGION", "KEYS", "BYTES", "KEY MEMORY", "LOGS", "RANGES"];
 const consumerHeadings = ["CONSUMER", "WAITING", "LEASED", "DONE", "RETRIED", "FAILED", "NEEDS FROM"];
+const scheduleHeadings = ["SCHEDULE", "WHEN", "TIME ZONE", "NEXT", "LAST"];
 const moreHeadings = ["DELAYED", "OLDEST DUE", "DEAD LETTERS"];
 
 export function usage(call: Call): Promise<number> {
@@ -67,23 +78,58 @@ export function listQueues(call: Call): Promise<number> {
         );}
       return exits.fine;
     }
-    const options = { ...timeoutOf(call), prefix };
-    const pages = [await carillon.queues(options)];
-    for (let cursor; (cursor = pages.at(-1)!.cursor) !== null;) {
-      pages.push(await carillon.queues({ ...options, cursor }));
-    }
+    const pages = await pagesOf(carillon, { ...timeoutOf(call), prefix });
     await output.list(
       pages.flatMap(({ consumers }) => consumers),
       ["LOG", ...consumerHeadings, ...moreHeadings],
       (one) => [one.log, ...counts(one), ...more(one)],
     );
-    if (pages.some(({ unconfirmed }) => unconfirmed)) {
-      await output.note(
-        "warning: no quorum has confirmed this node's list of logs, so recently created ones may be missing; run: carillon doctor",
-      );
-    }
-    return await finish(call, [...new Set(pages.flatMap(({ unavailable }) => unavailable))]);
+    return await finishPages(call, pages);
   });
+}
+
+export function listSchedules(call: Call): Promise<number> {
+  const { output, operands: [log] } = call;
+  const prefix = call.text("prefix");
+  if (log !== undefined && prefix !== undefined) call.fail("specify either LOG or --prefix");
+  const warn = async (log: string, { name, warning }: Schedule): Promise<void> => {
+    if (warning !== undefined) await output.note(`warning: schedule ${name} of ${log}: ${warning}`);
+  };
+  return withNode(call, async (carillon) => {
+    if (log !== undefined) {
+      const schedules = await (carillon.log(log) as JobLog).schedules(timeoutOf(call));
+      await output.list(schedules, scheduleHeadings, scheduleCells);
+      for (const one of schedules) await warn(log, one);
+      return exits.fine;
+    }
+    const pages = await pagesOf(carillon, { ...timeoutOf(call), prefix, schedules: true });
+    const schedules = pages.flatMap(({ schedules = [] }) => schedules);
+    await output.list(schedules, ["LOG", ...scheduleHeadings], (one) => [one.log, ...scheduleCells(one)]);
+    for (const one of schedules) await warn(one.log, one);
+    return await finishPages(call, pages);
+  });
+}
+
+async function pagesOf(carillon: Inventory, options: QueuesOptions): Promise<QueuePage[]> {
+  const pages = [await carillon.queues(options)];
+  for (let cursor; (cursor = pages.at(-1)!.cursor) !== null;) {
+    pages.push(await carillon.queues({ ...options, cursor }));
+  }
+  return pages;
+}
+
+async function finishPages(call: Call, pages: readonly QueuePage[]): Promise<number> {
+  if (pages.some(({ unconfirmed }) => unconfirmed)) {
+    await call.output.note(
+      "warning: no quorum has confirmed this node's list of logs, so recently created ones may be missing; run: carillon doctor",
+    );
+  }
+  return await finish(call, [...new Set(pages.flatMap(({ unavailable }) => unavailable))]);
+}
+
+function scheduleCells({ name, everyMs, cron, timeZone = "-", nextAtMs, lastAtMs }: Schedule): string[] {
+  const last = lastAtMs === undefined ? "-" : timeText(lastAtMs);
+  return [name, cron ?? `every ${everyMs! / 1_000}s`, timeZone, timeText(nextAtMs), last];
 }
 
 function counts({ name, waiting, leased, done, retried, failed, needed }: ConsumerInfo): (string | number)[] {

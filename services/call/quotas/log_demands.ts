@@ -4,6 +4,8 @@ import * as log from "../../machines/log/command.ts";
 import { recordHeaderBytes } from "../../machines/log/tail_run.ts";
 import * as queue from "../../machines/queue/command.ts";
 import { readReplayHead } from "../../machines/queue/letters.ts";
+import { countMarks } from "../../machines/queue/schedule_marks.ts";
+import { readMarksMax } from "../../machines/queue/schedules.ts";
 import { tableOf } from "../../machines/queue/tables.ts";
 import type { Reader } from "../../memory/bytes.ts";
 import { orderedKey } from "../../memory/packed_map.ts";
@@ -76,15 +78,18 @@ export function ofQueue(context: Context, group: GroupId, reader: Reader): reado
       // Each job waits, and its record may have to be kept aside.
       return [{ group, name, keyMemory: 2 * rowBytes * readReplayHead(reader).count, bytes: reader.left }];
     case queue.opRestoreRows:
+    case queue.opRestoreRowsV2:
       // A row takes about three times its head in memory.
       return [{ group, name, bytes: reader.left, keyMemory: 3 * reader.left }];
-    case queue.opSchedule: {
+    case queue.opSchedule:
+    case queue.opScheduleV2: {
       const [bytes, key, ruleBytes] = [reader.left, reader.binary(reader.u8()), reader.u8()];
       return [{ group, name, bytes, keyMemory: rowBytes + name.length + 2 * key.length + ruleBytes }];
     }
     case queue.opSlot:
-    case queue.opSlotWithRuns:
       return ofAppend(context, group, name, 1, reader.left);
+    case queue.opSlotWithRuns:
+      return ofMarkedSlot(context, group, name, reader);
     case queue.opCreateConsumer:
     case queue.opSeekV2:
     case queue.opSeekV3:
@@ -95,6 +100,14 @@ export function ofQueue(context: Context, group: GroupId, reader: Reader): reado
     default:
       return [];
   }
+}
+
+/** Each schedule can always name one job, so that it keeps running at the limit. */
+function ofMarkedSlot(context: Context, group: GroupId, name: string, reader: Reader): readonly Demand[] {
+  const { rows } = context.replicas.queues.get(group)!.machine;
+  const [bytes, marksMax, marks] = [reader.left, readMarksMax(reader), countMarks(rows, name)];
+  const grows = marks < marksMax && marks >= rows.size(tableOf(name, "schedules"));
+  return ofAppend(context, group, name, 1, bytes).map((one) => ({ ...one, keyMemory: grows ? rowBytes : 0 }));
 }
 
 /** The rows of delays and ids. Every consumer gets one for a delayed job. */

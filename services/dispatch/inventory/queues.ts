@@ -1,15 +1,17 @@
-/** Lists the consumers of many logs. It follows the catalog, so it asks only the groups of logs that the caller may see. */
+/** Lists the consumers and schedules of many logs. It follows the catalog, so it asks only the groups of logs that the caller may see. */
 import type { GroupId } from "../../../core/ids.ts";
 import { groupName } from "../../../core/topology.ts";
-import type { ListedConsumer, QueuePage, QueuesOptions } from "../../api.ts";
+import type { CallOptions, ListedConsumer, ListedSchedule, QueuePage, QueuesOptions } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
 import { peerCall } from "../../call/peers/operations.ts";
 import { ready } from "../../call/ready.ts";
 import { logsPerStep, stepwise } from "../../call/stepwise.ts";
 import { readCatalog } from "../../log/catalog_calls.ts";
 import { type Homed, plainName } from "../../machines/log/command.ts";
+import { tableOf } from "../../machines/queue/tables.ts";
 import { groupedBy } from "../../memory/grouped.ts";
 import { infoOf } from "../../queue/info.ts";
+import { scheduleOf } from "../../queue/schedule/calls.ts";
 import { relocated } from "../logs/relocation.ts";
 import { checkWanted, ignoreOutage, listedLogs, Survey } from "./survey.ts";
 
@@ -28,9 +30,10 @@ export async function listQueues(
   const survey = new Survey(context, what, options);
   const timeoutMs = Math.min(catalogMs, Math.ceil(survey.options.timeoutMs! / 2));
   const catalog = await readCatalog(context, { ...survey.options, timeoutMs }, what).catch(ignoreOutage);
-  const consumers: ListedConsumer[] = [];
+  const [consumers, schedules]: [ListedConsumer[], ListedSchedule[]] = [[], []];
   const page = (cursor: string | null): QueuePage => ({
     consumers,
+    ...options.schedules && { schedules },
     cursor,
     unavailable: survey.unavailable,
     ...catalog === undefined && { unconfirmed: true },
@@ -39,50 +42,77 @@ export async function listQueues(
   for await (const listed of stepwise(context, listedLogs(context, prefix, cursor))) {
     checkWanted(context, options, what);
     const logs = listed.filter(({ name }) => isVisible(plainName(name)));
-    const found = groupedBy(await consumersOfAll(context, survey, logs, limit), ({ log }) => log);
+    const parts = await listAll(context, survey, options.schedules ? schedulesCall : queuesCall, logs, limit);
+    const found = groupedBy(parts.flatMap((part) => part.consumers), ({ log }) => log);
+    const scheduled = groupedBy(parts.flatMap((part) => part.schedules ?? []), ({ log }) => log);
     for (const name of logs.map(({ name }) => plainName(name))) {
       for (const consumer of found.get(name) ?? []) consumers.push(consumer);
-      if (consumers.length >= limit || ++searched === logsPerPage) return page(name);
+      schedules.push(...scheduled.get(name) ?? []);
+      if (consumers.length + schedules.length >= limit || ++searched === logsPerPage) return page(name);
     }
   }
   return page(null);
 }
 
-async function consumersOfAll(
+async function listAll(
   context: Context,
   survey: Survey,
+  call: typeof queuesCall,
   logs: readonly Homed[],
   limit: number,
-): Promise<ListedConsumer[]> {
+): Promise<Listed[]> {
   const parts = Array.from(groupedBy(logs, ({ home }) => home), async ([home, logs]) => {
-    const { consumers = [], left = [] } = await survey.ask(queuesCall, home, { home, logs, limit }) ?? {};
-    const moved = await Promise.all(left.map((log) => relocated(context, log, survey.options)));
-    return consumers.concat(
-      await consumersOfAll(context, survey, moved.filter((log) => log !== undefined), limit),
-    );
+    const listed = await survey.ask(call, home, { home, logs, limit });
+    if (listed === null) return [];
+    const moved = await Promise.all(listed.left.map((log) => relocated(context, log, survey.options)));
+    return [listed, ...await listAll(context, survey, call, moved.filter((log) => log !== undefined), limit)];
   });
   return (await Promise.all(parts)).flat();
 }
 
-/** `left`: the logs of which the group has no copy any more. One that it is handing over is listed as it was then. */
+interface Asked {
+  readonly home: GroupId;
+  readonly logs: Homed[];
+  readonly limit: number;
+}
+
+interface Listed {
+  readonly consumers: ListedConsumer[];
+  readonly schedules?: ListedSchedule[];
+  /** The logs of which the group has no copy any more. One that it is handing over is listed as it was then. */
+  readonly left: Homed[];
+}
+
 const queuesCall = peerCall(
   "queues",
-  async (context, { home, logs, limit }: { home: GroupId; logs: Homed[]; limit: number }, options) => {
-    const { replicas, orderer } = context;
-    const hosted = replicas.log(home);
-    await ready(context, hosted.replica, options, what);
-    const group = groupName(orderer.topology, home);
-    const [consumers, left]: [ListedConsumer[], Homed[]] = [[], []];
-    for (const log of logs) {
-      if (consumers.length >= limit) break;
-      if (replicas.logMoves.get(home)?.machine.holding(log.name)?.data === "none") left.push(log);
-      for (const [name, state] of replicas.queue(home).machine.of(log.name)) {
-        consumers.push({
-          ...infoOf(context, { ...log, ...hosted }, plainName(log.name), name, state),
-          group,
-        });
-      }
-    }
-    return { consumers, left };
-  },
+  (context, asked: Asked, options) => listHere(context, asked, options, false),
 );
+/** 0.4.0 would ignore an argument, and its groups would seem to have no schedules. */
+const schedulesCall = peerCall(
+  "queues-and-schedules",
+  (context, asked: Asked, options) => listHere(context, asked, options, true),
+);
+
+async function listHere(
+  context: Context,
+  { home, logs, limit }: Asked,
+  options: CallOptions,
+  withSchedules: boolean,
+): Promise<Listed> {
+  const { replicas, orderer } = context;
+  const hosted = replicas.log(home);
+  await ready(context, hosted.replica, options, what);
+  const [group, { machine }] = [groupName(orderer.topology, home), replicas.queue(home)];
+  const [consumers, schedules, left]: [ListedConsumer[], ListedSchedule[], Homed[]] = [[], [], []];
+  for (const log of logs) {
+    if (consumers.length + schedules.length >= limit) break;
+    if (replicas.logMoves.get(home)?.machine.holding(log.name)?.data === "none") left.push(log);
+    for (const [name, state] of machine.of(log.name)) {
+      consumers.push({ ...infoOf(context, { ...log, ...hosted }, plainName(log.name), name, state), group });
+    }
+    for (const row of withSchedules ? machine.rows.entries(tableOf(log.name, "schedules")) : []) {
+      schedules.push({ log: plainName(log.name), ...scheduleOf(row, hosted.replica.applied) });
+    }
+  }
+  return { consumers, ...withSchedules && { schedules }, left };
+}

@@ -84,6 +84,8 @@ export const opSchedule = 28;
 export const opUnschedule = 29;
 export const opSlot = 30;
 export const opSlotWithRuns = 31;
+export const opScheduleV2 = 41;
+export const opRestoreRowsV2 = 42;
 export const opTakeFlagged = 33;
 /** See forgotten.ts. */
 export const opForgetV2 = 34;
@@ -297,8 +299,8 @@ export function encodeTrimKeeping(log: string, offset: number, rows: Uint8Array)
   return beginForLog(opTrimKeeping, log, 7 + rows.byteLength).u53(offset).bytes(rows).out;
 }
 
-export function encodeRestoreRows(log: string, rows: Uint8Array): Uint8Array {
-  return beginForLog(opRestoreRows, log, rows.byteLength).bytes(rows).out;
+export function encodeRestoreRows(log: string, rows: Uint8Array, op: number = opRestoreRows): Uint8Array {
+  return beginForLog(op, log, rows.byteLength).bytes(rows).out;
 }
 
 export function encodeDelay(log: string, dues: readonly Due[], op: number = opDelay): Uint8Array {

@@ -8,6 +8,7 @@ import { cancelledIn, setCancelled } from "./cancelled.ts";
 import { readDues, readTiming, type Timing } from "./command.ts";
 import { encodeKept, isRecord } from "./kept.ts";
 import type { QueueResult, Target } from "./result.ts";
+import { isMark, restoreMark } from "./schedule_marks.ts";
 import { restoreSchedule } from "./schedules.ts";
 import { consumerKey, consumersOf, type QueuesView } from "./state.ts";
 import { offsetOf, readRows, tableLayouts, tableOf, type WholeRow } from "./tables.ts";
@@ -138,7 +139,7 @@ export function dropKept({ logs, log, jobs }: Target, reader: Reader): QueueResu
 }
 
 /** Adds rows of a backup. They come from a client, so those that would break an invariant of `Jobs` are skipped. */
-export function restoreRows(target: Target, reader: Reader): QueueResult {
+export function restoreRows(target: Target, reader: Reader, isV2: boolean = false): QueueResult {
   const rows = readRows(reader, target.log);
   if (rows === null || rows.some(({ kind, body }) => kind === "kept" && !isRecord(body))) return badRequest;
   const { next } = target.logs.extent(target.log);
@@ -149,7 +150,11 @@ export function restoreRows(target: Target, reader: Reader): QueueResult {
   ) {
     return { kind: "past-tail", next };
   }
-  for (const row of rows) restoreRow(target, row);
+  for (const row of rows) {
+    if (isV2 && isMark(row)) restoreMark(target, row);
+    else if (isV2 && row.kind === "schedules") restoreSchedule(target.state.rows, row, true);
+    else restoreRow(target, row);
+  }
   return applied;
 }
 
@@ -183,7 +188,7 @@ function restoreRow({ state: { rows, consumers }, logs, log, jobs, position }: T
     case "forgotten":
       return;
     case "schedules":
-      return restoreSchedule(rows, row);
+      return restoreSchedule(rows, row, false);
     case "cancelled":
       return setCancelled(rows, log, cancelledIn(row).filter((one) => one >= first && one < next));
     case "kept":

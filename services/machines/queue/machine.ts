@@ -81,7 +81,8 @@ const handlers: Readonly<Record<number, (target: Target, reader: Reader) => Queu
   [command.opReplayV2]: (target, reader) => replayLetters(target, reader, true),
   [command.opClearLetter]: clearLetter,
   [command.opChangeJob]: changeJob,
-  [command.opSchedule]: schedule,
+  [command.opSchedule]: (target, reader) => schedule(target, reader, false),
+  [command.opScheduleV2]: (target, reader) => schedule(target, reader, true),
   [command.opUnschedule]: unschedule,
   [command.opSlot]: (target, reader) => appendSlot(target, reader, false),
   [command.opSlotWithRuns]: (target, reader) => appendSlot(target, reader, true),
@@ -90,7 +91,15 @@ const handlers: Readonly<Record<number, (target: Target, reader: Reader) => Queu
   [command.opTrimKeeping]: (target, reader) => trimFinished(target, reader, true),
   [command.opDropKept]: dropKept,
   [command.opRestoreRows]: restoreRows,
+  [command.opRestoreRowsV2]: (target, reader) => restoreRows(target, reader, true),
 };
+
+const addingSchedules: readonly number[] = [
+  command.opSchedule,
+  command.opScheduleV2,
+  command.opRestoreRows,
+  command.opRestoreRowsV2,
+];
 
 const uncountedMax = 1_024;
 
@@ -124,7 +133,7 @@ export class QueueMachine implements Machine {
     if (!reader.ok || log === "") return badRequest;
     const result = this.#apply(op, position, reader, log);
     if (result.kind !== "bad-request") this.#changed(log);
-    if (op === command.opSchedule || op === command.opRestoreRows) this.onSchedule();
+    if (addingSchedules.includes(op)) this.onSchedule();
     return result;
   }
 

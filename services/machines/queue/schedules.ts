@@ -5,18 +5,24 @@
  *   schedule:   28 · log · name · rule · first slot, the same as a timestamp, the proposer's time, 7 bytes each · body
  *   unschedule: 29 · log · name
  *   slot:       30 · log · name · the expected progress · the new progress · body
- *   slot:       31 · as 30, with the new runs before the body: count u8 · each: first and last slot, 7 bytes each. Level 6
  *   progress:   the fields of `Progress` in their order, 7 bytes each
+ *
+ * Command level 6:
+ *
+ *   slot:       31 · as 30, with `Recorded` before the body: runs (count u8 · each: first and last slot, 7 bytes each) · marksMax u32
+ *   schedule:   41 · as 28; the name may contain ":" and "/"
+ *   restore:    42 · as 20; it also takes such names, and the marks of schedule_marks.ts
  */
 import type { Micros } from "../../../core/ids.ts";
 import { Reader, Writer } from "../../memory/bytes.ts";
 import { type Content, readType, typeBytes, writeType } from "../../memory/content.ts";
 import { Hash } from "../../memory/hash.ts";
-import { consumerName } from "../log/command.ts";
+import { consumerName, scheduleName } from "../log/names.ts";
 import { badRequest } from "../machine.ts";
-import { beginForLog, opSchedule, opSlot, opSlotWithRuns, opUnschedule } from "./command.ts";
+import { beginForLog, opSchedule, opScheduleV2, opSlot, opSlotWithRuns, opUnschedule } from "./command.ts";
 import type { QueueResult, Target } from "./result.ts";
 import type { QueueRows } from "./rows.ts";
+import { evictMarks } from "./schedule_marks.ts";
 import { type QueueRow, tableOf, type WholeRow } from "./tables.ts";
 
 export const schedulesMax = 1_000;
@@ -44,6 +50,18 @@ export type Run = readonly [firstMs: number, lastMs: number];
 
 /** As many as fit in a row. */
 export const runsMax = 5;
+
+/** What a slot that makes a job records from level 6 on. */
+export interface Recorded {
+  readonly runs: readonly Run[];
+  /** How many jobs of the log may show their schedule afterwards. */
+  readonly marksMax: number;
+}
+
+/** Whether the name needs command level 6. */
+export function isWideName(name: string): boolean {
+  return !consumerName.test(name);
+}
 
 export function runsOf({ numbers }: Pick<QueueRow, "numbers">): Run[] {
   const runs: Run[] = [];
@@ -82,7 +100,12 @@ export function encodeSchedule(
     readonly nowMs: number;
   },
 ): Uint8Array {
-  return begin(opSchedule, log, name, 1 + rule.length + 3 * 7 + body.byteLength)
+  return begin(
+    isWideName(name) ? opScheduleV2 : opSchedule,
+    log,
+    name,
+    1 + rule.length + 3 * 7 + body.byteLength,
+  )
     .u8(rule.length).binary(rule).u53(nextMs).u53(next).u53(nowMs).bytes(body).out;
 }
 
@@ -97,21 +120,35 @@ export function encodeSlot(
   from: Progress,
   to: Progress,
   body: Uint8Array,
-  runs?: readonly Run[],
+  recorded?: Recorded,
 ): Uint8Array {
-  const bytes = 2 * 7 * progressFields + (runs ? 1 + 2 * 7 * runs.length : 0) + body.byteLength;
-  const writer = begin(runs ? opSlotWithRuns : opSlot, log, name, bytes);
+  const bytes = 2 * 7 * progressFields + (recorded ? 5 + 2 * 7 * recorded.runs.length : 0) + body.byteLength;
+  const writer = begin(recorded ? opSlotWithRuns : opSlot, log, name, bytes);
   for (const number of [from, to].flatMap(numbersOf)) writer.u53(number);
-  if (runs) writer.u8(runs.length);
-  for (const number of runs?.flat() ?? []) writer.u53(number);
+  if (recorded) {
+    writer.u8(recorded.runs.length);
+    for (const number of recorded.runs.flat()) writer.u53(number);
+    writer.u32(recorded.marksMax);
+  }
   return writer.bytes(body).out;
 }
 
+/** The reader is after the log's name in op 31, and is left at the body. */
+export function readMarksMax(reader: Reader): number {
+  reader.skip(reader.u8() + 2 * 7 * progressFields);
+  reader.skip(2 * 7 * reader.u8());
+  return reader.u32();
+}
+
 /** With the same rule, only the value changes. */
-export function schedule({ state: { rows }, log, position }: Target, reader: Reader): QueueResult {
+export function schedule(
+  { state: { rows }, log, position }: Target,
+  reader: Reader,
+  isV2: boolean,
+): QueueResult {
   const [name, rule] = [reader.binary(reader.u8()), reader.binary(reader.u8())];
   const [nextMs, next, nowMs, body] = [reader.u53(), reader.u53(), reader.u53(), reader.slice(reader.left)];
-  if (!reader.ok || !consumerName.test(name) || contentOf(body) === null) return badRequest;
+  if (!reader.ok || !isValidName(name, isV2) || contentOf(body) === null) return badRequest;
   const table = tableOf(log, "schedules");
   const row = rows.get(table, name);
   if (row === undefined && rows.size(table) >= schedulesMax) return { kind: "too-many-schedules" };
@@ -133,16 +170,17 @@ export function unschedule({ state: { rows }, log }: Target, reader: Reader): Qu
 
 /** Any number of nodes may propose a slot, and only the first command finds the progress that it expects. */
 export function appendSlot(
-  { state: { rows }, logs, log, position }: Target,
+  { state: { rows }, logs, log, jobs, position }: Target,
   reader: Reader,
-  hasRuns: boolean,
+  isRecorded: boolean,
 ): QueueResult {
   const read = (length: number): number[] => Array.from({ length }, () => reader.u53());
-  const [name, expected, numbers, runs, body] = [
+  const [name, expected, numbers, runs, marksMax, body] = [
     reader.binary(reader.u8()),
     read(progressFields),
     read(progressFields),
-    hasRuns ? read(2 * reader.u8()) : null,
+    isRecorded ? read(2 * reader.u8()) : null,
+    isRecorded ? reader.u32() : 0,
     reader.slice(reader.left),
   ];
   const content = contentOf(body);
@@ -153,16 +191,25 @@ export function appendSlot(
   if (expected.some((number, at) => number !== row.numbers[at])) return { kind: "late" };
   rows.set(table, name, [...numbers, ...runs ?? runsOf(row).flat()], row.text, body);
   const { lastMs } = progressOf({ numbers });
-  if (lastMs !== progressOf(row).lastMs) logs.appendAt(position, log, [content], lastMs);
+  if (lastMs === progressOf(row).lastMs) return { kind: "applied" };
+  const appended = logs.appendAt(position, log, [content], lastMs);
+  if (isRecorded && appended !== null) {
+    jobs.markScheduled(appended.first, name);
+    evictMarks(rows, log, appended.first, marksMax);
+  }
   return { kind: "applied" };
 }
 
 /** An existing schedule stays, so that a repeated restore repeats no slot. */
-export function restoreSchedule(rows: QueueRows, row: WholeRow): void {
+export function restoreSchedule(rows: QueueRows, row: WholeRow, isV2: boolean): void {
   const { key, numbers, text, body } = row;
   if (rows.get(row, key) !== undefined || rows.size(row) >= schedulesMax) return;
-  if (!consumerName.test(key) || numbers.length !== progressFields || contentOf(body) === null) return;
+  if (!isValidName(key, isV2) || numbers.length !== progressFields || contentOf(body) === null) return;
   rows.set(row, key, numbers, text, body);
+}
+
+function isValidName(name: string, isV2: boolean): boolean {
+  return (isV2 ? scheduleName : consumerName).test(name);
 }
 
 function numbersOf({ nextMs, passedMs, lastMs, earlyMs, hash }: Progress): number[] {

@@ -1,5 +1,6 @@
 /** Evaluates cron expressions. It is loaded on first use. */
 import { Cron } from "croner";
+import { dialectAdvice } from "./dialects.ts";
 import { refuseTiming } from "./timing.ts";
 
 /** Leap days can be eight years apart. Without a bound, the search for a time that never comes takes over a second. */
@@ -21,7 +22,9 @@ export function cronSlots(
         null;
     } catch (error) {
       checkZone(timeZone);
-      return refuseTiming(`the cron expression "${cron}" is invalid (${(error as Error).message})`);
+      return refuseTiming(
+        `the cron expression "${cron}" is invalid (${(error as Error).message})${dialectAdvice(cron)}`,
+      );
     }
   };
   return {

@@ -2,6 +2,7 @@
  * Appends the jobs of due schedules (docs/design/services.md#schedules), in the groups that this node coordinates. It has no timer
  * while no replica has a schedule.
  */
+import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, Millis } from "../../../core/ids.ts";
 import { groupById, hasGroup } from "../../../core/topology.ts";
 import type { Context } from "../../call/context.ts";
@@ -11,7 +12,18 @@ import { queueService } from "../../machines/command.ts";
 import { plainName } from "../../machines/log/command.ts";
 import type { QueueMachine } from "../../machines/queue/machine.ts";
 import type { StoredRow } from "../../machines/queue/rows.ts";
-import { encodeSlot, type Progress, progressOf, type Run, runsOf } from "../../machines/queue/schedules.ts";
+import { countMarks } from "../../machines/queue/schedule_marks.ts";
+import {
+  encodeSlot,
+  type Progress,
+  progressOf,
+  type Recorded,
+  type Run,
+  runsOf,
+  schedulesMax,
+} from "../../machines/queue/schedules.ts";
+import { consumersOf } from "../../machines/queue/state.ts";
+import { tableOf } from "../../machines/queue/tables.ts";
 import { hasRun, withSlot } from "./runs.ts";
 import { scheduleTimeMs, type Slots, slotsOf } from "./slots.ts";
 
@@ -30,6 +42,9 @@ const slotWork = 50;
 const setBackMs = 86_400_000;
 const setBackPollMs = 60_000;
 const yearMs = 365 * 86_400_000;
+const levelWaitMs = 500;
+/** How many unfinished jobs of a log show their schedule, at about 100 bytes each. Without consumers, `schedulesMax` do. */
+const marksMax = 100_000;
 
 /** What this node is doing for one replica. */
 interface Work {
@@ -170,15 +185,38 @@ export class Scheduler {
     const [body, slots] = await Promise.all([machine.rows.body(row), slotsOf(row.text)]);
     const [from, runs] = [progressOf(row), runsOf(row)];
     const to = advanced(from, runs, slots, nowMs);
-    const isRecorded = to.lastMs !== from.lastMs && this.#context.upgraded.reached(6);
-    const newRuns = isRecorded ? withSlot(runs, to.lastMs, slots) : undefined;
-    await order(this.#context, {
-      service: queueService,
-      group,
-      bytes: encodeSlot(log, row.key, from, to, body, newRuns),
-      what: () => `append the job of schedule "${row.key}" to log "${plainName(log)}"`,
-      options: undefined,
-    });
+    const propose = (recorded?: Recorded): Promise<unknown> =>
+      order(this.#context, {
+        service: queueService,
+        group,
+        bytes: encodeSlot(log, row.key, from, to, body, recorded),
+        what: () => `append the job of schedule "${row.key}" to log "${plainName(log)}"`,
+        options: undefined,
+      });
+    if (to.lastMs === from.lastMs || !await this.#mayRecord()) return void await propose();
+    const newRuns = withSlot(runs, to.lastMs, slots);
+    const hasConsumers = !consumersOf(machine.current, log).next().done;
+    try {
+      await propose({ runs: newRuns, marksMax: hasConsumers ? marksMax : schedulesMax });
+    } catch (error) {
+      if (!(error instanceof CarillonError) || error.facts["quota"] !== "keyMemory") throw error;
+      // The new job takes the mark of the oldest, since marks alone must not stop a schedule.
+      const { rows } = machine;
+      await propose({
+        runs: newRuns,
+        marksMax: Math.max(countMarks(rows, log), rows.size(tableOf(log, "schedules"))),
+      });
+    }
+  }
+
+  /** A node that has just started may have a missed slot before it knows the cluster's level. */
+  async #mayRecord(): Promise<boolean> {
+    try {
+      return await this.#context.upgraded.supports(6, { timeoutMs: levelWaitMs });
+    } catch (error) {
+      if (error instanceof CarillonError) return false;
+      throw error;
+    }
   }
 }
 

@@ -1,6 +1,7 @@
 /** Validates when a schedule runs, for a node and for the client, and gives the rule that a log stores for it. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { ScheduleTiming } from "../../api.ts";
+import { dialectAdvice } from "./dialects.ts";
 
 export const everyMsMin = 1_000;
 export const everyMsMax: number = 366 * 86_400_000;
@@ -24,7 +25,8 @@ export function ruleOf(timing: ScheduleTiming): string {
   }
   if (fields.length > 190 || !/^(@[a-z]+|([\w*,/#?+-]+( |$)){5,6})$/.test(fields)) {
     refuseTiming(
-      'a cron expression has five or six fields and at most 190 characters, such as "30 6 * * MON-FRI"',
+      'a cron expression has five or six fields and at most 190 characters, such as "30 6 * * MON-FRI"' +
+        (fields.length > 190 ? "" : dialectAdvice(fields)),
     );
   }
   return `${zone} ${fields}`;

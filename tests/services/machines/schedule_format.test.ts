@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { levelOf } from "../../../services/call/command_levels.ts";
 import { headerBytes, queueService } from "../../../services/machines/command.ts";
 import { LogMachine } from "../../../services/machines/log/machine.ts";
+import { encodeRestoreRows, opRestoreRowsV2 } from "../../../services/machines/queue/command.ts";
 import { QueueMachine } from "../../../services/machines/queue/machine.ts";
 import * as schedules from "../../../services/machines/queue/schedules.ts";
 import { encodeRows } from "../../../services/machines/queue/tables.ts";
@@ -37,7 +38,7 @@ test("a slot with runs has the bytes of level 6, and a backup omits them", async
   const body = schedules.encodeScheduled({ type: "x/y", bytes: Uint8Array.of(7) });
   const from = { nextMs: 20, passedMs: 10, lastMs: 0, earlyMs: 0, hash: schedules.hashOf("10", body) };
   const to = { ...from, nextMs: 30, passedMs: 21, lastMs: 20 };
-  const slot = schedules.encodeSlot("l", "s", from, to, body, [[20, 20], [50, 60]]);
+  const slot = schedules.encodeSlot("l", "s", from, to, body, { runs: [[20, 20], [50, 60]], marksMax: 9 });
   expect(levelOf(queueService, slot)).toBe(6);
   const queues = new QueueMachine(new LogMachine(1));
   const commands = [
@@ -50,9 +51,13 @@ test("a slot with runs has the bytes of level 6, and a backup omits them", async
     queues.apply({ major: at + 1, group: 1, minor: 0 }, new Reader().reset(bytes, headerBytes));
   }
   const rows = (await Array.fromAsync(queues.rows.pages("l", queues.rows.source))).flat();
-  expect(schedules.runsOf(rows[0]!)).toEqual([[20, 20], [50, 60]]);
-  expect(schedules.withoutRuns(rows[0]!).numbers).toEqual([40, 21, 20, 0, from.hash]);
+  expect(queues.jobs("l").namesOf(0)).toEqual({ schedule: "s" });
+  expect(schedules.runsOf(rows[1]!)).toEqual([[20, 20], [50, 60]]);
+  expect(schedules.withoutRuns(rows[1]!).numbers).toEqual([40, 21, 20, 0, from.hash]);
   const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex");
-  const written = { slot: hex(slot), rows: hex(encodeRows(rows)) };
+  const wide = schedules.encodeSchedule("l", "a:b/c", { rule: "10", body, nextMs: 20, next: 99, nowMs: 10 });
+  const restore = encodeRestoreRows("l", encodeRows(rows.slice(0, 1)), opRestoreRowsV2);
+  expect([wide, restore].map((bytes) => levelOf(queueService, bytes))).toEqual([6, 6]);
+  const written = { slot: hex(slot), wide: hex(wide), restore: hex(restore), rows: hex(encodeRows(rows)) };
   expect(written).toEqual(await Bun.file(new URL("../../data/schedules_6.json", import.meta.url)).json());
 });

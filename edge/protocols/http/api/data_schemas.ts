@@ -50,6 +50,17 @@ const logInfo = {
   "firstAtMs?": count("When the oldest kept record was appended or restored, in milliseconds since 1970."),
   position,
 };
+const schedule = {
+  name: text(),
+  "everyMs?": count(),
+  "cron?": text(),
+  "timeZone?": text(),
+  nextAtMs: count("The next slot, in milliseconds since 1970."),
+  "lastAtMs?": count("The slot of the latest job."),
+  "warning?": text("The cron expression looks like that of another scheduler, where it means other times."),
+  position,
+};
+
 const consumer = {
   log: text(),
   name: text(),
@@ -229,21 +240,14 @@ export const dataSchemas = {
     position,
   }),
   Appended: object({ ...extent, position }),
-  Schedule: object({
-    name: text(),
-    "everyMs?": count(),
-    "cron?": text(),
-    "timeZone?": text(),
-    nextAtMs: count("The next slot, in milliseconds since 1970."),
-    "lastAtMs?": count("The slot of the latest job."),
-    position,
-  }),
+  Schedule: object(schedule),
   ScheduleList: object({ schedules: list("Schedule") }),
   Deleted: object({ existed: boolean, position }),
   Consumer: object(consumer),
   ConsumerList: object({ consumers: list("Consumer") }),
   QueuePage: object({
     consumers: { type: "array", items: object({ ...consumer, group: text() }) },
+    "schedules?": { type: "array", items: object({ log: text(), ...schedule }) },
     cursor: orNull(text("Null on the last page.")),
     unavailable,
     "unconfirmed?": {

@@ -152,8 +152,12 @@ export const paths: Parameters = {
   consumer: plain("The consumer's name. Workers that use the same name share the records.", "mailer", {
     pattern: "^[A-Za-z0-9_.-]{1,128}$",
   }),
-  schedule: plain("The name of a schedule.", "report", { pattern: "^[A-Za-z0-9_.-]{1,128}$" }),
   job: plain("The key of a job.", "0-5d2c90ab41f07c3e88b1a6d4"),
+  schedule: plain(
+    "1 to 128 letters, digits, `_`, `.`, `-`, `:` and `/`, which is written `%2F` in the path.",
+    "report",
+    { pattern: "^[A-Za-z0-9_.:/-]{1,128}$" },
+  ),
   offset: number("Offsets count the records of a log from 0.", 0, 0),
   code: plain("The `code` of an error.", "no-quorum"),
   node: plain("The name of a node.", "n1"),

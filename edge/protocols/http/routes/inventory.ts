@@ -76,6 +76,7 @@ export const queueListRoutes: Routes = {
       "It shows the logs that the caller may read. A page may be empty, so continue until `cursor` is null.",
     query: {
       prefix: parameter.text("Only the logs whose names begin with this.", "audit"),
+      schedules: parameter.flag("Also lists the `schedules` of these logs. They count towards `limit`."),
       limit: parameter.number(
         "A page ends with the log with which it has this many consumers; 1000 by default.",
         100,
