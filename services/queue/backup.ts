@@ -32,6 +32,7 @@ import { Reader } from "../memory/bytes.ts";
 import { orderedKey } from "../memory/packed_map.ts";
 import { toBase64 } from "../memory/text.ts";
 import { delayOf, stampAt } from "./delays.ts";
+import { cursorBodyOf, withAdoptions } from "./letter_backup.ts";
 import { restoringOp } from "./schedule/calls.ts";
 
 /** Stands for the log in a page, since a restored log has another generation. */
@@ -84,7 +85,7 @@ export function queueOf(
       next,
       unfinished: dues.map(([offset]) => offset),
       ...later(dues),
-      ...lettersOf(queue, tableOf(log, "letters", name)),
+      ...lettersOf(queue, tableOf(log, "letters", name), now),
     };
   });
   const hasJobs = [...queue.rows.tables(log)].some((table) => isPaged(table) && !isListed(queue, table));
@@ -137,10 +138,11 @@ export async function restoreJobs(
     throw refusal("these are not the bytes of a backup's J block");
   }
   const dueOf = (ms: number): Micros => stampAt(ms, context.times());
+  const restored = await withAdoptions(context, rows, options);
   const op = await restoringOp(context, rows, what, options);
   const { log, reply: { result, position } } = await orderFor<QueueResult>(context, name, {
     service: queueService,
-    encode: (log) => encodeRestoreRows(log.name, encodeRows(converted(rows, log.name, dueOf)), op),
+    encode: (log) => encodeRestoreRows(log.name, encodeRows(converted(restored, log.name, dueOf)), op),
     what,
     options: withoutConsistency(options),
   });
@@ -154,7 +156,8 @@ export async function restoreJobs(
 
 /** The ids give the offsets, and attempts start anew after a restore. */
 function isPaged({ kind }: Table): boolean {
-  return kind !== "offsets" && kind !== "reasons" && kind !== "endings" && kind !== "forgotten";
+  return kind !== "offsets" && kind !== "reasons" && kind !== "endings" && kind !== "adopted" &&
+    kind !== "forgotten";
 }
 
 /** Whether `queueOf` lists the table. */
@@ -171,11 +174,11 @@ function listed(queue: QueuesView, table: Table): readonly Due[] {
   return Array.from(queue.rows.entries(table), ({ key, numbers }) => [offsetOf(key), numbers[0]!]);
 }
 
-function lettersOf(queue: QueuesView, table: Table): Pick<BackedUpConsumer, "letters"> {
+function lettersOf(queue: QueuesView, table: Table, now: Micros): Pick<BackedUpConsumer, "letters"> {
   if (queue.rows.size(table) === 0 || !isListed(queue, table)) return {};
   const rows = Array.from(
     queue.rows.entries(table),
-    (row) => ({ ...table, ...row, log: anyLog, body: new Uint8Array(0) }),
+    (row) => ({ ...table, ...row, log: anyLog, body: cursorBodyOf(now) }),
   );
   return { letters: toBase64(encodeRows(rows)) };
 }

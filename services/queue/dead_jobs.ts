@@ -74,7 +74,7 @@ export async function listDead(
         const page = await readLetters(context, { ...wanted, limit: spanRecordsMax }, options);
         for (const letter of page?.letters ?? []) {
           if (owner.isCleared(failures, letter, before)) continue;
-          const job = await deadJobOf(context, owner, letter);
+          const job = await deadJobOf(context, owner, failures, letter);
           if (job === null) continue;
           if (isFull()) return { jobs, cursor: `${letter.at}.${failures}` };
           jobs.push(job);
@@ -170,7 +170,9 @@ async function newestOf(
     const [before, enough] = [owner.cursorIn(failures), matches.length + count];
     const sought = { log, consumer, only, failures, next: before.next, anchor: before.anchor };
     for await (const letter of findLetters(context, sought, options)) {
-      const job = owner.isCleared(failures, letter, before) ? null : await deadJobOf(context, owner, letter);
+      const job = owner.isCleared(failures, letter, before)
+        ? null
+        : await deadJobOf(context, owner, failures, letter);
       if (job === null || "key" in wanted && job.key !== wanted.key) continue;
       if (matches.push({ failures, before, letter, job }) === enough) break;
     }
@@ -178,8 +180,13 @@ async function newestOf(
   return matches.sort((a, b) => (b.letter.failedAtMs ?? 0) - (a.letter.failedAtMs ?? 0)).slice(0, count);
 }
 
-async function deadJobOf(context: Context, owner: LetterOwner, letter: Letter): Promise<DeadJob | null> {
-  const record = await owner.recordOf(letter, true);
+async function deadJobOf(
+  context: Context,
+  owner: LetterOwner,
+  failures: string,
+  letter: Letter,
+): Promise<DeadJob | null> {
+  const record = await owner.recordOf(failures, letter, true);
   if (record === null) return null;
   const { appendedId, schedule, tries, reason } = letter;
   const failedAtMs = dated({ ...record, appendedAtMs: letter.failedAtMs }, context.times()).appendedAtMs;

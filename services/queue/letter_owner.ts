@@ -12,6 +12,7 @@ import { isCleared } from "../machines/queue/cleared.ts";
 import type { Consumer } from "../machines/queue/consumer.ts";
 import { deadLetterLogsOf, type Letters, lettersOf } from "../machines/queue/letters.ts";
 import type { QueueMachine } from "../machines/queue/machine.ts";
+import { tableOf } from "../machines/queue/tables.ts";
 import { jobKeys } from "./job_key.ts";
 import { anchorOf, type Letter } from "./letter.ts";
 
@@ -85,14 +86,16 @@ export class LetterOwner {
    * a deleted log with the same name, whose offset now means another job.
    */
   async recordOf(
+    failures: string,
     letter: Pick<Letter, "offset" | "position" | "content" | "failedAtMs" | "appendedAtMs">,
     needsKey: boolean,
   ): Promise<StoredRecord | null> {
     const { offset, position, content, failedAtMs } = letter;
-    // The position of a restored letter tells nothing.
-    const isRestored = failedAtMs !== timeOfMajor(position.major);
     if (offset >= this.queue.machine.extent(this.queue.name).next) return null;
-    if (!isRestored && position.major < this.#since) return null;
+    const isCopy = failedAtMs !== timeOfMajor(position.major);
+    // The position of a restored letter tells nothing, and a restored consumer is younger than its letters.
+    const isRestored = isCopy || position.major < this.#since;
+    if (isRestored && !isCopy && position.major > this.#adoptedUntil(failures)) return null;
     const { type, bytes } = content ?? { type: "", bytes: new Uint8Array(0) };
     const record = { offset, position, appendedAtMs: letter.appendedAtMs ?? failedAtMs, type, bytes };
     const hasKey = letter.appendedAtMs !== undefined;
@@ -103,6 +106,11 @@ export class LetterOwner {
       ? this.keyOf(original) === this.keyOf(record)
       : anchorOf(original) === anchorOf(record);
     return isSame || !isRestored ? { ...original, position } : null;
+  }
+
+  #adoptedUntil(failures: string): number {
+    return this.queues.rows.get(tableOf(this.queue.name, "adopted", this.consumer), failures)?.numbers[0] ??
+      0;
   }
 
   async #original(offset: number): Promise<StoredRecord | null> {

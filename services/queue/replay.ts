@@ -113,9 +113,12 @@ class Replay {
         await readLettersOrJobs(context, { ...wanted, end }, this.#options) ??
           { next: before.next, anchor: before.anchor, jobs: [], empty: 0, end: 0 };
       end = page.end;
-      const step =
-        await ("letters" in page ? this.#stepOf(owner, failures, before, page) : stepOfJobs(owner, page));
-      if (!owner.isValid) continue;
+      const step = await ("letters" in page
+        ? this.#stepOf(owner, failures, before, page)
+        : stepOfJobs(owner, failures, page));
+      if (!owner.isValid) {
+        continue;
+      }
       // Rows beyond the tail are left from a deleted log of the same name.
       const kept: OffsetRange = "letters" in page ? [step.next, page.tail] : allOffsets;
       const freed = isLevel6 ? rowsIn(allOffsets) - rowsIn(kept) : 0;
@@ -124,7 +127,9 @@ class Replay {
         (isAtEnd || step.isCut || this.#limit > 0 && result.count + step.jobs.length >= this.#limit);
       // The letters that the pass has not met were trimmed.
       const cleared = Math.max(before.cleared + step.jobs.length + step.empty, isAtEnd ? total : 0);
-      if (isLast && cleared === before.cleared && step.next === before.next && freed === 0) return;
+      if (isLast && cleared === before.cleared && step.next === before.next && freed === 0) {
+        return;
+      }
       const cursor = { round: before.round, cleared, next: step.next, anchor: step.anchor };
       const jobs = this.#discards ? [] : step.jobs;
       const { reply } = await orderFor<QueueResult>(context, log, {
@@ -134,11 +139,15 @@ class Replay {
         what: this.#what,
         options: { ...this.#options, generation: generationOf(owner.queue.name) },
       });
-      if (reply.result.kind === "late") continue;
+      if (reply.result.kind === "late") {
+        continue;
+      }
       result.count += step.jobs.length;
       result.skipped += step.empty + step.foreign;
       result.position = formatPosition(reply.position);
-      if (isLast) return;
+      if (isLast) {
+        return;
+      }
     }
   }
 
@@ -147,7 +156,7 @@ class Replay {
     let passed = page.start;
     for (const letter of page.letters) {
       if (!owner.isCleared(failures, letter, before)) {
-        const record = await owner.recordOf(letter, false);
+        const record = await owner.recordOf(failures, letter, false);
         if (record === null) step.foreign++;
         else if (this.#result.count + step.jobs.length >= this.#limit) {
           return { ...step, next: passed.next, anchor: passed.anchor, isCut: true };
@@ -167,11 +176,12 @@ class Replay {
 /** For a page of 0.4.0. No letter is cleared out of order while such a node runs. */
 async function stepOfJobs(
   owner: LetterOwner,
+  failures: string,
   { next, anchor, empty, jobs: all }: JobsOfLetters,
 ): Promise<Step> {
   const jobs: StoredRecord[] = [];
   for (const { offset, position, appendedAtMs, type, bytes } of all) {
-    const record = await owner.recordOf({
+    const record = await owner.recordOf(failures, {
       offset,
       position,
       failedAtMs: appendedAtMs,

@@ -4,11 +4,17 @@ import { levelOf } from "../../services/call/command_levels.ts";
 import { headerBytes, queueService } from "../../services/machines/command.ts";
 import { LogMachine } from "../../services/machines/log/machine.ts";
 import { encodeClear } from "../../services/machines/queue/clear.ts";
-import { encodeSettle, encodeTake, opSettleV3 } from "../../services/machines/queue/command.ts";
+import {
+  encodeRestoreRows,
+  encodeSettle,
+  encodeTake,
+  opSettleV3,
+} from "../../services/machines/queue/command.ts";
 import { encodeReplay, lettersOf } from "../../services/machines/queue/letters.ts";
 import { QueueMachine } from "../../services/machines/queue/machine.ts";
-import { encodeRows } from "../../services/machines/queue/tables.ts";
+import { encodeRows, tableOf } from "../../services/machines/queue/tables.ts";
 import { Reader } from "../../services/memory/bytes.ts";
+import { cursorBodyOf } from "../../services/queue/letter_backup.ts";
 
 const hexOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex");
 const at = (major: number) => ({ major, group: 1, minor: 0 });
@@ -56,6 +62,24 @@ test("the commands, and the rows that they leave", async () => {
     "0000000000000024016c0177016601000000000000020000000000000200000000000001610200020000000000000300000000000000000000000000180000000100000003000000000000010000fe05000000000000000702ff7301000000000000180000000100000003000000000000010000fe05000000000000000700",
     "00000000140005016c0177170466000101010900000000000000",
   ]);
+});
+
+test("a restored cursor, and the letters that it adopts", () => {
+  const { apply, queues, clear } = start();
+  apply(clear);
+  // Both rows are for the log "f". The second has the timestamp 9.
+  const rows = Buffer.from(
+    "00000000260005016c0177130166040300000000000001000000000000000000000000000000000000000000" +
+      "00000000110005016c0177180166010900000000000000",
+    "hex",
+  );
+  expect(apply(encodeRestoreRows("l", rows))).toBe("applied");
+  expect([
+    queues.rows.get(tableOf("l", "adopted", "w"), "f")?.numbers,
+    queues.rows.size(tableOf("l", "cleared", "w")),
+  ])
+    .toEqual([[9], 0]);
+  expect(hexOf(cursorBodyOf(9))).toBe("09000000000000");
 });
 
 test("of the commands that have read a letter as dead, only the first applies", () => {

@@ -70,6 +70,11 @@ export function keepCleared(
   }
 }
 
+export function dropCleared(rows: QueueRows, log: string, name: string, failures: string): void {
+  const table = tableOf(log, "cleared", name);
+  for (const { key } of rows.entries(table, `${failures}\0`, `${failures}\x01`)) rows.delete(table, key);
+}
+
 function keyOf(failures: string, at: number): string {
   return `${failures}\0${orderedKey(at)}`;
 }

@@ -5,6 +5,7 @@ import type { Offsets } from "../log/outcome.ts";
 import { readRecord } from "../log/tail_run.ts";
 import { badRequest } from "../machine.ts";
 import { cancelledIn, setCancelled } from "./cancelled.ts";
+import { dropCleared } from "./cleared.ts";
 import { readDues, readTiming, type Timing } from "./command.ts";
 import { encodeKept, isRecord } from "./kept.ts";
 import type { QueueResult, Target } from "./result.ts";
@@ -187,6 +188,10 @@ function restoreRow({ state: { rows, consumers }, logs, log, jobs, position }: T
     // Only a forget adds one.
     case "forgotten":
       return;
+    case "letters":
+      // The backup's own rows follow its cursor.
+      dropCleared(rows, log, row.consumer, row.key);
+      break;
     case "schedules":
       return restoreSchedule(rows, row, false);
     case "cancelled":

@@ -55,6 +55,8 @@ const layouts = {
   hastened: { code: 22, isOfConsumer: true, isByOffset: true, numbers: 2, isTimed: true },
   /** Level 6. Dead letters ahead of the cursor that were replayed or discarded; see cleared.ts. */
   cleared: { code: 23, isOfConsumer: true, numbers: 1 },
+  /** Level 6. By dead-letter log: up to this timestamp, letters from before the consumer's creation are its own; see queue/letter_backup.ts. */
+  adopted: { code: 24, isOfConsumer: true, numbers: 1 },
 } as const satisfies Record<string, Layout>;
 
 export type TableKind = keyof typeof layouts;

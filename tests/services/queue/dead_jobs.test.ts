@@ -257,6 +257,29 @@ slow.test("the rows of letters that were cleared in reverse are freed with the f
   expect([await scene.rows(), await scene.clear(first!, true), await scene.rows()]).toEqual([29, true, 0]);
 });
 
+for (const existing of ["keep"]) {
+  slow.test(
+    `a restored queue has the backup's dead jobs in a log that has survived (${existing})`,
+    async () => {
+      await using scene = await start({ durability: "sync" });
+      const { cluster, log, consumer, clear, dead, texts } = scene;
+      await log.appendAll([..."abc"]);
+      const [, b, c] = await failAll(consumer);
+      await clear(c!, true);
+      await log.append("d");
+      const file = join(cluster.directory("eu1"), "../backup");
+      expect(await cluster.carillon("eu1", ["backup", "save", file])).toMatchObject({ code: 0 });
+      await clear(b!, true);
+      await failAll(consumer);
+      if (existing === "keep") await log.delete();
+      expect(await cluster.carillon("eu1", ["backup", "restore", file, "--existing", existing]))
+        .toMatchObject({ code: 0 });
+      expect([await dead(), await texts(), await log.replay("w"), await texts()])
+        .toMatchObject([["ab", 2], ["d"], { count: 2 }, ["a", "b"]]);
+    },
+  );
+}
+
 test("a restored letter does not repeat an equal job of the queue's successor", async () => {
   await using scene = await start({ durability: "sync" });
   const { log, consumer, take } = scene;

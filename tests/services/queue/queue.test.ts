@@ -119,6 +119,8 @@ test("what keeps failing goes to the dead-letter log, with the reason and the nu
     tries: 2,
     reason: "handed out 2 times, and never finished",
     type: "text/plain;charset=utf-8",
+    appendedAtMs: expect.any(Number),
+    key: expect.any(String),
   };
   expect(await failures("jobs-failed")).toEqual([
     { ...facts, offset: 0, text: "0" },
