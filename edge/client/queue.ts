@@ -96,24 +96,26 @@ export class RemoteConsumer implements Consumer {
       return await this.#settle(settlement);
     } catch (error) {
       // Nodes before 0.5.0 refuse the whole request.
-      if (!needsLevel6(settlement) || (error as CarillonError).code !== "bad-request") throw error;
-      return await this.#settle(olderSettlement(settlement));
+      const { stack, ...rest } = settlement;
+      if (!(stack || needsLevel6(rest)) || (error as CarillonError).code !== "bad-request") throw error;
+      return await this.#settle(olderSettlement(rest));
     }
   }
 
   #settle(settlement: Settlement): Promise<Settled> {
     const { done, retry, postpone, afterMs, release, extend, start, leaseMs, fail, reason, failures } =
       settlement;
-    const jobs = { done, retry, postpone, release, extend, start, fail, reason };
+    const stack = settlement.stack || undefined;
+    const jobs = { done, retry, postpone, release, extend, start, fail, reason, stack };
     // In a query or a batch, `start` is otherwise the bound of a range.
-    const body = start || withQuery("", jobs).length > queryLengthMax ? jsonBody(jobs) : null;
+    const body = start || stack || withQuery("", jobs).length > queryLengthMax ? jsonBody(jobs) : null;
     return this.#send(consumerOperations.settle, settlement, {
       fields: body === null ? settlement : { afterMs, leaseMs, failures },
       method: "POST",
       path: "/settle",
       content: () => body ?? {},
       expected: [412],
-      batched: start ? undefined : this.#item(consumerOperations.settle, settlement),
+      batched: start || stack ? undefined : this.#item(consumerOperations.settle, settlement),
       result: (result) => ({
         lost: textsOf(result, "lost"),
         ...result["unknown"] !== undefined && { unknown: textsOf(result, "unknown") },

@@ -140,6 +140,8 @@ export interface Settlement extends CallOptions {
   /** Moves these jobs to the dead-letter log immediately, with `reason`. */
   readonly fail?: readonly string[];
   readonly reason?: string;
+  /** With `fail`: a stack trace for the dead letter, of which 4 000 characters are kept. Nodes before 0.5.0 omit it. */
+  readonly stack?: string;
   readonly failures?: string;
 }
 

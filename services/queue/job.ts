@@ -9,6 +9,7 @@ import type { Content } from "../memory/content.ts";
 import { toBase64, utf8OrNull } from "../memory/text.ts";
 import type { Cbor } from "../call/values.ts";
 import type { LeasedRecord } from "../machines/queue/machine.ts";
+import { stackLengthMax } from "./times.ts";
 
 /** The fields encoded in a job id. */
 export interface JobId extends LeasedRecord {
@@ -63,25 +64,29 @@ export type JobIdentity = Partial<JobNames> & { readonly appendedAtMs?: number |
  */
 export function failureOf(
   { offset, tries }: LeasedRecord,
-  { log, consumer, reason, content, identity, bytesMax }: {
+  { log, consumer, reason, stack, content, identity, bytesMax }: {
     readonly log: string;
     readonly consumer: string;
     readonly reason: string;
+    readonly stack?: string | undefined;
     readonly content: Content | null;
     readonly identity: JobIdentity | undefined;
     readonly bytesMax: number;
   },
 ): { readonly record: Content; readonly original?: Content } {
   const facts = { log, offset, consumer, tries, reason };
-  const written = (more: Readonly<Record<string, string | number | true | undefined>>): Content => ({
-    type: "application/json",
-    bytes: new TextEncoder().encode(JSON.stringify({ ...facts, ...more })),
-  });
-  if (content === null) return { record: written({ ...identity }) };
+  const written = (type: string | undefined, last?: Readonly<Record<string, string | true>>): Content => {
+    // Scripts match how a letter begins and ends, so newer fields go between the type and the content.
+    const encoded = (stack?: string): Uint8Array =>
+      new TextEncoder().encode(JSON.stringify({ ...facts, type, ...identity, stack, ...last }));
+    const bytes = encoded(stack ? String(stack).slice(0, stackLengthMax) : undefined);
+    // The stack must not displace the content.
+    return { type: "application/json", bytes: stack && bytes.byteLength > bytesMax ? encoded() : bytes };
+  };
+  if (content === null) return { record: written(undefined) };
   const { type, bytes } = content;
   const text = utf8OrNull(bytes);
-  // Scripts match how a letter begins and ends, so newer fields go between the type and the content.
-  const whole = written({ type, ...identity, ...(text === null ? { base64: toBase64(bytes) } : { text }) });
+  const whole = written(type, text === null ? { base64: toBase64(bytes) } : { text });
   if (whole.bytes.byteLength <= bytesMax) return { record: whole };
-  return { record: written({ type, ...identity, follows: true }), original: content };
+  return { record: written(type, { follows: true }), original: content };
 }

@@ -58,6 +58,7 @@ import { needsLevel6 } from "./older_settlement.ts";
 import { parseSettlement, parseTake, parseUnfinished, type Taking } from "./options.ts";
 import { QueuePostponement } from "./postponement.ts";
 import { type ConsumerRef, deadLetter, orderSettlement } from "./settle.ts";
+import { exhaustedReason } from "./times.ts";
 import { Wait } from "./waiting.ts";
 import { dated } from "../log/record.ts";
 
@@ -155,7 +156,7 @@ export class OneConsumer implements Consumer {
       position = settled.position;
     }
     if (log !== null) {
-      const why = { reason: () => reason, failures };
+      const why = { reason: () => reason, stack: settlement.stack, failures };
       const settled = await deadLetter(this.#ref, log, fail.map(parseJobId), why, settlement);
       fail.forEach((id, index) => note(id, settled.results[index]));
       position = settled.position;
@@ -288,7 +289,7 @@ export class OneConsumer implements Consumer {
           offset,
         ).catch(() => undefined);
         const why = crashes === 0
-          ? `handed out ${tries} times, and never finished`
+          ? exhaustedReason(tries)
           : `its worker ended or its lease expired${crashes === 1 ? "" : ` ${crashes} times in a row`}`;
         return `${why}${last ? `; the last error was: ${last}` : ""}`;
       };

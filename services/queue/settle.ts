@@ -73,8 +73,9 @@ export async function deadLetter(
   ref: ConsumerRef,
   from: Found,
   jobs: readonly JobId[],
-  { reason, failures }: {
+  { reason, stack, failures }: {
     readonly reason: (job: JobId) => string | Promise<string>;
+    readonly stack?: string | undefined;
     readonly failures: DeadLetterLog;
   },
   options: CallOptions | undefined,
@@ -90,7 +91,15 @@ export async function deadLetter(
       failed = await inspect(ref, from, job, rest);
     }
     const { content, identity } = failed;
-    const letter = failureOf(job, { log, consumer, reason: await reason(job), content, identity, bytesMax });
+    const letter = failureOf(job, {
+      log,
+      consumer,
+      reason: await reason(job),
+      stack,
+      content,
+      identity,
+      bytesMax,
+    });
     const settled = await fail(
       ref,
       from,

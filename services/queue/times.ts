@@ -10,10 +10,19 @@ export const whyLost =
   "the lease was lost, because the record was redelivered or finished, or the consumer was moved or deleted";
 /** The maximum number of records in one take or settlement. */
 export const recordsMax = 1_000;
+/** Of the stack trace in a dead letter. */
+export const stackLengthMax = 4_000;
 export const triesDefault = 5;
 export const leaseMsDefault = 30_000;
 /** A lease is at most a week. */
 export const msMax: number = 7 * 24 * 60 * 60 * 1_000;
+
+/** The reason in the dead letter of a job that has used up its attempts. */
+export function exhaustedReason(tries: number, lastError?: string): string {
+  return `handed out ${tries} times, and never finished${
+    lastError ? `; the last error was: ${lastError}` : ""
+  }`;
+}
 
 /** Throws `bad-request` or `too-large`. */
 export function parseLease(ms: number = leaseMsDefault): number {

@@ -277,6 +277,10 @@ const own: Record<string, Case> = {
     await s.cluster.sleep(laterMs);
     expect((await s.consumer.take()).jobs[0]).toMatchObject({ offset: 0, tries: 2 });
   },
+  async "consumer.settle stack"(s) {
+    await s.call({ fail: [s.job.id], stack: "at send" });
+    expect(textsOf(await s.node.log(`${s.name}-failed`).read())[0]).toContain('"stack":"at send"');
+  },
   async "consumer.settle reason"(s) {
     await s.call({ fail: [s.job.id], reason: "no stock" });
     expect(textsOf(await s.node.log(`${s.name}-failed`).read())[0]).toContain("no stock");

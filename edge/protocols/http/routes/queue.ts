@@ -138,7 +138,11 @@ export const queueRoutes: Routes = {
     refuses: refuses(harmless),
     body: {
       "application/json": {
-        schema: object({ ...Object.fromEntries(verbs.map((verb) => [`${verb}?`, ids])), "reason?": text() }),
+        schema: object({
+          ...Object.fromEntries(verbs.map((verb) => [`${verb}?`, ids])),
+          "reason?": text(),
+          "stack?": text("With `fail`: a stack trace for the dead letter."),
+        }),
         example: { done: [id] },
       },
     },
@@ -343,11 +347,13 @@ function countIn(settlement: Settlement): number {
 
 /** The jobs, and the reason, in a body. */
 async function settlementIn(request: Request): Promise<Settlement> {
-  const body = await readObject(request, [...verbs, "reason"], settlementBytesMax);
+  const body = await readObject(request, [...verbs, "reason", "stack"], settlementBytesMax);
   const settlement: Mutable<Settlement> = {};
   for (const verb of verbs) if (body.part(verb) !== undefined) settlement[verb] = body.texts(verb, jobsMax);
   const reason = body.text("reason");
   if (reason !== undefined) settlement.reason = reason;
+  const stack = body.text("stack");
+  if (stack !== undefined) settlement.stack = stack;
   return settlement;
 }
 
