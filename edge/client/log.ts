@@ -285,7 +285,14 @@ class RemoteLog implements Queue {
       this.#parts.workers,
       transport,
       options,
-      ({ work }) => work(calls, this.name, handler, options, hostOf(transport)),
+      ({ work }) =>
+        work(
+          { ...calls, jobs: (wanted) => this.jobs(wanted) },
+          this.name,
+          handler,
+          options,
+          hostOf(transport),
+        ),
     );
   }
 

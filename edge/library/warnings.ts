@@ -27,6 +27,7 @@ import type { Admin, CarillonWithAdmin } from "../admin/api.ts";
 import type { grantWarnings } from "../security/credentials/grant_warnings.ts";
 import { asksForDryRun, checkOptions, refuseIgnored, warnOfMonths, warnOnce } from "../util/warnings.ts";
 import { copyOfOperand, copyOfOptions } from "./copies.ts";
+import { settingExitCode } from "./exit_code.ts";
 import { transactRefusesKey } from "./transact.ts";
 import type { CarillonHandle } from "./handle.ts";
 
@@ -179,7 +180,8 @@ class CheckedLog extends InvokedLog {
   }
 
   work(...args: Parameters<api.Queue["work"]>): api.Worker {
-    return checkedCall(this.#log, workSignature, args);
+    const worker = checkedCall<api.Worker>(this.#log, workSignature, args);
+    return args[2]?.onError === undefined ? settingExitCode(worker) : worker;
   }
 }
 

@@ -24,6 +24,8 @@ export interface Queue extends JobLog {
 /** The job of a handler. */
 export interface WorkerJob extends RunningJob {
   readonly key: string;
+  /** Redelivers the job after `afterMs`, without counting this attempt, as after a 429. With nodes before 0.5.0, it counts. */
+  postpone(afterMs: number): Promise<void>;
 }
 
 /** `waiting`: a worker could take it now. `delayed`: it is not due yet. `backing-off`: an attempt has failed, and the next is not due. */

@@ -61,13 +61,18 @@ export interface WorkOptions extends Pick<ConsumeOptions, "leaseMs" | "maxTries"
   /** Stops the worker after this many calls of the handler. Default: unlimited. */
   readonly limit?: number;
   /**
+   * How long one call of the handler may take. Then its signal aborts and the attempt fails. A handler that still does not return no
+   * longer counts towards `concurrency`. Default: unlimited.
+   */
+  readonly timeLimitMs?: number;
+  /**
    * Whether a job's signal aborts when an outage keeps its lease from being renewed in time. Default true. With false, it aborts
    * only once a node reports that the lease is lost.
    */
   readonly abortOnOutage?: boolean;
   /**
    * Called with each error of a handler, each lost lease and each failed request. Without it, the worker prints a warning at most
-   * every 30 seconds.
+   * every 30 seconds. If an error then stops the worker, and the program does not read `stopped`, the process's exit code becomes 1.
    */
   readonly onError?: (error: Error, job?: RunningJob) => void;
   /** Stops the worker, like `stop()`. */
@@ -76,9 +81,9 @@ export interface WorkOptions extends Pick<ConsumeOptions, "leaseMs" | "maxTries"
 
 /** The job of a handler. If the handler settles it with one of these methods, the worker does not. */
 export interface RunningJob extends Omit<LeasedJob, "extend"> {
-  /** Aborts when another worker may get the job: its lease is lost, `stop` has timed out, or `close()` was called. */
+  /** Aborts when another worker may get the job: its lease is lost, `timeLimitMs` has passed, `stop` has timed out, or `close()` was called. */
   readonly signal: AbortSignal;
-  /** Redelivers the job after `afterMs` (default 0). `reason` is kept for the dead letter. */
+  /** Redelivers the job after `afterMs` (default 0), or dead-letters it if this was its last attempt. `reason` is kept for the dead letter. */
   retry(afterMs?: number, reason?: string): Promise<void>;
 }
 

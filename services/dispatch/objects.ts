@@ -29,7 +29,7 @@ import { consume, type WorkerHost } from "../queue/consume.ts";
 import { supportedSettlement } from "../queue/level.ts";
 import { needsLevel6 } from "../queue/older_settlement.ts";
 import { takeRemotely } from "../queue/remote_take.ts";
-import { work } from "../queue/worker.ts";
+import { work, type WorkerCalls } from "../queue/worker.ts";
 import { tail } from "./gather/tail.ts";
 import { Dispatcher } from "./dispatcher.ts";
 import { RestoreDispatcher } from "./restore_dispatcher.ts";
@@ -205,7 +205,13 @@ class DispatchedLog extends InvokedLog {
   }
 
   work(...[consumer, handler, options]: Parameters<api.Queue["work"]>): api.Worker {
-    return work(this.consumer(consumer), this.name, handler, options ?? {}, hostOf(this.#context));
+    const own = this.consumer(consumer);
+    const calls: WorkerCalls = {
+      take: (wanted) => own.take(wanted),
+      settle: (settlement) => own.settle(settlement),
+      jobs: (wanted) => this.jobs(wanted),
+    };
+    return work(calls, this.name, handler, options ?? {}, hostOf(this.#context));
   }
 }
 

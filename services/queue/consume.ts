@@ -4,12 +4,22 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { Millis } from "../../core/ids.ts";
-import type { ConsumeOptions, Consumer, Job, LeasedJob, Settled, Settlement, Taken } from "../api.ts";
+import type {
+  ConsumeOptions,
+  Consumer,
+  Job,
+  LeasedJob,
+  Settled,
+  Settlement,
+  Taken,
+  TakeOptions,
+} from "../api.ts";
 import type { Activities } from "../call/activities.ts";
 import { parseCount } from "../call/parse.ts";
 import { policies, retry, type RetryHost, type RetryPolicy } from "../call/retry.ts";
 import { openMax } from "../machines/queue/consumer.ts";
 import { awaitsDeadLetterLog } from "./dead_letter_wait.ts";
+import { jobKeys } from "./job_key.ts";
 import type { FailuresOptions } from "./options.ts";
 import { type JobAction, Settler } from "./settler.ts";
 import { leaseMsDefault, parseDelay, parseLease, recordsMax } from "./times.ts";
@@ -21,6 +31,7 @@ const shutdownMs = 30_000;
 /** A failed job that cannot be dead-lettered yet returns to the queue for this long. */
 const postponeMs = 10_000;
 
+type Options = ConsumeOptions & Pick<TakeOptions, "countCrashes">;
 type Next = IteratorResult<LeasedJob, undefined>;
 
 interface Caller {
@@ -51,7 +62,7 @@ export function consume(
 export class JobIterator implements AsyncIterableIterator<LeasedJob> {
   readonly #consumer: Pick<Consumer, "take" | "settle">;
   readonly #log: string;
-  readonly #options: ConsumeOptions;
+  readonly #options: Options;
   readonly #host: WorkerHost;
   readonly #policy: RetryPolicy;
   readonly #settler: Settler;
@@ -67,13 +78,15 @@ export class JobIterator implements AsyncIterableIterator<LeasedJob> {
   #isolated: { readonly id: string; readonly over: Promise<void>; readonly end: () => void } | null = null;
   #fetching: Promise<void> | null = null;
   #generation: number | undefined;
+  /** A take has succeeded, so the consumer has existed. A new one would repeat all finished jobs. */
+  #mustExist = false;
   #isOver = false;
   #unregister: (() => void) | null = null;
 
   constructor(
     consumer: Pick<Consumer, "take" | "settle">,
     log: string,
-    options: ConsumeOptions,
+    options: Options,
     host: WorkerHost,
     policy: RetryPolicy,
   ) {
@@ -108,6 +121,15 @@ export class JobIterator implements AsyncIterableIterator<LeasedJob> {
     return end;
   }
 
+  get hasWaitingLoop(): boolean {
+    return this.#callers.length > 0;
+  }
+
+  /** Gives a waiting loop a job that was yielded before, and has been set aside. */
+  yieldAgain(job: LeasedJob): void {
+    this.#callers.shift()!.resolve({ done: false, value: job });
+  }
+
   #stopTaking(): void {
     this.#stop.abort();
     this.#isolated?.end();
@@ -128,6 +150,8 @@ export class JobIterator implements AsyncIterableIterator<LeasedJob> {
       } while (this.#callers.length > 0);
     } catch (error) {
       if (!this.#isOver) {
+        // `yieldAgain` has served all loops. The next take meets the error again.
+        if (this.#callers.length === 0) return;
         this.#callers.shift()!.reject(this.#host.activities.isClosing ? this.#closed() : error);
       }
       this.#isOver = true;
@@ -151,30 +175,41 @@ export class JobIterator implements AsyncIterableIterator<LeasedJob> {
     });
   }
 
-  #take(): Promise<Taken> {
+  #take(): Promise<Taken | null> {
     const { batch, signal: _, onError: __, ...handing } = this.#options;
     const { signal } = this.#stop;
     const most = parseCount(batch, batchDefault, recordsMax, "batch");
-    return this.#retrying(signal, () => false, () => {
+    return this.#retrying<Taken | null>(signal, () => false, () => {
       if (this.#host.activities.isClosing) this.#stopTaking();
       if (signal.aborted) {
         throw new CarillonError("cancelled", "Cannot continue this stream: it was cancelled");
       }
+      if (this.#callers.length === 0) return Promise.resolve(null);
       return this.#consumer.take({
         ...handing,
         limit: Math.min(most, this.#callers.length),
-        waitMs,
+        // The first take may create the consumer, so it must not last.
+        waitMs: this.#mustExist ? waitMs : 0,
+        mustExist: this.#mustExist,
         signal,
         ...(this.#generation === undefined ? {} : { generation: this.#generation }),
       });
     });
   }
 
-  #yieldJobs({ jobs, isolated, generation, revived }: Taken): void {
+  #yieldJobs(taken: Taken | null): void {
+    if (taken === null) return;
+    const { jobs, isolated, generation, revived } = taken;
     if (revived !== undefined) this.#host.activities.warn(revived.text);
+    this.#mustExist = true;
     this.#generation ??= generation;
     if (isolated && jobs.length > 0 && this.#loops > 1 && !this.#stop.signal.aborted) this.#isolate(jobs[0]!);
     for (const job of jobs) {
+      if (this.#callers.length === 0) {
+        // `yieldAgain` has served its loop meanwhile. If this fails, the lease expires.
+        this.settle({ id: job.id, kind: "release", more: "" }).catch(() => {});
+        continue;
+      }
       this.#unsettled.add(job.id);
       this.#callers.shift()!.resolve({ done: false, value: this.#leased(job) });
     }
@@ -201,6 +236,7 @@ export class JobIterator implements AsyncIterableIterator<LeasedJob> {
   /** Durations are validated here, because an invalid one would fail a settlement shared with other jobs. */
   #leased(job: Job): LeasedJob {
     const { id } = job;
+    if (job.key === undefined) this.#addKey(job);
     return Object.assign(job, {
       done: () => this.settle({ id, kind: "done", more: "" }),
       retry: async (afterMs?: number) => await this.settle({ id, kind: "retry", more: parseDelay(afterMs) }),
@@ -209,6 +245,12 @@ export class JobIterator implements AsyncIterableIterator<LeasedJob> {
       extend: async (ms = this.#options.leaseMs) =>
         await this.settle({ id, kind: "extend", more: parseLease(ms) }),
     });
+  }
+
+  /** For nodes before 0.5.0. */
+  #addKey(job: Job): void {
+    const { consumer = "", offset, appendedAtMs } = job;
+    Object.assign(job, { key: jobKeys(this.#log, consumer)({ offset, appendedAtMs, bytes: job.bytes() }) });
   }
 
   /** Resolves when no request is in progress. */
@@ -224,7 +266,7 @@ export class JobIterator implements AsyncIterableIterator<LeasedJob> {
   }
 
   async settle(action: JobAction): Promise<void> {
-    const isFinal = action.kind !== "extend";
+    const isFinal = action.kind !== "extend" && action.kind !== "start";
     if (isFinal) this.#unsettled.delete(action.id);
     try {
       await this.#settler.add(action);
@@ -248,7 +290,7 @@ export class JobIterator implements AsyncIterableIterator<LeasedJob> {
           (error) => {
             if (!awaitsDeadLetterLog(error)) throw error;
             onError?.(error);
-            const { fail, ...why } = settlement;
+            const { fail, stack: _, ...why } = settlement;
             return this.#consumer.settle({ ...why, retry: fail!, afterMs: postponeMs });
           },
         ),

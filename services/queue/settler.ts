@@ -6,11 +6,13 @@ import { whyLost } from "./times.ts";
 /** What to do with one job. */
 export interface JobAction {
   readonly id: string;
-  readonly kind: "done" | "retry" | "release" | "extend" | "fail";
+  readonly kind: "done" | "retry" | "postpone" | "release" | "start" | "extend" | "fail";
   /** `afterMs`, `leaseMs` or `reason`. */
   readonly more: number | string;
   /** The reason of a retry. */
   readonly reason?: string | undefined;
+  /** The stack of a failure. */
+  readonly stack?: string | undefined;
 }
 
 interface Pending {
@@ -22,7 +24,9 @@ interface Pending {
 const parameters = {
   done: null,
   retry: "afterMs",
+  postpone: "afterMs",
   release: null,
+  start: "leaseMs",
   extend: "leaseMs",
   fail: "reason",
 } as const;
@@ -82,7 +86,7 @@ export class Settler {
     const { kind } = ofKind[0]!.action;
     this.#kinds.add(kind);
     const sending: Promise<void>[] = [];
-    for (const alike of grouped(ofKind, ({ more, reason }) => reason ? `${more} ${reason}` : more)) {
+    for (const alike of grouped(ofKind, parametersOf)) {
       while (alike.length > 0) sending.push(this.#send(alike.splice(0, idsPerCommand)));
     }
     await Promise.all(sending);
@@ -92,13 +96,14 @@ export class Settler {
   }
 
   async #send(alike: readonly Pending[]): Promise<void> {
-    const { kind, more, reason } = alike[0]!.action;
+    const { kind, more, reason, stack } = alike[0]!.action;
     const parameter = parameters[kind];
     try {
       const { lost, unknown } = await this.#settle({
         [kind]: alike.map(({ action }) => action.id),
         ...parameter !== null && { [parameter]: more },
         ...reason !== undefined && { reason },
+        ...stack !== undefined && { stack },
       });
       for (const { action: { id }, resolve, reject } of alike) {
         if (lost.includes(id)) reject(tooLate(this.#log, id));
@@ -109,6 +114,10 @@ export class Settler {
       for (const { reject } of alike) reject(error);
     }
   }
+}
+
+function parametersOf({ more, reason, stack }: JobAction): unknown {
+  return reason || stack ? `${more} ${reason ?? stack}` : more;
 }
 
 function grouped(all: readonly Pending[], keyOf: (action: JobAction) => unknown): Iterable<Pending[]> {

@@ -1,6 +1,7 @@
 /** Validates the arguments of `Log.work`. */
 import { CarillonError } from "../../core/errors.ts";
 import type { ConsumeOptions, WorkOptions } from "../api.ts";
+import { durationMsMax } from "../call/duration.ts";
 import { parseCount } from "../call/parse.ts";
 import type { RetryPolicy } from "../call/retry.ts";
 import { parseDelay, parseLease, recordsMax, triesDefault } from "./times.ts";
@@ -13,12 +14,15 @@ export interface WorkSettings {
   readonly taking: ConsumeOptions & { readonly leaseMs: number; readonly maxTries: number };
   readonly concurrency: number;
   readonly limit: number;
+  /** Infinity if it is unlimited. */
+  readonly timeLimitMs: number;
   readonly backoff: RetryPolicy;
 }
 
 /** Throws `bad-request` or `too-large`. */
 export function parseWork(handler: unknown, options: WorkOptions): WorkSettings {
   const { concurrency, backoff = {}, limit = Infinity, leaseMs, maxTries, failures, signal } = options;
+  const { timeLimitMs = Infinity } = options;
   if (typeof handler !== "function") {
     refuse("the handler must be a function, as in log.work(consumer, handler)");
   }
@@ -39,6 +43,9 @@ export function parseWork(handler: unknown, options: WorkOptions): WorkSettings 
     },
     concurrency: parseCount(concurrency, 1, concurrencyMax, "concurrency"),
     limit: limit === Infinity ? limit : parseCount(limit, 1, Number.MAX_SAFE_INTEGER, "limit"),
+    timeLimitMs: timeLimitMs === Infinity
+      ? timeLimitMs
+      : parseCount(Math.ceil(timeLimitMs), 0, durationMsMax, "timeLimitMs"),
     backoff: { firstMs: parseDelay(firstMs, "backoff.firstMs"), lastMs: parseDelay(maxMs, "backoff.maxMs") },
   };
 }

@@ -2,15 +2,19 @@
  * `Log.work`, for an embedded node and for the client (docs/design/services.md#workers). Its loops share one iterator, which
  * batches their takes and settlements. One timer renews all leases.
  */
-import { CarillonError } from "../../core/errors.ts";
+import { CarillonError, type ErrorCode } from "../../core/errors.ts";
 import type { Millis } from "../../core/ids.ts";
 import { reworded } from "../../core/reasons.ts";
-import type { Consumer, Job, RunningJob, Worker, WorkOptions } from "../api.ts";
+import type { Consumer, LeasedJob, Queue, RunningJob, Worker, WorkerJob, WorkOptions } from "../api.ts";
 import { backoffMs, isTemporary, policies } from "../call/retry.ts";
+import { suspectCrashes } from "../machines/queue/crashes.ts";
 import { acknowledgementOf } from "./acknowledgements.ts";
 import { JobIterator, type WorkerHost } from "./consume.ts";
+import { checkReplaced } from "./replaced.ts";
 import type { JobAction } from "./settler.ts";
-import { parseDelay } from "./times.ts";
+import { type Suspect, SuspectGate } from "./suspects.ts";
+import { asError, reasonOf, stackOf } from "./thrown.ts";
+import { exhaustedReason, parseDelay } from "./times.ts";
 import { parseWork, type WorkSettings } from "./work_options.ts";
 
 export { consume } from "./consume.ts";
@@ -20,25 +24,27 @@ const checksPerLease = 10;
 /** How long a stop that has timed out waits for its releases. */
 const releaseWithinMs = 3_000;
 const warnEveryMs = 30_000;
-const causesMax = 4;
-const reasonLengthMax = 1_000;
 
-type Handler = (job: RunningJob) => unknown;
+type Handler = (job: WorkerJob) => unknown;
+
+export type WorkerCalls = Pick<Consumer, "take" | "settle"> & Pick<Queue, "jobs">;
 
 /** One call of the handler. */
 interface Attempt {
-  readonly job: RunningJob;
+  readonly job: WorkerJob & LeasedJob;
   renewedAt: Millis;
   isRenewing: boolean;
   /** The handler has asked for the signal. */
   isWatching: boolean;
   /** Created on first use, since most handlers never ask for the signal. */
   abort: AbortController | null;
+  /** Its latest settlement, which the handler need not have awaited. */
+  settling: Promise<void> | null;
 }
 
 /** Throws `bad-request` or `too-large`. */
 export function work(
-  consumer: Pick<Consumer, "take" | "settle">,
+  consumer: WorkerCalls,
   log: string,
   handler: Handler,
   options: WorkOptions,
@@ -54,6 +60,7 @@ export function work(
 
 class JobWorker {
   readonly stopped: Promise<void>;
+  readonly #consumer: WorkerCalls;
   readonly #log: string;
   readonly #handler: Handler;
   readonly #options: WorkOptions;
@@ -64,29 +71,39 @@ class JobWorker {
   readonly #stopping: AbortController = new AbortController();
   /** The attempts whose leases this worker still has to renew, and to settle. */
   readonly #held: Set<Attempt> = new Set();
+  readonly #gate: SuspectGate;
+  /** The suspects that wait at the gate, and those that it has admitted and that are not settled yet. */
+  readonly #suspects: Map<LeasedJob, Suspect & { readonly attempt: Attempt; isAdmitted: boolean }> =
+    new Map();
+  /** Cancel the time limits of the running handlers. */
+  readonly #timers: Set<() => void> = new Set();
   /** How many more jobs may be requested. */
   #left: number;
   #failure: Error | null = null;
   #cancelCheck: (() => void) | null = null;
   #warnedAt: Millis = -Infinity;
+  #warnedOfReplacementAt: Millis = -Infinity;
   /** Resolves `stopped` without waiting for the handlers. */
   #abandon = (): void => {};
 
   constructor(
-    consumer: Pick<Consumer, "take" | "settle">,
+    consumer: WorkerCalls,
     log: string,
     handler: Handler,
     options: WorkOptions,
     host: WorkerHost,
   ) {
+    this.#consumer = consumer;
     this.#log = log;
     this.#handler = handler;
     this.#options = options;
     this.#settings = parseWork(handler, options);
     this.#host = host;
+    this.#gate = SuspectGate.of(host.platform);
     this.#left = this.#settings.limit;
     const taking = {
       ...this.#settings.taking,
+      countCrashes: true,
       signal: this.#stopping.signal,
       onError: (error: Error) => this.#report(error),
     };
@@ -123,8 +140,16 @@ class JobWorker {
     const unregister = this.#host.activities.add(() => this.#close());
     const abandoned = new Promise<void>((resolve) => this.#abandon = resolve);
     const loops = Array.from({ length: this.#settings.concurrency }, () => this.#loop());
-    await Promise.race([abandoned, Promise.all(loops).then(() => this.#jobs.idle())]);
+    this.#stopping.signal.addEventListener("abort", () => this.#releaseWaiting());
+    const ended = Promise.all(loops).then(() => {
+      this.#releaseWaiting();
+      return this.#jobs.idle();
+    });
+    await Promise.race([abandoned, ended]);
     this.#cancelCheck?.();
+    for (const cancel of this.#timers) cancel();
+    // Handlers that were abandoned must not block the process's other workers.
+    for (const job of this.#suspects.keys()) this.#leaveGate(job);
     unregister();
     signal?.removeEventListener("abort", stop);
     if (this.#failure !== null) throw this.#failure;
@@ -143,45 +168,139 @@ class JobWorker {
   async #loop(): Promise<void> {
     const { signal } = this.#stopping;
     let settling: Promise<void> | undefined;
-    while (!signal.aborted && this.#left-- > 0) {
-      let next: IteratorResult<Job> | undefined;
+    while (!signal.aborted && this.#left > 0) {
+      this.#left--;
+      let next: IteratorResult<LeasedJob> | undefined;
       try {
-        next = await this.#jobs.next();
+        const taking = this.#jobs.next();
+        if (this.#suspects.size > 0) this.#gate.admit();
+        next = await taking;
       } catch (error) {
         this.#fail(error);
       }
       if (next === undefined || next.done) break;
-      const attempt = this.#hold(next.value);
-      // The previous settlement has travelled with the take. This job could crash the process before it arrives.
-      await settling;
-      if (signal.aborted || !this.#held.has(attempt) || attempt.abort?.signal.aborted) {
+      const job = next.value;
+      const isSuspect = (job.crashes ?? 0) >= suspectCrashes;
+      if (isSuspect && !this.#suspects.has(job) && !signal.aborted) {
         this.#left++;
-        settling = this.#finish(attempt, "release", "");
+        this.#waitAtGate(this.#hold(job));
         continue;
       }
-      try {
-        await this.#handler.call(undefined, attempt.job);
-        settling = this.#complete(attempt);
-      } catch (thrown) {
-        settling = this.#retry(attempt, thrown);
+      const attempt = isSuspect && this.#suspects.get(job)?.attempt || this.#hold(job);
+      // The previous settlement has travelled with the take. This job could crash the process before it arrives.
+      await settling;
+      if (isSuspect && this.#mayRun(attempt)) await this.#start(attempt);
+      if (!this.#mayRun(attempt)) {
+        this.#left++;
+        settling = this.#finish(attempt, "release", "");
+      } else {
+        try {
+          await (this.#settings.timeLimitMs === Infinity
+            ? this.#handler.call(undefined, attempt.job)
+            : this.#callWithinLimit(attempt));
+          settling = this.#complete(attempt);
+        } catch (thrown) {
+          settling = this.#retry(attempt, thrown);
+        }
       }
+      // Until it is settled, a crash that the next suspect causes would count against this one.
+      if (isSuspect) settling = settling.then(() => this.#leaveGate(job));
     }
     await settling;
   }
 
-  #hold(taken: Job): Attempt {
-    const job = taken as RunningJob;
+  #mayRun(attempt: Attempt): boolean {
+    return !this.#stopping.signal.aborted && this.#held.has(attempt) && !attempt.abort?.signal.aborted;
+  }
+
+  async #callWithinLimit(attempt: Attempt): Promise<void> {
+    const { timeLimitMs } = this.#settings;
+    let cancel = (): void => {};
+    const exceeded = new Promise<never>((_, reject) => {
+      cancel = this.#host.platform.clock.after(timeLimitMs, () => {
+        const error = this.#interruption(
+          attempt,
+          "timeout",
+          `its handler has exceeded the time limit of ${timeLimitMs} ms`,
+        );
+        // Before the abort, to which the handler may respond with an error that tells less.
+        reject(error);
+        (attempt.abort ??= new AbortController()).abort(error);
+        if (attempt.abort.signal.reason === error) this.#report(error, attempt.job);
+      });
+    });
+    this.#timers.add(cancel);
+    try {
+      await Promise.race([exceeded, this.#handler.call(undefined, attempt.job)]);
+    } finally {
+      cancel();
+      this.#timers.delete(cancel);
+    }
+  }
+
+  /** Its loop continues with other jobs. The gate later gives it to any loop that waits. */
+  #waitAtGate(attempt: Attempt): void {
+    const suspect = {
+      attempt,
+      isAdmitted: false,
+      crashes: attempt.job.crashes!,
+      concurrency: this.#settings.concurrency,
+      leaseMs: this.#settings.taking.leaseMs,
+      canStart: () => this.#jobs.hasWaitingLoop && !this.#stopping.signal.aborted,
+      start: () => {
+        suspect.isAdmitted = true;
+        this.#jobs.yieldAgain(attempt.job);
+      },
+    };
+    this.#suspects.set(attempt.job, suspect);
+    this.#gate.add(suspect);
+  }
+
+  /** Once the cluster knows that a suspect runs, a crash counts against it. */
+  async #start(attempt: Attempt): Promise<void> {
+    try {
+      await this.#jobs.settle({ id: attempt.job.id, kind: "start", more: this.#settings.taking.leaseMs });
+    } catch (error) {
+      if (!this.#held.has(attempt)) return;
+      this.#drop(attempt);
+      this.#report(asError(error), attempt.job);
+    }
+  }
+
+  #leaveGate(job: LeasedJob): void {
+    const suspect = this.#suspects.get(job);
+    if (suspect === undefined) return;
+    this.#suspects.delete(job);
+    this.#gate.remove(suspect);
+    this.#gate.admit();
+  }
+
+  #releaseWaiting(): void {
+    for (const [job, suspect] of this.#suspects) {
+      if (suspect.isAdmitted) continue;
+      this.#suspects.delete(job);
+      this.#gate.remove(suspect);
+      // If this fails, the lease expires, and that is not counted.
+      if (this.#held.has(suspect.attempt)) this.#settle(suspect.attempt, "release", "").catch(() => {});
+    }
+    this.#gate.admit();
+  }
+
+  #hold(taken: LeasedJob): Attempt {
+    const job = taken as Attempt["job"];
     const attempt: Attempt = {
       job,
       renewedAt: this.#host.mono(),
       isRenewing: false,
       isWatching: false,
       abort: null,
+      settling: null,
     };
     Object.assign(job, {
       done: () => this.#settle(attempt, "done", ""),
       retry: async (afterMs?: number, reason?: string) =>
-        await this.#settle(attempt, "retry", parseDelay(afterMs), reason),
+        await this.#settle(attempt, ...this.#ownRetry(job, parseDelay(afterMs), reason)),
+      postpone: async (afterMs: number) => await this.#settle(attempt, "postpone", parseDelay(afterMs)),
       release: () => this.#settle(attempt, "release", ""),
       fail: (reason: string) => this.#settle(attempt, "fail", reason),
     });
@@ -194,6 +313,12 @@ class JobWorker {
     this.#held.add(attempt);
     this.#checkLater();
     return attempt;
+  }
+
+  /** A take that counts crashes leaves the last attempt to the worker. The reason is that of the other takes. */
+  #ownRetry({ tries }: RunningJob, afterMs: number, reason: string | undefined): Action {
+    if (tries < this.#settings.taking.maxTries) return ["retry", afterMs, reason];
+    return ["fail", exhaustedReason(tries, reason)];
   }
 
   /** Waits for the transaction that acknowledges the job. Undefined if there is none. */
@@ -210,7 +335,7 @@ class JobWorker {
   async #complete(attempt: Attempt): Promise<void> {
     const committing = this.#dropIfAcknowledged(attempt);
     if (committing !== undefined) await committing;
-    if (!this.#held.has(attempt)) return;
+    if (!this.#held.has(attempt)) return await attempt.settling?.catch(() => {});
     const { job, abort, isWatching } = attempt;
     if (isWatching && abort!.signal.aborted) return await this.#retry(attempt, abort!.signal.reason);
     if (committing === undefined) return await this.#finish(attempt, "done", "");
@@ -230,7 +355,7 @@ class JobWorker {
     const isAbort = abort?.signal.aborted && [error, error.cause].includes(abort.signal.reason);
     if (!isAbort) this.#report(error, job);
     const reason = reasonOf(error);
-    if (job.tries >= maxTries) return this.#finish(attempt, "fail", reason);
+    if (job.tries >= maxTries) return this.#finish(attempt, "fail", reason, undefined, stackOf(thrown));
     const afterMs = backoffMs(backoff, Math.min(job.tries - 1, 64), this.#host.platform.entropy());
     return this.#finish(attempt, "retry", Math.ceil(afterMs), reason);
   }
@@ -241,14 +366,33 @@ class JobWorker {
     if (committing !== undefined) await committing;
     try {
       if (this.#held.has(attempt)) await this.#settle(attempt, ...action);
+      else await attempt.settling?.catch(() => {});
     } catch (error) {
       this.#report(asError(error), attempt.job);
     }
   }
 
-  #settle(attempt: Attempt, ...[kind, more, reason]: Action): Promise<void> {
-    this.#held.delete(attempt);
-    return this.#jobs.settle({ id: attempt.job.id, kind, more, reason });
+  #settle(attempt: Attempt, ...[kind, more, reason, stack]: Action): Promise<void> {
+    const { job } = attempt;
+    const action = { id: job.id, kind, more, reason, stack };
+    const wasHeld = this.#held.delete(attempt);
+    return attempt.settling =
+      (kind === "retry" || kind === "postpone") && wasHeld && job.appendedId !== undefined
+        ? this.#checkThenSettle(job, action)
+        : this.#jobs.settle(action);
+  }
+
+  /** Afterwards, a replacement would drop the job, and look the same. */
+  async #checkThenSettle(job: RunningJob, action: JobAction): Promise<void> {
+    const limits = { after: this.#host.platform.clock.after, leaseMs: this.#settings.taking.leaseMs };
+    const replaced = await checkReplaced(this.#consumer.jobs, job, limits);
+    await this.#jobs.settle(action);
+    if (replaced === null) return;
+    if (this.#options.onError !== undefined) return this.#report(replaced, job);
+    // The handler's error has just used up the other warning.
+    if (this.#host.mono() - this.#warnedOfReplacementAt < warnEveryMs) return;
+    this.#warnedOfReplacementAt = this.#host.mono();
+    this.#warn(`got an error: ${replaced.message}`);
   }
 
   #checkLater(): void {
@@ -293,12 +437,15 @@ class JobWorker {
   }
 
   #abort(attempt: Attempt, code: "cancelled" | "closed" | "timeout", why: string): CarillonError {
-    const { offset, id } = attempt.job;
-    const error = new CarillonError(code, `Cannot continue record ${offset} of log "${this.#log}": ${why}`, {
-      facts: { log: this.#log, job: id },
-    });
+    const error = this.#interruption(attempt, code, why);
     (attempt.abort ??= new AbortController()).abort(error);
     return error;
+  }
+
+  #interruption({ job: { offset, id } }: Attempt, code: ErrorCode, why: string): CarillonError {
+    return new CarillonError(code, `Cannot continue record ${offset} of log "${this.#log}": ${why}`, {
+      facts: { log: this.#log, job: id },
+    });
   }
 
   /** A take has failed for good. The running jobs may still finish. */
@@ -321,7 +468,7 @@ class JobWorker {
     } else if (this.#host.mono() - this.#warnedAt >= warnEveryMs) {
       this.#warnedAt = this.#host.mono();
       const where = job === undefined ? "" : ` in attempt ${job.tries} of record ${job.offset}`;
-      this.#warn(`got an error${where}: ${error.message}. Pass onError to see all errors`);
+      this.#warn(`got an error${where}: ${error.message || reasonOf(error)}. Pass onError to see all errors`);
     }
   }
 
@@ -330,27 +477,9 @@ class JobWorker {
   }
 }
 
-type Action = [kind: JobAction["kind"], more: JobAction["more"], reason?: string | undefined];
-
-/** With its causes, since a message such as "fetch failed" tells nothing. They may form a cycle. */
-function reasonOf(error: Error): string {
-  let reason = String(error.message || error.name);
-  for (let { cause } = error, left = causesMax; cause instanceof Error && left-- > 0; { cause } = cause) {
-    const text = String(cause.message || (cause as { code?: unknown }).code || cause.name);
-    if (!reason.includes(text)) reason += `: ${text}`;
-  }
-  return reason.slice(0, reasonLengthMax);
-}
-
-/** A handler may throw anything, also an error of another realm, or an object that has no text. */
-function asError(thrown: unknown): Error {
-  if (thrown instanceof Error) return thrown;
-  try {
-    const text = typeof thrown === "object"
-      ? (thrown as Error | null)?.message ?? JSON.stringify(thrown)
-      : thrown;
-    return new Error(String(text), { cause: thrown });
-  } catch {
-    return new Error("the handler has thrown an object that is not an Error", { cause: thrown });
-  }
-}
+type Action = [
+  kind: JobAction["kind"],
+  more: JobAction["more"],
+  reason?: string | undefined,
+  stack?: string | undefined,
+];

@@ -9,43 +9,11 @@ import { findToRead } from "../../services/log/find.ts";
 import { Wait } from "../../services/queue/waiting.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { failure } from "../harness/failure.ts";
-import { startServer } from "../harness/server.ts";
 import { elapse, until } from "../harness/until.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
+import { aborted, busy, idle, queue, triesIn } from "./worker_kit.ts";
 
 onVirtualTime();
-
-type Intercept = (request: Request, pass: () => Promise<Response>) => Promise<Response>;
-
-/** `log` belongs to the handle under test, and `own` to the node. */
-async function queue(through: string, records: number, intercept: Intercept = (_, pass) => pass()) {
-  const node = await open();
-  const proxy = await startServer((request) => intercept(request, async () => await node.fetch(request)));
-  const carillon = through === "embedded" ? node : await open(proxy.url);
-  const own = node.log("jobs");
-  await own.create({ consumers: ["c"] });
-  if (records > 0) await own.appendAll(Array.from({ length: records }, (_, n) => `${n}`));
-  return {
-    carillon,
-    own,
-    log: carillon.log("jobs"),
-    info: () => own.consumer("c").info(),
-    reasons: async () =>
-      (await node.log("jobs-failed").read()).records.map((one) => one.json<{ reason: string }>().reason),
-    async [Symbol.asyncDispose]() {
-      await carillon.close();
-      await node.close();
-      await proxy[Symbol.asyncDispose]();
-    },
-  };
-}
-
-const busy = (ms: number): Promise<void> => elapse(ms, "the work of a job");
-const idle = (ms: number): Promise<void> => elapse(ms, "the workers wait");
-const aborted = ({ signal }: RunningJob): Promise<never> =>
-  new Promise((_, reject) => signal.addEventListener("abort", () => reject(signal.reason)));
-const triesIn = async (log: JobLog): Promise<number[]> =>
-  (await log.consumer("c").take({ limit: 9, waitMs: 100 })).jobs.map(({ tries }) => tries);
 
 describe.each(["embedded", "client"])("%s", (through) => {
   test("a stop waits for the running jobs, renews their leases, and takes no others", async () => {

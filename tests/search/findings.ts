@@ -492,12 +492,6 @@ const jobs: readonly Finding[] = [{
   harm: "broken program",
   evidence: { kind: "test", file: "tests/upgrade/sustained_programs.long.test.ts" },
 }, {
-  name: "poison-takes-healthy-jobs",
-  summary:
-    "A job that kills its process also makes dead letters of long jobs and of other queues' jobs in that process. Reproduced.",
-  harm: "lasting",
-  evidence: { kind: "code", file: "services/machines/queue/take.ts", quote: "function isSuspect(" },
-}, {
   name: "hung-job-is-unseen",
   summary:
     "If a handler never returns, its lease is renewed for ever and retention stops. `doctor` reports nothing. Reproduced.",
@@ -526,33 +520,22 @@ const jobs: readonly Finding[] = [{
   harm: "usability",
   evidence: { kind: "code", file: "edge/console/data/tail.tsx", quote: "This log has no records yet." },
 }, {
-  name: "failed-worker-exits-with-0",
-  summary:
-    "The guide's worker only warns, and exits with 0, if its token expires or its log does not exist yet.",
-  harm: "usability",
-  evidence: {
-    kind: "code",
-    file: "services/queue/worker.ts",
-    quote: "One queue that is deleted must not end a process",
-  },
-}, {
   name: "attempts-end-early",
   summary:
-    "A worker with the default `maxTries` dead-letters, unrun, a job that another would try 25 times. Refusals at a tenant's quota use up attempts. The guide's first example gives up after 9 s, and never reaches its `maxMs`.",
+    "Refusals at a tenant's quota use up attempts. The guide's first example gives up after 9 s, and never reaches its `maxMs`.",
   harm: "usability",
   evidence: { kind: "code", file: "services/machines/queue/take.ts", quote: "open.tries >= triesMax" },
 }, {
   name: "dead-letters-say-little",
-  summary:
-    "Dead letters have no stack. A thrown `Response` becomes `{}`, and an `AggregateError` only its name. The right `consume` may replay dead letters, but not read them.",
+  summary: "The right `consume` may replay dead letters, but not read them.",
   harm: "usability",
-  evidence: { kind: "code", file: "services/queue/worker.ts", quote: "function reasonOf(" },
+  evidence: { kind: "code", file: "services/queue/job.ts", quote: "export function failureOf(" },
 }, {
   name: "worker-awaits-frozen-node",
   summary:
     "A worker whose node froze took no job for 28 s, although its renewals had failed over after 16 s. Seen once, and not traced.",
   harm: "transient",
-  evidence: { kind: "code", file: "services/queue/worker.ts", quote: "next = await this.#jobs.next();" },
+  evidence: { kind: "code", file: "services/queue/worker.ts", quote: "const taking = this.#jobs.next();" },
 }, {
   name: "job-arguments-surprise",
   summary:

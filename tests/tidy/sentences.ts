@@ -4,7 +4,7 @@ import { eachSource, lineAt, type Source, type Tree, type Violation } from "./so
 /** The files that may read messages, with the number of places. */
 const readers: Readonly<Record<string, number>> = {
   // The errors of a program's handler.
-  "services/queue/worker.ts": 1,
+  "services/queue/thrown.ts": 1,
   // Messages of other software.
   "edge/backups/destinations/s3_errors.ts": 1,
   "edge/backups/stored/encryption.ts": 1,

@@ -7,7 +7,7 @@ import type { Millis } from "../../../core/ids.ts";
 import type * as api from "../../../services/api.ts";
 import { Activities } from "../../../services/call/activities.ts";
 import { scheduleTimeMs } from "../../../services/queue/schedule/slots.ts";
-import { work } from "../../../services/queue/worker.ts";
+import { work, type WorkerCalls } from "../../../services/queue/worker.ts";
 import { Mortal } from "../../harness/mortal.ts";
 import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
@@ -120,7 +120,8 @@ export class Jobs implements Users {
       const leaseMs = prng.pick([150, 400, 1_200]);
       const process = new Process(this.#kit, client);
       const { platform } = process.life;
-      const queue: Pick<api.Consumer, "take" | "settle"> = {
+      const queue: WorkerCalls = {
+        jobs: () => Promise.reject(new Error("these jobs have no ids")),
         // The two requests of `takeRemotely`, with waits that fit into the client's patience.
         take: async ({ signal: _, ...wanted } = {}) => {
           const waitMs = Math.ceil(Math.min(150, client.timeoutMs / 4));
