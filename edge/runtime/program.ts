@@ -14,8 +14,8 @@ import { ignoresHangup, ownProcess } from "./process_table.ts";
 export type StopSignal = "SIGINT" | "SIGTERM" | "SIGHUP" | "SIGQUIT";
 
 export interface ProgramOptions {
-  /** Added to our environment. */
-  readonly variables?: Readonly<Record<string, string>>;
+  /** Added to our environment. Undefined removes a variable. */
+  readonly variables?: Readonly<Record<string, string | undefined>>;
   /** Its standard input. Default: ours. */
   readonly input?: Uint8Array;
   /** Time between the request to stop and SIGKILL. Default 10 s. */

@@ -67,6 +67,11 @@ export const queueCommands: readonly Command[] = [
         value: "TIME",
         help: "redeliver a record if its worker does not renew the lease for this time (default: 30s)",
       },
+      {
+        name: "time-limit",
+        value: "TIME",
+        help: "stop a command that runs for longer; its attempt has failed (default: unlimited)",
+      },
       { name: "count", short: "n", value: "N", help: "stop after running the command N times" },
       {
         name: "kill-after",
@@ -80,7 +85,9 @@ export const queueCommands: readonly Command[] = [
       "queue work jobs --as mailer --parallel 8 --max-tries 3 -- sh -c 'jq -r .to | xargs ./send-mail'",
     ],
     notes: [
-      "Delivery is at-least-once, so make the command idempotent.\nIt gets CARILLON_LOG, CARILLON_CONSUMER, CARILLON_JOB (for txn --done), CARILLON_OFFSET, CARILLON_TRIES and CARILLON_APPENDED_AT_MS in its environment.",
+      "Delivery is at-least-once, so make the command idempotent: CARILLON_JOB_KEY in its environment is the same at every attempt.\n" +
+      "It also gets CARILLON_LOG, CARILLON_CONSUMER, CARILLON_JOB (for txn --done), CARILLON_OFFSET, CARILLON_TRIES and CARILLON_APPENDED_AT_MS,\n" +
+      "and CARILLON_JOB_ID or CARILLON_SCHEDULE if the job was appended with an id or by a schedule.",
       "Signals are forwarded to the command and its children. A command that is interrupted this way, or cannot be started,\n" +
       "does not count as an attempt. The exit code is 127 if the command is not found, 126 if it cannot be run, and 0 after SIGTERM.",
     ],

@@ -2,10 +2,13 @@
  * carillon queue work: runs a command for each record. Only the command's own failure counts as an attempt: the record
  * is released if the command cannot be started, or is stopped together with the worker.
  */
+import { CarillonError } from "../../../core/errors.ts";
+import { reworded } from "../../../core/reasons.ts";
 import type { Carillon, JobLog, Log, RunningJob } from "../../../services/api.ts";
 import { sleep } from "../../../services/call/activities.ts";
 import { isTemporary, policies } from "../../../services/call/retry.ts";
 import { awaitsDeadLetterLog } from "../../../services/queue/dead_letter_wait.ts";
+import { reportsReplacement } from "../../../services/queue/replaced.ts";
 import { leaseMsDefault, msMax, triesDefault } from "../../../services/queue/times.ts";
 import { backoffDefault } from "../../../services/queue/work_options.ts";
 import {
@@ -42,6 +45,7 @@ interface Settings {
   readonly parallel: number;
   readonly retryMs: number;
   readonly killAfterMs: number | undefined;
+  readonly timeLimitMs: number | undefined;
   readonly failures: string | undefined;
   readonly count: number;
 }
@@ -57,6 +61,7 @@ export async function work(call: Call): Promise<number> {
     parallel: call.number("parallel", { min: 1, max: 1_000 }) ?? 1,
     retryMs: call.duration("retry-after", { maxMs: msMax }) ?? backoffDefault.firstMs,
     killAfterMs: call.duration("kill-after"),
+    timeLimitMs: call.duration("time-limit", { minMs: 1 }),
     failures: call.text("failures"),
     count: call.number("count", { min: 1 }) ?? Infinity,
   };
@@ -110,7 +115,10 @@ class Worker {
       signal: this.#stop.signal,
       onError: (error, job) => this.#onError(error, job),
       ...(failures === undefined ? {} : { failures }),
-    }).stopped.finally(() => this.#cancelShutdown());
+    }).stopped.catch((error: unknown) => {
+      // The exit code tells why it has stopped. Whether an earlier take was applied is of no use to a script.
+      throw error instanceof CarillonError ? reworded(error, {}, { outcome: "none" }) : error;
+    }).finally(() => this.#cancelShutdown());
     if (this.#failure !== null) throw this.#failure;
     // Supervisors request a graceful shutdown with SIGTERM, so it is not a failure.
     const isFine = this.#stoppedBy === null || this.#stoppedBy === "SIGTERM";
@@ -139,6 +147,8 @@ class Worker {
     if (job === undefined) {
       if (awaitsDeadLetterLog(error)) this.#postponements++;
       if (isTemporary(error, policies.jobs)) this.#reportOutage(error);
+    } else if (reportsReplacement(error)) {
+      void this.#note(job, "warning: it was replaced or cancelled while it ran, and will still be retried");
     } else if (hasCode(error, "check-failed")) {
       void this.#note(job, "the lease was lost, so another worker may get the record; continuing");
     } else {
@@ -149,21 +159,23 @@ class Worker {
 
   /** It settles failures itself, to report what has become of each. */
   async #work(job: RunningJob): Promise<void> {
-    const { maxTries, retryMs } = this.#settings;
+    const { maxTries, retryMs, timeLimitMs } = this.#settings;
     const end = await this.#execute(job);
     if (job.signal.aborted) return;
     if (end.leftProcesses) await this.#note(job, "the command left processes running, which were stopped");
-    if (end.status === 0) return;
+    if (end.status === 0 && !end.isLate) return;
     if (end.startError !== null) {
       await this.#cannotStart(end);
       return await job.release();
     }
-    if (stopStatuses.includes(end.status)) await sleep(later, signalLagMs, this.#stop.signal);
-    if (this.#stoppedBy !== null) {
+    if (stopStatuses.includes(end.status) && !end.isLate) await sleep(later, signalLagMs, this.#stop.signal);
+    if (this.#stoppedBy !== null && !end.isLate) {
       await job.release();
       return await this.#note(job, "the command was interrupted; this attempt does not count");
     }
-    const trouble = end.signal === null
+    const trouble = end.isLate
+      ? `the command exceeded the time limit of ${timeLimitMs! / 1_000} s`
+      : end.signal === null
       ? `the command ended with ${end.status}`
       : `the command was ended by ${end.signal}`;
     if (maxTries > 0 && job.tries >= maxTries) {
@@ -182,9 +194,12 @@ class Worker {
     await this.#note(job, `${trouble}; retrying in ${afterMs / 1_000} s`);
   }
 
-  /** Stops the command if the lease is lost. */
-  async #execute(job: RunningJob): Promise<ProgramEnd> {
-    const { command, log, consumer, killAfterMs } = this.#settings;
+  /**
+   * Stops the command if the lease is lost, or at its time limit. With the worker's own `timeLimitMs`, the retry could begin
+   * before the command has ended.
+   */
+  async #execute(job: RunningJob): Promise<ProgramEnd & { readonly isLate: boolean }> {
+    const { command, log, consumer, killAfterMs, timeLimitMs } = this.#settings;
     const program = startProgram(command, {
       input: job.bytes(),
       killAfterMs,
@@ -192,6 +207,10 @@ class Worker {
         CARILLON_LOG: log,
         CARILLON_CONSUMER: consumer,
         CARILLON_JOB: job.id,
+        CARILLON_JOB_KEY: job.key,
+        // Undefined also hides those of a `queue work` that has started this one.
+        CARILLON_JOB_ID: job.appendedId,
+        CARILLON_SCHEDULE: job.schedule,
         CARILLON_OFFSET: String(job.offset),
         CARILLON_TRIES: String(job.tries),
         ...(job.appendedAtMs === undefined ? {} : { CARILLON_APPENDED_AT_MS: String(job.appendedAtMs) }),
@@ -200,11 +219,17 @@ class Worker {
     this.#running.add(program);
     const stop = (): void => program.stop("SIGTERM", killAfterMs ?? killAfterLossMs);
     job.signal.addEventListener("abort", stop);
+    let isLate = false;
+    const cancel = timeLimitMs === undefined ? undefined : later(timeLimitMs, () => {
+      isLate = this.#stoppedBy === null;
+      program.stop();
+    });
     const end = await program.ended;
+    cancel?.();
     job.signal.removeEventListener("abort", stop);
     this.#running.delete(program);
     this.#limitShutdown();
-    return end;
+    return { ...end, isLate };
   }
 
   async #cannotStart({ status, startError }: ProgramEnd): Promise<void> {

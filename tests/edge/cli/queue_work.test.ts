@@ -197,3 +197,25 @@ slow.test("delays of appends and of retries survive a backup and its restore", a
   };
   expect([await taken("c"), await taken("new")]).toEqual([[["now"], 3], [["retried", "now"], 2]]);
 });
+
+slow.test("--time-limit stops a command, whose attempt fails even if it then exits with 0", async () => {
+  const log = await queue("late", 1);
+  const script = 'trap "exit 0" TERM; sleep 100 & wait';
+  using child = worker("late", ["--time-limit", "500ms", "--max-tries", "1", "-n", "1"], script);
+  expect([await child.exited, await new Response(child.stderr).text()]).toEqual([
+    0,
+    "record 0: the command exceeded the time limit of 0.5 s; moved to the dead-letter log\n",
+  ]);
+  expect(await log.consumer("c").info()).toMatchObject({ done: 0, failed: 1 });
+});
+
+slow.test("a command gets its job's key and id, and the worker exits with 3 if its consumer is deleted", async () => {
+  const log = await queue("named", 1);
+  await log.append("job", { id: "ada" });
+  const script = 'echo "$CARILLON_JOB_KEY ${CARILLON_JOB_ID-none} ${CARILLON_SCHEDULE-none}" >&2';
+  using child = worker("named", [], script);
+  await until("both are done", async () => (await log.consumers())[0]?.done === 2);
+  await log.consumer("c").forget();
+  expect(await child.exited).toBe(3);
+  expect(await new Response(child.stderr).text()).toMatch(/^0-\w{24} none none\n1-\w{24} ada none\n/);
+});
