@@ -18,8 +18,11 @@ MAX_TRIES = 3
 stopping = False
 
 
-def handle(order: dict) -> list:
-    """Returns the job's writes. It may run more than once, but they are applied once."""
+def handle(order: dict, key: str) -> list:
+    """Returns the job's writes. It may run more than once, but they are applied once.
+
+    Pass `key` to other systems as an idempotency key: it is the same at every attempt.
+    """
     return [{"sum": "revenue", "by": order["cents"]}]
 
 
@@ -27,9 +30,9 @@ class Refused(Exception):
     """The request would fail again."""
 
 
-def post(path: str, body: object = None) -> dict:
+def post(path: str, body: object = None, more_headers: tuple = ()) -> dict:
     """Retries through outages, which is safe for every request of this program."""
-    headers = {"Content-Type": "application/json"}
+    headers = {"Content-Type": "application/json", **dict(more_headers)}
     if TOKEN:
         headers["Authorization"] = f"Bearer {TOKEN}"
     data = b"" if body is None else json.dumps(body).encode()
@@ -53,7 +56,7 @@ def post(path: str, body: object = None) -> dict:
 
 def run(job: dict) -> None:
     try:
-        writes = handle(job["json"] if "json" in job else json.loads(job["text"]))
+        writes = handle(job["json"] if "json" in job else json.loads(job["text"]), job["key"])
         post("txn", {"checks": [{"done": job["id"], "log": LOG, "consumer": CONSUMER}], "ops": writes})
     except Exception as error:
         reason = repr(error)[:200]
@@ -71,6 +74,9 @@ def stop(*_: object) -> None:
 
 signal.signal(signal.SIGTERM, stop)
 signal.signal(signal.SIGINT, stop)
+# Only the first take may create the consumer. If it is deleted later, a new one would repeat all finished jobs.
+query, must_exist = f"lease=60s&max-tries={MAX_TRIES}", ()
 while not stopping:
-    for taken in post(f"{QUEUE}/take?lease=60s&wait=5s&max-tries={MAX_TRIES}")["jobs"]:
+    for taken in post(f"{QUEUE}/take?{query}{'&wait=5s' if must_exist else ''}", None, must_exist)["jobs"]:
         run(taken)
+    must_exist = (("Carillon-Must-Exist", "1"),)
