@@ -268,6 +268,9 @@ function afterUnknown(words: readonly string[], operands: readonly string[]): st
   if (words.join(" ") === "kv purge") {
     return "carillon status   (repeat the purge once every group has a quorum)";
   }
+  if (words[0] === "queue" && ["run", "replay", "cancel"].includes(words[1]!)) {
+    return `carillon queue jobs ${word(operands[0])}   (a change that it does not show may still be applied)`;
+  }
   if (["kv", "log", "txn"].includes(words[0]!)) {
     return "carillon status   (a repeat may apply the write twice, unless both have the same idempotency key or condition)";
   }

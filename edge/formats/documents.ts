@@ -4,6 +4,7 @@ import type {
   DeliveryEvent,
   Entry,
   Job,
+  JobInfo,
   LogRecord,
   Renewal,
   Reverted,
@@ -110,6 +111,27 @@ export function jobData(format: Format, job: Job): Record<string, unknown> {
     ...appendedId !== undefined && { appendedId },
     ...schedule !== undefined && { schedule },
     ...crashes !== undefined && { crashes },
+    ...recordData(format, job),
+  };
+}
+
+export function jobInfoData(format: Format, job: JobInfo): Record<string, unknown> {
+  const { key, consumer, state, tries, dueAtMs, startedAtMs, failedAtMs, appendedId, schedule, lastError } =
+    job;
+  const facts = {
+    key,
+    consumer,
+    state,
+    tries,
+    dueAtMs,
+    startedAtMs,
+    failedAtMs,
+    appendedId,
+    schedule,
+    lastError,
+  };
+  return {
+    ...Object.fromEntries(Object.entries(facts).filter(([, value]) => value !== undefined)),
     ...recordData(format, job),
   };
 }

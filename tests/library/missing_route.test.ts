@@ -7,6 +7,22 @@ import { onVirtualTime } from "../harness/virtual_time.ts";
 
 onVirtualTime();
 
+test("a list of all schedules tells that 0.4.0 needs an upgrade", async () => {
+  const detail =
+    'Cannot use the parameter "schedules" here; known parameters: prefix, limit, cursor, timeout';
+  await using server = await startServer(() =>
+    Response.json({ status: 400, code: "bad-request", detail, outcome: "none", retryable: false }, {
+      status: 400,
+      headers: { "content-type": "application/problem+json", "carillon-position": "0".repeat(20) },
+    })
+  );
+  await using carillon = await open(server.url);
+  expect(await failure(carillon.queues({ schedules: true }))).toMatchObject({
+    code: "joining",
+    outcome: "none",
+  });
+});
+
 test("place, locate and purge tell that the node needs an upgrade", async () => {
   await using server = await startServer((request) => {
     const { pathname } = new URL(request.url);

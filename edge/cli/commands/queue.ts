@@ -1,11 +1,10 @@
 /** Commands that use logs as work queues. */
-import type { JobLog } from "../../../services/api.ts";
 import { retentionText } from "../../../services/log/amounts.ts";
-import { count } from "../../util/units.ts";
 import type { Command } from "../command.ts";
 import { onNode } from "../data/on_node.ts";
 import { parseFrom } from "../data/operands.ts";
 import { group, limits, log } from "./data_flags.ts";
+import { jobCommands } from "./jobs.ts";
 import { scheduleCommands } from "./schedules.ts";
 
 export const queueCommands: readonly Command[] = [
@@ -27,6 +26,7 @@ export const queueCommands: readonly Command[] = [
       "queue create jobs --as mailer --max-records 1  # keeps little more than the unfinished jobs",
       "queue create orders --as billing --as shipping --max-age 7d",
     ],
+    notes: ["A job is a record of the log, so add one with: carillon log append LOG RECORD"],
     ...onNode(async ({ call, carillon, operands: [name], options, output }) => {
       const consumers = call.all("as");
       if (consumers.length === 0) call.fail("specify the name of its consumer with --as NAME");
@@ -102,46 +102,7 @@ export const queueCommands: readonly Command[] = [
     examples: ["queue ls", "queue ls jobs"],
     run: async (call) => (await import("../data/inventory.ts")).listQueues(call),
   },
-  {
-    words: ["queue", "cancel"],
-    summary: "drop a waiting job",
-    operands: [log, { name: "ID", help: "the id with which the job was appended" }],
-    examples: ["queue cancel jobs order-7"],
-    ...onNode(async ({ carillon, operands: [log, id], options, output }) => {
-      const result = await (carillon.log(log) as JobLog).cancel(id, options);
-      await output.result(result, result.cancelled ? `cancelled ${id}` : `no job ${id} was waiting`);
-    }),
-  },
-  {
-    words: ["queue", "replay"],
-    summary: "deliver a consumer's dead letters to it again, and to no other",
-    operands: [log, { name: "NAME", help: "name of the consumer" }],
-    flags: [
-      { name: "limit", value: "N", help: "at most N, the oldest first" },
-      {
-        name: "discard",
-        help: "give them up instead; they stay in their log, but are no longer counted or replayed",
-      },
-      { name: "failures", value: "LOG", help: "only those in this dead-letter log" },
-    ],
-    examples: ["queue replay jobs mailer", "queue replay jobs mailer --discard"],
-    notes: ["Each dead letter is replayed once. After a timeout, repeat the command."],
-    ...onNode(async ({ call, carillon, operands: [log, name], options, output }) => {
-      const [discard, failures] = [call.on("discard"), call.text("failures")];
-      const result = await (carillon.log(log) as JobLog).replay(name, {
-        ...options,
-        discard,
-        ...failures !== undefined && { failures },
-      });
-      const skipped = result.skipped === 0
-        ? ""
-        : `; skipped ${result.skipped} without content or of a deleted log`;
-      await output.result(
-        result,
-        `${discard ? "discarded" : "replayed"} ${count(result.count, "dead letter")} of ${name}${skipped}`,
-      );
-    }),
-  },
+  ...jobCommands,
   {
     words: ["queue", "seek"],
     summary: "move a consumer to an offset; earlier records count as finished",

@@ -14,6 +14,7 @@ import { span } from "../../util/units.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 import { timeText } from "../io/content.ts";
+import { queueCommand } from "./jobs.ts";
 
 const usageHeadings = ["PREFIX", "REGION", "KEYS", "BYTES", "KEY MEMORY", "LOGS", "RANGES"];
 const consumerHeadings = ["CONSUMER", "WAITING", "LEASED", "DONE", "RETRIED", "FAILED", "NEEDS FROM"];
@@ -76,6 +77,12 @@ export function listQueues(call: Call): Promise<number> {
           [...consumerHeadings, ...moreHeadings],
           (one) => [...counts(one), ...more(one)],
         );}
+      if (
+        output.human &&
+        consumers.some(({ waiting, leased, deadLetters = 0 }) => waiting + leased + deadLetters > 0)
+      ) {
+        await output.note(`To see the jobs: ${queueCommand(call, "jobs")}`);
+      }
       return exits.fine;
     }
     const pages = await pagesOf(carillon, { ...timeoutOf(call), prefix });

@@ -1,8 +1,8 @@
 /** /v1/logs/{log}/jobs: listing jobs, and changing one by its key. */
-import type { JobInfo, JobState } from "../../../../services/api.ts";
+import type { JobState } from "../../../../services/api.ts";
 import { logOperations } from "../../../../services/operations/log.ts";
 import { jobStates } from "../../../../services/queue/listing/list.ts";
-import { type Format, recordData } from "../../../formats/documents.ts";
+import { jobInfoData } from "../../../formats/documents.ts";
 import * as parameter from "../api/parameters.ts";
 import { partOf } from "../params.ts";
 import { type DeclaredRoute, route, type Routes } from "../route.ts";
@@ -39,7 +39,7 @@ export const jobRoutes: Routes = {
     returnsData: true,
     async serve({ log, options, given, server, format }) {
       const { jobs, ...rest } = await log.jobs({ ...options, ...given });
-      return await pageReply(server.slices, format, "jobs", jobs, (job) => infoData(format, job), rest);
+      return await pageReply(server.slices, format, "jobs", jobs, (job) => jobInfoData(format, job), rest);
     },
   }),
   "POST /v1/logs/{log}/jobs/{job}/run": changing(
@@ -88,25 +88,4 @@ function changing(
     serve: async (routed) =>
       routed.answer(await routed.log[call](partOf(routed.request.url, 4), routed.options)),
   });
-}
-
-function infoData(format: Format, job: JobInfo): Record<string, unknown> {
-  const { key, consumer, state, tries, dueAtMs, startedAtMs, failedAtMs, appendedId, schedule, lastError } =
-    job;
-  const facts = {
-    key,
-    consumer,
-    state,
-    tries,
-    dueAtMs,
-    startedAtMs,
-    failedAtMs,
-    appendedId,
-    schedule,
-    lastError,
-  };
-  return {
-    ...Object.fromEntries(Object.entries(facts).filter(([, value]) => value !== undefined)),
-    ...recordData(format, job),
-  };
 }
