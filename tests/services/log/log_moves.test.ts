@@ -389,6 +389,25 @@ test("a failure that is ordered after the move is not dead-lettered in the wrong
   expect([await moving.within(failed), moving.stored]).toMatchObject([{ lost: [] }, [1, 1, 0]]);
 });
 
+test("a job that fails after its queue has moved has its key and its id in the letter", async () => {
+  await using moving = new Moving();
+  const { a, cluster: { orderers: [orderer] } } = moving;
+  for (const name of ["jobs", "dead"]) await a.log(name).create({ group: "eu" });
+  for (const id of ["first", "second"]) await a.log("jobs").append("poison", { id });
+  const worker = a.log("jobs").consumer("worker");
+  const { jobs } = await worker.take({ limit: 2, leaseMs: hour });
+  const propose = orderer!.propose.bind(orderer);
+  const delayed: Parameters<typeof propose>[] = [];
+  orderer!.propose = (...args) => void delayed.push(args);
+  const failed = worker.settle({ fail: jobs.map(({ id }) => id), failures: "dead" });
+  await moving.finish(moving.task(eu, us, { name: "jobs" }));
+  orderer!.propose = propose;
+  propose(...delayed[0]!);
+  await moving.within(failed);
+  expect((await a.log("dead").read()).records.map((record) => record.json()))
+    .toMatchObject(jobs.map(({ key, appendedId }) => ({ key, appendedId })));
+});
+
 test("retention applies in the new group", async () => {
   await using moving = new Moving();
   const log = moving.a.log("audit");
