@@ -3,7 +3,7 @@ import type { Inventory, InventoryOptions, QueuePage } from "../../services/api.
 import { checkedInventory } from "../library/inventory.ts";
 import { documentIn, documentsOf } from "./items.ts";
 import { explainMissingRoute } from "./missing_route.ts";
-import { explainSchedules } from "./older_inventory.ts";
+import { explainSchedules } from "./older_schedules.ts";
 import type { Transport } from "./transport.ts";
 
 export function remoteInventory(transport: Transport): Inventory {

@@ -25,6 +25,7 @@ import {
   typeHeader,
 } from "./items.ts";
 import { explainMissingRoute } from "./missing_route.ts";
+import { explainName } from "./older_schedules.ts";
 import type { DataRequest } from "./request.ts";
 
 /** Sends a request whose path follows that of the log. Importing the operations here would split a page's first download. */
@@ -48,7 +49,7 @@ export async function schedule(
     path: `/schedules/${encodeURIComponent(parseScheduleName(name))}?${query}`,
     content: () => ({ headers: typeHeader(content), body: content.bytes }),
     result: scheduleOf,
-  }).catch(explain);
+  }).catch(explainName).catch(explain);
 }
 
 export async function schedules(send: SendToLog, options: ReadOptions): Promise<readonly Schedule[]> {
@@ -60,9 +61,10 @@ export async function schedules(send: SendToLog, options: ReadOptions): Promise<
 
 export async function unschedule(send: SendToLog, name: string, options: CallOptions): Promise<LogDeleted> {
   const path = `/schedules/${encodeURIComponent(parseScheduleName(name))}`;
-  return await send("unschedule", options, { method: "DELETE", path, result: deletedOf }).catch(
-    explain,
-  );
+  return await send("unschedule", options, { method: "DELETE", path, result: deletedOf }).catch(explainName)
+    .catch(
+      explain,
+    );
 }
 
 export async function replay(send: SendToLog, consumer: string, options: ReplayOptions): Promise<Replayed> {

@@ -7,20 +7,31 @@ import { onVirtualTime } from "../harness/virtual_time.ts";
 
 onVirtualTime();
 
-test("a list of all schedules tells that 0.4.0 needs an upgrade", async () => {
-  const detail =
-    'Cannot use the parameter "schedules" here; known parameters: prefix, limit, cursor, timeout';
-  await using server = await startServer(() =>
-    Response.json({ status: 400, code: "bad-request", detail, outcome: "none", retryable: false }, {
-      status: 400,
-      headers: { "content-type": "application/problem+json", "carillon-position": "0".repeat(20) },
-    })
-  );
-  await using carillon = await open(server.url);
-  expect(await failure(carillon.queues({ schedules: true }))).toMatchObject({
-    code: "joining",
-    outcome: "none",
+test("a list of all schedules and a name with a colon tell that 0.4.0 needs an upgrade", async () => {
+  await using server = await startServer(({ method }) => {
+    const refusal = method === "GET"
+      ? {
+        detail: 'Cannot use query parameter "schedules": this route accepts prefix',
+        parameter: "schedules",
+      }
+      : { detail: 'Cannot use "a:b" as the name of a schedule: it takes 1 to 128 letters' };
+    return Response.json(
+      { status: 400, code: "bad-request", outcome: "none", retryable: false, ...refusal },
+      {
+        status: 400,
+        headers: { "content-type": "application/problem+json", "carillon-position": "0".repeat(20) },
+      },
+    );
   });
+  await using carillon = await open(server.url);
+  const log = carillon.log("jobs");
+  for (
+    const call of [
+      () => carillon.queues({ schedules: true }),
+      () => log.schedule("a:b", { everyMs: 1_000 }, "job"),
+      () => log.unschedule("a:b"),
+    ]
+  ) expect(await failure(call())).toMatchObject({ code: "joining", outcome: "none" });
 });
 
 test("place, locate and purge tell that the node needs an upgrade", async () => {
