@@ -6,7 +6,7 @@ import { oneLine, type Output } from "../io/output.ts";
 
 export type JobRow = readonly (string | number | null)[];
 
-export const jobHeadings: readonly string[] = [
+const jobHeadings: readonly string[] = [
   "KEY",
   "CONSUMER",
   "STATE",
@@ -33,6 +33,13 @@ export function jobRow(job: JobInfo, width: number): JobRow {
     cell(lastError, width),
     cell(preview(job.bytes()), width),
   ];
+}
+
+/** For a terminal, which cuts long lines. Empty columns are left out, so that the error and the value fit. */
+export function showTable(output: Output, rows: readonly JobRow[]): Promise<void> {
+  const isUsed = jobHeadings.map((_, column) => rows.some((row) => row[column] !== null));
+  const used = <T>(cells: readonly T[]): T[] => cells.filter((_, column) => isUsed[column]);
+  return output.table(used(jobHeadings), rows.map(used));
 }
 
 /** For a terminal: a line for each field that the job has. */

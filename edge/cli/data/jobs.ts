@@ -7,7 +7,7 @@ import { jobInfoData } from "../../formats/documents.ts";
 import { shellWord, shown } from "../../util/escape.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
-import { jobHeadings, type JobRow, jobRow, showJob } from "./job_output.ts";
+import { type JobRow, jobRow, showJob, showTable } from "./job_output.ts";
 
 type Verb = "run" | "replay" | "discard" | "cancel";
 type Wanted = Pick<JobsOptions, "consumer" | "state" | "key" | "id">;
@@ -46,7 +46,7 @@ export function listJobs(call: Call): Promise<number> {
     }
     if (count === 0 && isLookup) throw await notFound(call, queue, "show", wanted);
     if (output.format === "json") await output.json(documents);
-    else if (rows.length > 0) await output.table(jobHeadings, rows);
+    else if (rows.length > 0) await showTable(output, rows);
     else if (count === 0) {
       const { text, next } = await absence(
         call,

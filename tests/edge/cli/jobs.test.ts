@@ -83,6 +83,7 @@ test("jobs are listed as columns, as a table and as JSON, and users' text stays 
   ]);
   const table = await typed(nextOf(await typed("queue ls jobs", true)), true);
   expect(table.stdout).toMatch(/^KEY +CONSUMER +STATE +DUE +TRIES +ID +LAST ERROR +VALUE\n(.+\n){5}$/);
+  expect((await typed("queue jobs jobs --state dead", true)).stdout).toMatch(/^KEY +CONSUMER +STATE +TRIES /);
   const one = await typed(`queue jobs jobs --key ${keys["backing-off"]}`, true);
   expect(one.stdout).toContain("\nlast error  a\tb\n            \\u001b[2J\\u009b\\u202e\n");
   expect((await typed("queue jobs jobs --id waiting")).stdout).toContain("x".repeat(300));
