@@ -3,7 +3,7 @@ import { expect, spyOn, test } from "bun:test";
 import { join } from "node:path";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
-import type { Consumer, Job, Settlement } from "../../../services/api.ts";
+import type { Consumer, Job, JobLog, Settlement } from "../../../services/api.ts";
 import { LogMachine } from "../../../services/machines/log/machine.ts";
 import { tableOf } from "../../../services/machines/queue/tables.ts";
 import { clearDead, type DeadJob, findDead, listDead } from "../../../services/queue/dead_jobs.ts";
@@ -224,7 +224,7 @@ slow.test("keys and cleared letters survive a restart, moves and a restore", asy
   expect([await clear(c!), await dead()]).toEqual([true, ["ad", 2]]);
   await cluster.restart(["eu1"]);
   await cluster.settled();
-  const log = cluster.node("eu1").log("jobs");
+  const log = cluster.node("eu1").log("jobs") as JobLog;
   expect((await log.replay("w")).count).toBe(2);
   const { jobs } = await log.consumer("w").take({ limit: 10 });
   expect(jobs.map(({ key }) => key).sort()).toEqual([a!.key, c!.key, d!.key]);
@@ -235,7 +235,7 @@ slow.test("during a held upgrade, dead jobs are listed, and replayed only in ord
   await using cluster = await Cluster.start(topology, heldAtLevel(5));
   await cluster.ready();
   await cluster.sleep(5_000);
-  const [log, { context }] = [cluster.node("n1").log("jobs"), cluster.at("n1")];
+  const [log, { context }] = [cluster.node("n1").log("jobs") as JobLog, cluster.at("n1")];
   await log.create();
   await log.appendAll(["a", "b"]);
   await cluster.sleep(50);
