@@ -1,6 +1,7 @@
 /**
  * Keeps retention from deleting jobs: consumers are created before a policy applies, and no trim passes one.
  */
+import type { Micros } from "../../core/ids.ts";
 import type { CallOptions, Revived } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { generationOf, type Homed, plainName } from "../machines/log/command.ts";
@@ -9,8 +10,7 @@ import { order } from "../call/order.ts";
 import { queueService } from "../machines/command.ts";
 import { encodeCreateConsumer, encodeTrimFinished } from "../machines/queue/command.ts";
 import type { QueueResult } from "../machines/queue/machine.ts";
-import { checkTimed } from "../call/time.ts";
-import { reportRevival } from "../queue/forgotten.ts";
+import { checkTimed, unixMs } from "../call/time.ts";
 import { parseConsumers } from "./names.ts";
 
 /** Call before the log is created, so that a rejection leaves nothing behind. */
@@ -44,6 +44,20 @@ export async function createConsumers(
     }
   }
   return revived;
+}
+
+/** For a take or a creation. It also writes the warning to the node's log, since clients before 0.5.0 ignore it. */
+export function reportRevival(context: Context, log: string, consumer: string, forgottenAt: Micros): Revived {
+  const text = `Consumer "${consumer}" of log "${log}" was forgotten, and has been created again, ` +
+    "so the finished jobs that the log still has run again. If that is a mistake, " +
+    `remove the name from your programs, and run: carillon queue forget ${asOperands(log, consumer)}`;
+  context.report(text);
+  return { consumer, forgottenAtMs: unixMs(forgottenAt, context.times()), text };
+}
+
+/** For a printed command. The names of logs and consumers need no quotes, but may look like flags. */
+export function asOperands(...names: readonly string[]): string {
+  return (names.some((name) => name.startsWith("-")) ? "-- " : "") + names.join(" ");
 }
 
 /** Deletes the records below `offset` that no consumer needs when the command is applied. Needs command level 2. */

@@ -19,6 +19,7 @@ import type {
 } from "../api.ts";
 import { isRedirect } from "../call/peers/redirects.ts";
 import { generationOf, type Homed } from "../machines/log/command.ts";
+import { reportRevival } from "../log/consumers.ts";
 import {
   findToRead,
   type Found,
@@ -45,7 +46,7 @@ import {
   takeMustExist,
 } from "../machines/queue/command.ts";
 import { delayedMax, openMax } from "../machines/queue/consumer.ts";
-import { findWithConsumer, isKnownHere, noConsumer, reportRevival } from "./forgotten.ts";
+import { findWithConsumer, isKnownHere, noConsumer } from "./forgotten.ts";
 import { infoOf } from "./info.ts";
 import { parseDelays } from "./delays.ts";
 import { leasesWithinQuotas } from "../call/quotas/log_demands.ts";
