@@ -68,7 +68,7 @@ function textsIn(document: Document, ...names: string[]): object {
   );
 }
 
-/** A missing log is named in the facts. 0.4.0 has the path of the listing, but only for DELETE. */
+/** A missing log is named in the facts. */
 function explain(error: CarillonError): never {
   throw error.facts?.["log"] === undefined
     ? explainMissingRoute(error, "list or change single jobs", "joining")

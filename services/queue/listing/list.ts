@@ -1,5 +1,6 @@
 /** `Queue.jobs`: walks the consumers, and the sections of each, until a page is full. */
 import { CarillonError } from "../../../core/errors.ts";
+import type { Micros } from "../../../core/ids.ts";
 import { formatPosition } from "../../../core/position.ts";
 import type { JobInfo, JobsOptions, JobsPage, JobState } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
@@ -45,11 +46,12 @@ export async function listJobs(context: Context, log: string, options: JobsOptio
     }
     const names = (consumer === undefined ? [...queues.of(found.name).keys()] : [consumer])
       .filter((name) => name >= from.consumer && (owner === undefined || ownerOf(log, name) === owner));
-    const page = new Page(context, reader, log, limit, options);
+    const begun = Math.min(from.begun ?? Infinity, reader.current.now);
+    const page = new Page(context, reader, log, { ...options, limit }, begun);
     const cursor = await page.fill(names, from, wanted);
     return {
       jobs: page.jobs,
-      ...cursor !== null && { cursor: formatCursor(cursor) },
+      ...cursor !== null && { cursor: formatCursor(cursor, begun) },
       position: formatPosition(found.replica.applied),
     };
   });
@@ -62,14 +64,22 @@ class Page {
   readonly #log: string;
   readonly #limit: number;
   readonly #options: JobsOptions;
+  readonly #begun: Micros;
   #bytesLeft: number;
   #visitsLeft = visitsMax;
 
-  constructor(context: Context, reader: QueueReader, log: string, limit: number, options: JobsOptions) {
+  constructor(
+    context: Context,
+    reader: QueueReader,
+    log: string,
+    options: JobsOptions & { readonly limit: number },
+    begun: Micros,
+  ) {
     this.#context = context;
     this.#reader = reader;
     this.#log = log;
-    this.#limit = limit;
+    this.#limit = options.limit;
+    this.#begun = begun;
     this.#options = options;
     this.#bytesLeft = context.limits.pageBytes;
   }
@@ -125,10 +135,12 @@ class Page {
     const { current, queues, found } = this.#reader;
     const consumer = queues.consumer(found.name, at.consumer);
     if (consumer === undefined) return null;
+    // Otherwise a job that becomes due would move to a section that has been listed, and be missed.
+    const queue = this.#options.state === undefined ? { ...current, now: this.#begun } : current;
     // The records are read afterwards, because the state may change during a read.
     const visits: Visit[] = [];
     let next: Visit | undefined;
-    for (const visit of visitsOf(current, at.consumer, consumer, section, at.rank ?? [0, 0])) {
+    for (const visit of visitsOf(queue, at.consumer, consumer, section, at.rank ?? [0, 0])) {
       if (this.#visitsLeft-- <= 0 || visit.job && this.jobs.length + visits.length >= this.#limit) {
         next = visit;
         break;
@@ -137,7 +149,8 @@ class Page {
     }
     for (const { rank, job } of visits) {
       if (this.#isFull) return { ...at, rank };
-      this.#add(await this.#reader.describe(at.consumer, job!));
+      const isDue = job!.due <= current.now;
+      this.#add(await this.#reader.describe(at.consumer, isDue ? { ...job!, state: "waiting" } : job!));
     }
     return next === undefined ? null : { ...at, rank: next.rank };
   }

@@ -164,6 +164,19 @@ test.each(["embedded", "client"] as const)("mistakes are refused with their caus
   }
 });
 
+test("a job that becomes due between two pages is listed", async () => {
+  await using queue = await startQueue("embedded", "eu1");
+  const { log, consumer, take, cluster } = queue;
+  await log.appendAll(["running", "retried"]);
+  await consumer.settle({ retry: [(await take({ leaseMs: 5_000 }))[1]!.id], afterMs: 5_000 });
+  await log.append("delayed", { delayMs: 5_000 });
+  await log.appendAll(["a", "b"]);
+  const { cursor } = await log.jobs({ limit: 2 });
+  await cluster.sleep(6_000);
+  expect((await log.jobs({ cursor })).jobs.map((job) => `${job.text()} ${job.state}`))
+    .toEqual(["b waiting", "retried waiting", "delayed waiting"]);
+});
+
 test("a page ends after about a mebibyte", async () => {
   await using queue = await startQueue("client", "us1");
   for (let left = 5; left > 0; left--) await queue.log.append("x".repeat(600_000));
