@@ -37,6 +37,7 @@ export function jobs(): void {
           new Date(digest!.nextAtMs).toLocaleTimeString("en-GB", { timeZone: "Europe/Zurich" }),
           "07:00:00",
         );
+        await carillon.log("mails").append("ada");
         await carillon.log("mails").schedule("tick", { cron: "* * * * * *" }, "tick");
         await all;
         await onSignal();
