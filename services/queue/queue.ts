@@ -289,10 +289,10 @@ export class OneConsumer implements Consumer {
           this.name,
           offset,
         ).catch(() => undefined);
-        const why = crashes === 0
-          ? exhaustedReason(tries)
-          : `its worker ended or its lease expired${crashes === 1 ? "" : ` ${crashes} times in a row`}`;
-        return `${why}${last ? `; the last error was: ${last}` : ""}`;
+        const crashed = crashes < 2
+          ? ""
+          : `; its worker ended or its lease expired ${crashes} times in a row`;
+        return exhaustedReason(tries, last) + crashed;
       };
       const dead = spent.map((handed) => ({ ...handed, lease }));
       await deadLetter(this.#ref, log, dead, { reason, failures: taking.failures }, options).catch(

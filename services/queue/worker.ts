@@ -7,7 +7,7 @@ import type { Millis } from "../../core/ids.ts";
 import { reworded } from "../../core/reasons.ts";
 import type { Consumer, LeasedJob, Queue, RunningJob, Worker, WorkerJob, WorkOptions } from "../api.ts";
 import { backoffMs, isTemporary, policies } from "../call/retry.ts";
-import { suspectCrashes } from "../machines/queue/crashes.ts";
+import { suspectCrashes, triesWithoutCrashes } from "../machines/queue/crashes.ts";
 import { acknowledgementOf } from "./acknowledgements.ts";
 import { JobIterator, type WorkerHost } from "./consume.ts";
 import { checkReplaced } from "./replaced.ts";
@@ -316,9 +316,9 @@ class JobWorker {
   }
 
   /** A take that counts crashes leaves the last attempt to the worker. The reason is that of the other takes. */
-  #ownRetry({ tries }: RunningJob, afterMs: number, reason: string | undefined): Action {
-    if (tries < this.#settings.taking.maxTries) return ["retry", afterMs, reason];
-    return ["fail", exhaustedReason(tries, reason)];
+  #ownRetry(job: RunningJob, afterMs: number, reason: string | undefined): Action {
+    if (triesWithoutCrashes(job) < this.#settings.taking.maxTries) return ["retry", afterMs, reason];
+    return ["fail", exhaustedReason(job.tries, reason)];
   }
 
   /** Waits for the transaction that acknowledges the job. Undefined if there is none. */
@@ -355,8 +355,9 @@ class JobWorker {
     const isAbort = abort?.signal.aborted && [error, error.cause].includes(abort.signal.reason);
     if (!isAbort) this.#report(error, job);
     const reason = reasonOf(error);
-    if (job.tries >= maxTries) return this.#finish(attempt, "fail", reason, undefined, stackOf(thrown));
-    const afterMs = backoffMs(backoff, Math.min(job.tries - 1, 64), this.#host.platform.entropy());
+    const tries = triesWithoutCrashes(job);
+    if (tries >= maxTries) return this.#finish(attempt, "fail", reason, undefined, stackOf(thrown));
+    const afterMs = backoffMs(backoff, Math.min(tries - 1, 64), this.#host.platform.entropy());
     return this.#finish(attempt, "retry", Math.ceil(afterMs), reason);
   }
 

@@ -9,6 +9,7 @@ import { sleep } from "../../../services/call/activities.ts";
 import { isTemporary, policies } from "../../../services/call/retry.ts";
 import { awaitsDeadLetterLog } from "../../../services/queue/dead_letter_wait.ts";
 import { reportsReplacement } from "../../../services/queue/replaced.ts";
+import { triesWithoutCrashes } from "../../../services/machines/queue/crashes.ts";
 import { leaseMsDefault, msMax, triesDefault } from "../../../services/queue/times.ts";
 import { backoffDefault } from "../../../services/queue/work_options.ts";
 import {
@@ -178,7 +179,7 @@ class Worker {
       : end.signal === null
       ? `the command ended with ${end.status}`
       : `the command was ended by ${end.signal}`;
-    if (maxTries > 0 && job.tries >= maxTries) {
+    if (maxTries > 0 && triesWithoutCrashes(job) >= maxTries) {
       const before = this.#postponements;
       await job.fail(trouble);
       const fate = this.#postponements === before
@@ -187,7 +188,7 @@ class Worker {
       return await this.#note(job, `${trouble}; ${fate}`);
     }
     const afterMs = Math.min(
-      retryMs * 2 ** Math.min(job.tries - 1, 32),
+      retryMs * 2 ** Math.min(triesWithoutCrashes(job) - 1, 32),
       Math.max(retryMs, backoffDefault.lastMs),
     );
     await job.retry(afterMs, trouble);

@@ -19,14 +19,22 @@ export interface Redelivery {
   readonly crashes: number;
 }
 
-/** A job that was given back is never spent, because its worker applies its own limit. */
+/** The attempts that count once a handler has ended by itself: the crashes before were probably not the job's fault. */
+export function triesWithoutCrashes(
+  { tries, crashes = 0 }: { readonly tries: number; readonly crashes?: number },
+): number {
+  return crashes === 0 ? tries : Math.max(1, tries - crashes);
+}
+
+/** The worker applies its own limit to a job that it gives back, since another worker's may be lower. */
 export function redeliveryOf(
   { isBack, isUnstarted, tries, crashes = 0 }: Open,
   triesMax: number,
 ): Redelivery {
   const next = Math.min(tries + 1, 0xffff);
-  if (isBack) return { isSpent: false, tries: next, crashes };
   // A handler with a single attempt may not be safe to repeat.
+  if (isBack && triesMax === 1 && tries > 0) return { isSpent: true, tries, crashes };
+  if (isBack) return { isSpent: false, tries: next, crashes };
   if (isUnstarted) return { isSpent: triesMax === 1, tries, crashes };
   crashes = Math.min(crashes + 1, crashesMax);
   const isSpent = triesMax === 1 || triesMax > 0 && tries >= triesMax && crashes >= fatalCrashes;

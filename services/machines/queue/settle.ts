@@ -6,6 +6,7 @@ import { plainName } from "../log/command.ts";
 import { badRequest } from "../machine.ts";
 import { deadLettersOf, type Disposition, opSettle, opSettleV3, readDisposition } from "./command.ts";
 import type { Consumer, Open } from "./consumer.ts";
+import { triesWithoutCrashes } from "./crashes.ts";
 import { endedOtherwise, mayBeEvicted, noteEnding } from "./endings.ts";
 import { postponedMark } from "./jobs.ts";
 import { countLetter } from "./letters.ts";
@@ -102,6 +103,9 @@ export function applyDisposition(
   }
   const due = now + ("micros" in disposition ? disposition.micros : 0);
   const isBack = !keepsLease(disposition);
+  if (open.crashes && (disposition.kind === "retry" || disposition.kind === "postpone")) {
+    tries = triesWithoutCrashes({ ...open, tries });
+  }
   if (op === opSettleV3 && isBack && due > now || !consumer.open.has(offset)) {
     consumer.delete(offset);
     const mark = disposition.kind === "postpone" ? postponedMark : "";

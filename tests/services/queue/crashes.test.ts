@@ -46,7 +46,11 @@ describe.each([["embedded", "eu1"], ["client", "us1"]] as const)("%s at %s", (fr
     await consumer.settle({ start: [jobs[0]!.id], leaseMs: 500 });
     await consumer.settle({ extend: [jobs[0]!.id], leaseMs: 500 });
     expect(shown(await afterCrash())).toEqual(["good: try 3, 2 crashes"]);
-    expect(await reasons()).toEqual(["its worker ended or its lease expired 4 times in a row"]);
+    expect(await reasons()).toEqual([
+      expect.stringMatching(
+        /^handed out \d times, and never finished; its worker ended or its lease expired 4 times in a row$/,
+      ),
+    ]);
   });
 
   test("a postponed job waits, and keeps its attempt, also if the settlement is repeated", async () => {
@@ -77,8 +81,8 @@ test("a release keeps the crashes, a retry or postponement resets them, and none
   await consumer.settle({ release: release!, retry: retry!, postpone: postpone! });
   expect(shown(await take(counting))).toEqual([
     "released: try 3, 2 crashes",
-    "retried: try 4, no crashes",
-    "postponed: try 3, no crashes",
+    "retried: try 2, no crashes",
+    "postponed: try 2, no crashes",
   ]);
   expect(shown(await afterCrash())[0]).toBe("released: try 3, 2 crashes");
 });

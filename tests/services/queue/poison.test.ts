@@ -238,3 +238,30 @@ test("the handles of a process share the gate, and a stop releases the suspects 
   await q.logs[1]!.work("c", ({ tries, crashes }) => ran.push(`${tries} ${crashes}`), { limit: 1 }).stopped;
   expect(ran).toEqual(["hung", "4 3"]);
 });
+
+test.each([1, 3])("a job that fails after %d crashes still gets all its attempts", async (crashes) => {
+  await using q = await queues();
+  const [log] = q.logs as [Queue];
+  await log.append("flaky");
+  await q.crash(log, crashes);
+  const tries: number[] = [];
+  q.start(q.newLife(), log, (job) => {
+    tries.push(job.tries);
+    throw new Error("the mail server is down");
+  }, { maxTries: 3, onError() {} });
+  await q.finished(1);
+  expect(tries).toEqual([crashes + 1, 2, 3]);
+});
+
+test("a worker with one attempt does not repeat a job that was given back", async () => {
+  await using q = await queues();
+  const [log] = q.logs as [Queue];
+  await log.appendAll(["retried", "released"]);
+  const consumer = log.consumer("c");
+  const [retried, released] = (await consumer.take({ limit: 2 })).jobs;
+  await consumer.settle({ retry: [retried!.id], release: [released!.id] });
+  const ran: string[] = [];
+  q.start(q.newLife(), log, (job) => void ran.push(job.text()), { maxTries: 1 });
+  await q.finished(2);
+  expect([ran, await q.dead()]).toEqual([["released"], ["retried"]]);
+});
