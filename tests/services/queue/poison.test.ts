@@ -239,7 +239,7 @@ test("the handles of a process share the gate, and a stop releases the suspects 
   expect(ran).toEqual(["hung", "4 3"]);
 });
 
-test.each([1, 3])("a job that fails after %d crashes still gets all its attempts", async (crashes) => {
+test.each([1, 3])("a job that fails after crashes still gets all its attempts: %d", async (crashes) => {
   await using q = await queues();
   const [log] = q.logs as [Queue];
   await log.append("flaky");
