@@ -29,7 +29,7 @@ import { logClaim } from "./machines/parking/claims.ts";
 import { parseCount } from "./call/parse.ts";
 import { declareSchedule, deleteSchedule, listSchedules } from "./queue/schedule/calls.ts";
 import { appendDelayed, cancelJob, delayRecords } from "./queue/delays.ts";
-import { restoreJobs } from "./queue/backup.ts";
+import { restoreJobs } from "./queue/restore.ts";
 import { changeJob } from "./queue/listing/change.ts";
 import { listJobs } from "./queue/listing/list.ts";
 import { replay } from "./queue/replay.ts";

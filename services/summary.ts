@@ -228,6 +228,8 @@ const queues = byOp(queue, {
   opDelayJobs: (reader) => ({ kind: "delay", logs: [logName(reader)] }),
   opPostponeJobs: (reader) => ({ kind: "delay", logs: [logName(reader)] }),
   opRestoreRowsV2: (reader) => ({ kind: "delay", logs: [logName(reader)] }),
+  opBeginRestore: (reader) => ({ kind: "delay", logs: [logName(reader)] }),
+  opPlaceConsumer: (reader) => ({ kind: "seek", ...consumerOf(reader) }),
   opRestoreRows: (reader) => ({ kind: "delay", logs: [logName(reader)] }),
   opAppendJobs: (reader, nameOf) => {
     reader.skip(reader.u8());

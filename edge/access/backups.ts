@@ -5,7 +5,7 @@ import { defaultServiceLimits } from "../../services/limits.ts";
 import type { Services } from "../../services/services.ts";
 import { readTimeoutMs } from "../admin/api.ts";
 import { inChunks } from "../backups/file/blocks.ts";
-import { type BackupFile, writeBackup } from "../backups/file/content.ts";
+import { type BackupFile, type BackupForm, writeBackup } from "../backups/file/content.ts";
 import { savedLayout, type Settings } from "../backups/file/layout.ts";
 import type { ClusterControl } from "../cluster/control.ts";
 import { backupAheadMsMax } from "../formats/backup_frame.ts";
@@ -47,7 +47,7 @@ export function backupFiles(
         running.delete(slot);
         file.close();
       };
-      return { ...file, chunks: () => file.chunks(close), close };
+      return { ...file, chunks: (form) => file.chunks(form, close), close };
     } catch (error) {
       running.delete(slot);
       throw error;
@@ -62,14 +62,16 @@ export async function backupFile(
   sources: SettingSources,
   options: BackupOptions,
   shiftMs: number = 0,
-): Promise<Omit<BackupFile, "chunks"> & { chunks(end?: () => void): AsyncIterable<Uint8Array> }> {
+): Promise<
+  Omit<BackupFile, "chunks"> & { chunks(form?: BackupForm, end?: () => void): AsyncIterable<Uint8Array> }
+> {
   const backup = await take(withWait(options, nowMs() + shiftMs, shiftMs));
   const at = new Date(options.at ?? nowMs()).toISOString();
   const settings = await settingsOf(sources, options.signal);
   return {
     position: backup.position,
     isPartial: lacksRequested(backup, options),
-    chunks: (end = () => {}) => inChunks(writeBackup(backup, at, end, settings)),
+    chunks: (form, end = () => {}) => inChunks(writeBackup(backup, at, end, settings, form)),
     close: () => backup.close(),
   };
 }

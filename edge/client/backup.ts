@@ -6,6 +6,7 @@ import { type BackupOptions, readTimeoutMs } from "../admin/api.ts";
 import {
   backupAheadMsMax,
   backupType,
+  blocksHeader,
   brace,
   firstLine,
   headBytes,
@@ -43,7 +44,7 @@ export async function* backupChunks(
     const response = await forward(
       transport,
       new Request(`http://node/v1/backup${query && `?${query}`}`, {
-        headers: { "carillon-timeout": `${timeoutMs}ms` },
+        headers: { "carillon-timeout": `${timeoutMs}ms`, [blocksHeader]: "J" },
         signal: stop.signal,
       }),
     );

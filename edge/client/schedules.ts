@@ -92,7 +92,11 @@ export async function restoreJobs(
     method: "POST",
     path: "/jobs/restore",
     content: () => ({ body: page, headers: { "content-type": "application/octet-stream" } }),
-    result: (result) => ({ missing: numberOf(result, "missing"), position: textOf(result, "position") }),
+    result: (result) => ({
+      missing: numberOf(result, "missing"),
+      ...maybeNumber(result, "next"),
+      position: textOf(result, "position"),
+    }),
   });
 }
 

@@ -63,6 +63,8 @@ export interface Cancelled {
 export interface JobsRestored {
   /** The number of jobs that were skipped, because their records have been trimmed. */
   readonly missing: number;
+  /** An offset, only in responses to the steps that `carillon backup restore` sends. */
+  readonly next?: number;
   readonly position: Version;
 }
 

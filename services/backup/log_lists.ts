@@ -36,7 +36,7 @@ export class LogSummaries {
       log?.first ?? 0,
       log?.next ?? 0,
       bytes,
-      queue.consumers.length === 0 && queue.delays === undefined && !queue.hasJobs
+      queue.consumers.length === 0 && queue.delays === undefined && !queue.hasJobs && !queue.forgotten
         ? 0
         : this.#queues.push(JSON.stringify(queue)),
       holdings.indexOf(holding?.data),

@@ -138,7 +138,9 @@ function hasTtl({ machine }: Store, key: string): boolean {
 function ofQueue(context: Context, group: GroupId, reader: Reader): Growths {
   const op = reader.u8();
   if (op === queue.opAppendJobs || op === queue.opDelayJobs || op === queue.opRestoreRows) return ofNewEntry;
-  if (op === queue.opSeekV3) return ["entries"];
+  if (op === queue.opSeekV3 || op === queue.opBeginRestore || op === queue.opPlaceConsumer) {
+    return ["entries"];
+  }
   if (op === queue.opAppendDelayed || op === queue.opDelay) return ofNewEntry;
   if (op === queue.opSchedule || op === queue.opScheduleV2 || op === queue.opRestoreRowsV2) return ofNewEntry;
   if (op === queue.opSlot || op === queue.opSlotWithRuns) return ofAppend;

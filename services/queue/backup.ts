@@ -2,43 +2,38 @@
  * The state of queues in a backup. As far as it fits, it has the form that `Log.delay` and `Consumer.seek` accept, which all releases
  * restore. The rest are pages of rows for `JobLog.restoreJobs`, with due times in Unix milliseconds.
  */
-import { CarillonError } from "../../core/errors.ts";
 import type { Micros } from "../../core/ids.ts";
-import { formatPosition } from "../../core/position.ts";
 import type { Times } from "../../core/timekeeper.ts";
-import type { CallOptions, Delay, JobsRestored } from "../api.ts";
-import type { Context } from "../call/context.ts";
-import { checkTimed, unixMs } from "../call/time.ts";
-import { orderFor, withoutConsistency } from "../log/find.ts";
-import { queueService } from "../machines/command.ts";
-import { type Due, encodeRestoreRows } from "../machines/queue/command.ts";
+import type { Delay } from "../api.ts";
+import { unixMs } from "../call/time.ts";
+import type { Due } from "../machines/queue/command.ts";
+import { restoreConsumer } from "../machines/log/names.ts";
+import { forgottenOf } from "../machines/queue/forgotten.ts";
 import { withoutRuns } from "../machines/queue/schedules.ts";
-import { type Consumer, delayedMax } from "../machines/queue/consumer.ts";
+import type { Consumer } from "../machines/queue/consumer.ts";
 import { rowsPerStep } from "../machines/queue/jobs.ts";
-import { isRecord } from "../machines/queue/kept.ts";
-import type { QueueResult } from "../machines/queue/machine.ts";
 import type { ItemSource } from "../machines/queue/rows.ts";
 import { consumerKey, consumersOf, delayedIn, type QueuesView } from "../machines/queue/state.ts";
 import {
   encodeRows,
   offsetOf,
-  readRows,
   type Table,
   tableLayouts,
   tableOf,
   type WholeRow,
 } from "../machines/queue/tables.ts";
-import { Reader } from "../memory/bytes.ts";
 import { orderedKey } from "../memory/packed_map.ts";
 import { toBase64 } from "../memory/text.ts";
-import { delayOf, stampAt } from "./delays.ts";
-import { cursorBodyOf, withAdoptions } from "./letter_backup.ts";
-import { restoringOp } from "./schedule/calls.ts";
+import { delayOf } from "./delays.ts";
+import { cursorBodyOf } from "./letter_backup.ts";
 
 /** Stands for the log in a page, since a restored log has another generation. */
-const anyLog = "-";
+export const anyLog = "-";
 /** A page has one record of the largest size, or less. */
 export const jobPageBytesMax: number = 3 << 19;
+/** 0.3.0 reads at most 100 000 CBOR items in a block. A delay or a `needed` takes five, and an offset in `unfinished` one. */
+export const listedMax = { delays: 19_000, waiting: 16_660 } as const;
+const neededMax = 900;
 
 /** The progress of a consumer. */
 export interface BackedUpConsumer {
@@ -57,6 +52,10 @@ export interface BackedUpQueue {
   readonly delays?: readonly Delay[];
   /** There is more, in pages. */
   readonly hasJobs?: true;
+  /** Where each consumer's unfinished jobs begin. A restore needs that before the records. Absent without consumers, or with very many. */
+  readonly needed?: readonly { readonly name: string; readonly offset: number }[];
+  /** The names of forgotten consumers. Absent if there are none. */
+  readonly forgotten?: readonly string[];
 }
 
 export interface JobPage {
@@ -90,7 +89,19 @@ export function queueOf(
   });
   const hasJobs = [...queue.rows.tables(log)].some((table) => isPaged(table) && !isListed(queue, table));
   const delays = [...delayedIn(queue, log, first, now), ...listed(queue, tableOf(log, "delays"))];
-  return { consumers, ...later(delays), ...hasJobs && { hasJobs } };
+  const needed = consumers.length > neededMax ? [] : consumers.map(({ name, next, unfinished }) => {
+    const [paged] = queue.rows.entries(tableOf(log, "waiting", name), orderedKey(first));
+    const listed = unfinished.find((offset) => offset >= first) ?? next;
+    return { name, offset: Math.min(listed, paged === undefined ? next : offsetOf(paged.key)) };
+  });
+  const forgotten = forgottenOf(queue.rows, log).map(({ name }) => name);
+  return {
+    consumers,
+    ...later(delays),
+    ...hasJobs && { hasJobs },
+    ...needed.length > 0 && { needed },
+    ...forgotten.length > 0 && { forgotten },
+  };
 }
 
 /** What `queueOf` lacks, and the jobs before `first`: a seek cannot restore those, since their records come after it. */
@@ -118,44 +129,9 @@ export async function* jobPagesOf(
   }
 }
 
-/** See `JobLog.restoreJobs`. */
-export async function restoreJobs(
-  context: Context,
-  name: string,
-  page: Uint8Array,
-  options: CallOptions | undefined,
-): Promise<JobsRestored> {
-  const what = (): string => `restore the jobs of log "${name}"`;
-  const refusal = (why: string): CarillonError =>
-    new CarillonError("bad-request", `Cannot ${what()}: ${why}`);
-  checkTimed(context, what());
-  const isPage = page instanceof Uint8Array && page.byteLength <= jobPageBytesMax;
-  const rows = isPage ? readRows(new Reader().reset(page), anyLog) : null;
-  if (
-    rows === null || rows.length > rowsPerStep ||
-    rows.some(({ kind, body }) => kind === "kept" && !isRecord(body))
-  ) {
-    throw refusal("these are not the bytes of a backup's J block");
-  }
-  const dueOf = (ms: number): Micros => stampAt(ms, context.times());
-  const restored = await withAdoptions(context, rows, options);
-  const op = await restoringOp(context, rows, what, options);
-  const { log, reply: { result, position } } = await orderFor<QueueResult>(context, name, {
-    service: queueService,
-    encode: (log) => encodeRestoreRows(log.name, encodeRows(converted(restored, log.name, dueOf)), op),
-    what,
-    options: withoutConsistency(options),
-  });
-  if (result.kind === "past-tail") {
-    throw refusal(`it ends at offset ${result.next}; restore its records first`);
-  }
-  const jobs = context.replicas.queues.get(log.home)?.machine.jobs(log.name);
-  const missing = rows.filter(({ kind, key }) => kind === "waiting" && jobs?.isGone(offsetOf(key))).length;
-  return { missing, position: formatPosition(position) };
-}
-
 /** The ids give the offsets, and attempts start anew after a restore. */
-function isPaged({ kind }: Table): boolean {
+function isPaged({ kind, consumer }: Table): boolean {
+  if (consumer === restoreConsumer) return false;
   return kind !== "offsets" && kind !== "reasons" && kind !== "endings" && kind !== "adopted" &&
     kind !== "forgotten";
 }
@@ -166,7 +142,7 @@ function isListed({ rows, delays, consumers }: QueuesView, table: Table): boolea
   if (kind === "letters") return rows.size(table) <= rowsPerStep;
   if (kind !== "delays" && kind !== "waiting") return false;
   const others = kind === "delays" ? delays.get(log) : consumers.get(consumerKey(log, consumer))?.open;
-  return rows.size(table) + (others?.size ?? 0) <= delayedMax;
+  return rows.size(table) + (others?.size ?? 0) <= listedMax[kind];
 }
 
 function listed(queue: QueuesView, table: Table): readonly Due[] {
@@ -199,7 +175,7 @@ function openAside({ rows }: QueuesView, log: string, name: string, { open }: Co
 }
 
 /** Of the numbers of a timed row, only the due time means something in another cluster. */
-function converted(
+export function converted(
   rows: readonly WholeRow[],
   log: string,
   dueOf: (due: number) => number,

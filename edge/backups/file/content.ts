@@ -6,9 +6,13 @@ import type { Backup, Part } from "../../../services/backup/backup.ts";
 import type { LogCopy } from "../../../services/backup/logs.ts";
 import type { Missing } from "../../../services/backup/missing.ts";
 import { timeOfMajor } from "../../../services/machines/log/time.ts";
-import type { BackedUpConsumer, JobPage } from "../../../services/queue/backup.ts";
+import type { BackedUpConsumer, BackedUpQueue, JobPage } from "../../../services/queue/backup.ts";
 import { BlockWriter, readBlocks, tooShort } from "./blocks.ts";
 import type { Settings } from "./layout.ts";
+import { type Carrier, carriersOf, isCarrier, pageIn } from "./older_readers.ts";
+
+/** `older`: see older_readers.ts. */
+export type BackupForm = "current" | "older";
 
 /** A snapshot that is ready to be written. */
 export interface BackupFile {
@@ -16,7 +20,7 @@ export interface BackupFile {
   /** True if groups without a quorum were omitted. */
   readonly isPartial: boolean;
   /** The bytes of the file. May be called once. */
-  chunks(): AsyncIterable<Uint8Array>;
+  chunks(form?: BackupForm): AsyncIterable<Uint8Array>;
   /** Releases the snapshot. Needed only if `chunks` is not iterated. */
   close(): void;
 }
@@ -55,7 +59,7 @@ export interface SavedEntry {
 }
 
 /** The records and consumers that follow belong to this log, until the next one. */
-export interface SavedLog {
+export interface SavedLog extends Pick<BackedUpQueue, "needed" | "forgotten"> {
   readonly name: string;
   readonly group: string;
   readonly first: number;
@@ -109,6 +113,7 @@ export async function* writeBackup(
   at: string,
   end: () => void = () => backup.close(),
   settings: Settings = {},
+  form: BackupForm = "current",
 ): AsyncGenerator<Uint8Array> {
   const writer = new BlockWriter(backup.missing !== undefined);
   let keys = 0;
@@ -161,7 +166,10 @@ export async function* writeBackup(
         yield writer.block("records", content);
       }
       for (const consumer of consumers) yield writer.block("consumer", [consumer satisfies SavedConsumer]);
-      for await (const page of jobs?.call(log) ?? []) yield writer.block("jobs", [page]);
+      if (jobs === undefined) continue;
+      if (form === "older") {
+        for await (const one of carriersOf(jobs.call(log), consumers)) yield writer.block("consumer", [one]);
+      } else for await (const page of jobs.call(log)) yield writer.block("jobs", [page]);
     }
     yield writer.block("end", [{ keys, logs: backup.logCount, records, bytes } satisfies Totals]);
   } finally {
@@ -212,6 +220,11 @@ export async function* readBackup(
     // The checksum matched, so the items are what a node wrote and need no validation.
     const part = { kind, content: kind === "keys" || kind === "records" ? items : items[0] } as BackupSection;
     if (isComplete || (part.kind === "head") !== (head === null)) refuse("its blocks are not in order");
+    if (part.kind === "consumer" && isCarrier(items[0] as SavedConsumer | Carrier)) {
+      const content = pageIn(items[0] as Carrier);
+      if (content !== null) yield { kind: "jobs", content };
+      continue;
+    }
     switch (part.kind) {
       case "head":
         head = part.content;

@@ -1,9 +1,11 @@
 /** Writes the parts of a backup into a running cluster of any topology, and verifies the counts. */
 import { CarillonError } from "../../../core/errors.ts";
+import { parsePosition } from "../../../core/position.ts";
 import type { Carillon } from "../../../services/api.ts";
 import type { Missing } from "../../../services/backup/missing.ts";
 import type { BackupSection, SavedEntry, SavedLog, SavedRecord } from "../file/content.ts";
 import { refusePartial } from "../file/missing.ts";
+import type { RestoredConsumer } from "./consumer_report.ts";
 import { EtcdOrder } from "./etcd_order.ts";
 import { LogRestore } from "./restore_log.ts";
 import { type Retry, withRetries } from "./retry.ts";
@@ -33,7 +35,7 @@ export interface Selection {
 }
 
 export interface RestoreOptions {
-  /** Keep existing keys, retention settings and consumers unchanged. */
+  /** Keep existing keys, retention settings, and consumers that have progress. */
   readonly keep: boolean;
   /** The cluster's groups that can have logs. */
   readonly groups: readonly string[];
@@ -66,6 +68,8 @@ export class Restore {
   };
   /** Why some logs are not restored completely, by name and in that order. The restore is a success only if there are none. */
   readonly problems: Map<string, string> = new Map();
+  /** Sorted by log. */
+  readonly consumers: RestoredConsumer[] = [];
   /** What the backup lacks, once its first part has been read. */
   missing: Missing | undefined;
   readonly #target: Pick<Carillon, "log">;
@@ -83,6 +87,7 @@ export class Restore {
   /** Called when a step ends. Racing all steps instead would take quadratic time. */
   #wake = (): void => {};
   #confirmedKeys = 0;
+  #savedAt = 0;
 
   constructor(target: Pick<Carillon, "log">, options: RestoreOptions) {
     this.#target = target;
@@ -102,6 +107,7 @@ export class Restore {
         if (kind === "head") {
           if (this.#options.partial !== true) refusePartial(content);
           ({ keys, missing: this.missing } = content);
+          this.#savedAt = parsePosition(content.position)?.major ?? Number.MAX_SAFE_INTEGER;
         } else if (kind === "keys") {
           const write = this.#writeKeys(this.#etcd.hold(this.#selected(content)));
           writing.add(write);
@@ -131,6 +137,7 @@ export class Restore {
       await Promise.allSettled([...writing, ...this.#steps]);
       // Logs end in any order.
       const problems = [...this.problems].sort(([a], [b]) => a < b ? -1 : 1);
+      this.consumers.sort((a, b) => a.log < b.log ? -1 : Number(a.log > b.log));
       this.problems.clear();
       for (const [name, problem] of problems) this.problems.set(name, problem);
     }
@@ -170,6 +177,7 @@ export class Restore {
     if (only?.hasLog(saved) === false) return;
     const log = new LogRestore(this.#target.log(saved.name), saved, {
       keep,
+      savedAt: this.#savedAt,
       counts: this.counts,
       call: timeoutMs === undefined ? {} : { timeoutMs },
       withRetries: this.#options.withRetries ?? withRetries,
@@ -196,6 +204,7 @@ export class Restore {
   #finishLog(): void {
     this.#withLog(async (log) => {
       await log.finish();
+      for (const one of log.report) this.consumers.push(one);
       if (log.problems.length > 0) this.problems.set(log.name, log.problems.join("; "));
     }, () => this.#openLogs--);
     this.#lane = null;

@@ -3,47 +3,58 @@
  *
  * Retention spares only what a consumer needs, and consumers can be placed only after the records. Until then a temporary
  * consumer at the start of the log holds retention back. It is part of the cluster's state, so it also protects the
- * records between an interrupted restore and the next one.
+ * records between an interrupted restore and the next one. From command level 6, `QueueRestore` places the jobs. Below, seeks do.
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { ConsumerInfo, JobLog, Log, LogInfo, LogSettings, Retention } from "../../../services/api.ts";
+import { restoreConsumer } from "../../../services/machines/log/names.ts";
 import { sameRetention } from "../../../services/machines/log/retention.ts";
+import { readRows } from "../../../services/machines/queue/tables.ts";
+import { Reader } from "../../../services/memory/bytes.ts";
 import { fromBase64 } from "../../../services/memory/text.ts";
-import type { JobPage } from "../../../services/queue/backup.ts";
+import { anyLog, type JobPage } from "../../../services/queue/backup.ts";
+import { count } from "../../util/units.ts";
 import type { SavedConsumer, SavedLog, SavedRecord } from "../file/content.ts";
-import { LogWriter, type WriterOptions } from "./write_log.ts";
+import { witness } from "../file/older_readers.ts";
+import type { RestoredConsumer } from "./consumer_report.ts";
+import { QueueRestore, type QueueRestoreOptions } from "./restore_queue.ts";
+import { SavedJobs } from "./saved_jobs.ts";
+import { LogWriter } from "./write_log.ts";
 
-const holdName = "carillon-restore";
-
-export interface LogRestoreOptions extends WriterOptions {
-  /** Keep the existing retention and consumers unchanged. */
-  readonly keep: boolean;
-}
+/** A backup has these if it was taken during a restore. */
+const temporary: readonly string[] = [restoreConsumer, witness];
 
 export class LogRestore {
-  readonly #log: Log;
+  readonly #log: JobLog;
   readonly #saved: SavedLog;
-  readonly #options: LogRestoreOptions;
+  readonly #options: QueueRestoreOptions;
+  readonly #jobs: SavedJobs;
   /** The saved retention, without the limits that this cluster cannot apply. */
   #retention: Retention | undefined;
   #writer: LogWriter | null = null;
   #generation: number | undefined;
   #isHeld = false;
-  /** The log lacked records, or an earlier restore has left its hold. Even consumers that are kept may then lack jobs. */
-  #isIncomplete = false;
+  /** The consumers that the log had. Null if this restore has created it. */
+  #before: readonly ConsumerInfo[] | null = null;
+  /** The log's next offset before the restore. */
+  #known = 0;
+  /** Undefined until the log turns out to be a queue, and null below command level 6. */
+  #queue: QueueRestore | null | undefined;
+  /** The trimmed records that a consumer may need again. */
+  #trimmed = { from: Infinity, to: 0 };
+  #areConsumersPlaced = false;
   #missingJobs = 0;
-  readonly #consumers: {
-    readonly saved: SavedConsumer;
-    readonly isPlaced: boolean;
-    readonly isInUse: boolean;
-  }[] = [];
+  readonly #consumers: { readonly saved: SavedConsumer; readonly isPlaced: boolean }[] = [];
   /** What could not be restored, although the rest of the log was. */
   readonly problems: string[] = [];
+  /** Valid after `finish`. */
+  readonly report: RestoredConsumer[] = [];
 
-  constructor(log: Log, saved: SavedLog, options: LogRestoreOptions) {
-    this.#log = log;
+  constructor(log: Log, saved: SavedLog, options: QueueRestoreOptions) {
+    this.#log = log as JobLog;
     this.#saved = saved;
     this.#options = options;
+    this.#jobs = new SavedJobs(saved);
     this.#retention = saved.retention;
   }
 
@@ -54,25 +65,127 @@ export class LogRestore {
   /** Creates or finds the log, in `group` if it is new. Throws `exists-differently`. */
   async open(group: string | undefined): Promise<LogInfo> {
     const { call, withRetries } = this.#options;
-    const { hasJobs = false, next } = this.#saved;
-    this.#isIncomplete = hasJobs &&
-      await withRetries(async () =>
-        ((await this.#log.info(call).catch(ifAbsent))?.next ?? 0) < next ||
-        await this.#log.consumer(holdName).info(call).catch(ifAbsent) !== null
-      );
-    const info = await this.#create(group);
+    const { hasJobs, needed, delays, forgotten, first, next } = this.#saved;
+    // `create` moves an empty log to the first offset, past the jobs that are kept aside.
+    const found = hasJobs && await withRetries(() => this.#log.info(call).catch(ifAbsent));
+    let info: LogInfo & { readonly created?: boolean } = await this.#create(group);
     this.#generation = info.generation;
-    this.#writer = new LogWriter(this.#log, info, this.#options);
-    if (hasJobs || info.retention !== undefined && this.#saved.first < this.#saved.next) {
-      await withRetries(() => this.#log.consumer(holdName).seek(0, call));
-      this.#isHeld = true;
+    this.#known = found === undefined ? info.next : found?.next ?? 0;
+    if (info.created !== true) this.#before = await withRetries(() => this.#log.consumers(call));
+    if (hasJobs || needed || delays || forgotten || this.#before?.length || info.retention && first < next) {
+      await this.#hold();
+      // Retention may have run until now.
+      if (info.first < info.next) {
+        info = {
+          ...info,
+          first: (await withRetries(() => this.#log.info(call))).first,
+        };
+      }
     }
+    this.#trimmed = { from: this.#neededFrom(), to: info.first };
+    this.#writer = new LogWriter(this.#log, info, this.#options);
     return info;
   }
 
   async write(records: readonly SavedRecord[]): Promise<void> {
     await this.#writer!.write(records);
-    if (records.at(-1)?.offset === this.#saved.next - 1) await this.#delay();
+    const { from, to } = this.#trimmed;
+    await this.#queue?.keepAside(records.filter(({ offset }) => offset >= from && offset < to));
+    if (!this.#queue && records.at(-1)?.offset === this.#saved.next - 1) await this.#delay();
+  }
+
+  async place(saved: SavedConsumer): Promise<void> {
+    if (temporary.includes(saved.name)) return;
+    if (this.#queue === undefined) await this.#hold();
+    this.#jobs.addConsumer(saved);
+    this.#consumers.push({ saved, isPlaced: await (this.#queue?.place(saved) ?? this.#seek(saved)) });
+    if (saved.letters !== undefined && !this.#queue) {
+      await this.#writePage({ consumer: saved.name, bytes: fromBase64(saved.letters)! });
+    }
+  }
+
+  async writeJobs(page: JobPage): Promise<void> {
+    await this.#afterConsumers();
+    await this.#writePage(page);
+  }
+
+  /** Call this after the log's last record and consumer. Reports anything missing in `problems`. */
+  async finish(): Promise<void> {
+    const { keep, call, withRetries } = this.#options;
+    const log = this.#log;
+    await this.#afterConsumers();
+    await this.#queue?.finish(this.#jobs);
+    const consumers = this.#consumers.length === 0 ? [] : await withRetries(() => log.consumers(call));
+    const info = await withRetries(() => log.info(call));
+    if (info.generation !== this.#generation) {
+      this.problems.push(`Cannot restore log "${this.name}": it was deleted meanwhile`);
+      return;
+    }
+    this.#verifyRecords(info, consumers);
+    this.#verifyJobs(info, consumers);
+    // Only after verification: the backup's retention must not trim a log that turns out to hold other records.
+    if (!keep && !sameRetention(info.retention ?? null, this.#retention ?? null)) {
+      await withRetries(() => log.retain(this.#retention ?? null, call));
+    }
+    await this.release();
+  }
+
+  /** Lets retention and the workers run again. */
+  async release(): Promise<void> {
+    const { call, withRetries } = this.#options;
+    if (this.#isHeld) await withRetries(() => this.#log.consumer(restoreConsumer).forget(call));
+    this.#isHeld = false;
+  }
+
+  async #hold(): Promise<void> {
+    const { call, withRetries } = this.#options;
+    this.#queue = await QueueRestore.begin(this.#log, this.#saved, this.#known, this.#options);
+    if (this.#queue === null) await withRetries(() => this.#log.consumer(restoreConsumer).seek(0, call));
+    this.#isHeld = true;
+  }
+
+  /** The oldest record that a consumer needs which may get placed. Backups before 0.5.0 do not tell. */
+  #neededFrom(): number {
+    const { first, needed } = this.#saved;
+    const candidates = needed ?? this.#before?.map(({ name }) => ({ name, offset: first })) ?? [];
+    return candidates
+      .filter(({ name }) => !temporary.includes(name) && !(this.#options.keep && hasWorked(this.#was(name))))
+      .reduce((least, { offset }) => Math.min(least, offset), Infinity);
+  }
+
+  #was(consumer: string): ConsumerInfo | undefined {
+    return this.#before?.find(({ name }) => name === consumer);
+  }
+
+  /** Whether the log lacked records. Without steps, the hold that an earlier restore has left is the only sign of that. */
+  get #isIncomplete(): boolean {
+    if (this.#queue) return this.#queue.known < this.#saved.next;
+    return this.#known < this.#saved.next || this.#was(restoreConsumer) !== undefined;
+  }
+
+  /** Returns false if the consumer is kept. */
+  async #seek({ name, next, unfinished, delays = [] }: SavedConsumer): Promise<boolean> {
+    const { keep, call, withRetries } = this.#options;
+    const consumer = this.#log.consumer(name);
+    const kept = keep ? await withRetries(() => consumer.info(call).catch(ifAbsent)) : null;
+    // A program may have created it on the empty log. A worker that has begun during the restore has no progress either.
+    if (kept !== null && (hasWorked(this.#was(name)) || !this.#isIncomplete)) return false;
+    await withRetries(() => consumer.seek(next, { unfinished, delays, ...call }));
+    return true;
+  }
+
+  /** Whether all these consumers are kept, and have had the backup's jobs. `consumer`: only this one. */
+  #isInUse(consumer?: string): boolean {
+    const owners = this.#consumers.filter(({ saved }) => saved.name === (consumer ?? saved.name));
+    return !this.#isIncomplete && owners.length > 0 &&
+      owners.every(({ saved, isPlaced }) => !isPlaced && (this.#queue || hasWorked(this.#was(saved.name))));
+  }
+
+  async #afterConsumers(): Promise<void> {
+    if (this.#areConsumersPlaced || !this.#queue) return;
+    this.#areConsumersPlaced = true;
+    if (!this.#options.keep) await this.#queue.reset();
+    if (!this.#isInUse()) await this.#delay();
   }
 
   async #delay(): Promise<void> {
@@ -87,80 +200,80 @@ export class LogRestore {
     }
   }
 
-  async place(saved: SavedConsumer): Promise<void> {
-    // The backup was taken during a restore.
-    if (saved.name === holdName) return;
-    const { keep, call, withRetries } = this.#options;
-    const { name, next, unfinished, delays = [] } = saved;
-    const consumer = this.#log.consumer(name);
-    const kept = keep ? await withRetries(() => consumer.info(call).catch(ifAbsent)) : null;
-    const isPlaced = kept === null;
-    if (isPlaced) await withRetries(() => consumer.seek(next, { unfinished, delays, ...call }));
-    this.#consumers.push({ saved, isPlaced, isInUse: !isPlaced && kept.done + kept.failed > 0 });
-    if (saved.letters !== undefined) {
-      await this.writeJobs({ consumer: name, bytes: fromBase64(saved.letters)! });
-    }
-  }
-
-  /** A consumer that is kept, and has finished jobs of this log, gets none back. If that holds for all, neither does the log. */
-  async writeJobs({ consumer, bytes }: JobPage): Promise<void> {
+  async #writePage({ consumer, bytes }: JobPage): Promise<void> {
     const { call, withRetries } = this.#options;
-    const owners = this.#consumers.filter(({ saved }) => saved.name === (consumer ?? saved.name));
-    if (!this.#isIncomplete && owners.length > 0 && owners.every(({ isInUse }) => isInUse)) return;
-    const { missing } = await withRetries(() => (this.#log as JobLog).restoreJobs(bytes, call));
+    const read = readRows(new Reader().reset(bytes), anyLog);
+    if (read === null) {
+      throw new CarillonError(
+        "bad-request",
+        `Cannot restore the jobs of log "${this.name}": they are damaged, or from a later release`,
+      );
+    }
+    const rows = this.#jobs.addPage(read);
+    // A deleted schedule comes back unless all consumers have finished jobs.
+    const isWanted = read[0]?.kind === "schedules" &&
+      this.#consumers.some(({ saved }) => !hasWorked(this.#was(saved.name)));
+    if (temporary.includes(consumer ?? "") || this.#isInUse(consumer) && !isWanted) return;
+    if (this.#queue) return await this.#queue.writePage(rows);
+    const { missing } = await withRetries(() => this.#log.restoreJobs(bytes, call));
     this.#missingJobs += missing;
   }
 
-  /** Call this after the log's last record and consumer. Reports anything missing in `problems`. */
-  async finish(): Promise<void> {
-    const { keep, call, withRetries } = this.#options;
-    const log = this.#log;
-    const info = await withRetries(() => log.info(call));
-    if (info.generation !== this.#generation) {
-      this.problems.push(`Cannot restore log "${this.name}": it was deleted meanwhile`);
-      return;
-    }
-    const consumers = this.#consumers.length === 0 ? [] : await withRetries(() => log.consumers(call));
-    this.#verify(info, consumers);
-    if (this.#missingJobs > 0) {
+  #verifyJobs(info: LogInfo, consumers: readonly ConsumerInfo[]): void {
+    const { keep } = this.#options;
+    const { name: log, first, next } = this.#saved;
+    const missing = this.#missingJobs + (this.#queue?.missing ?? 0);
+    if (missing > 0) {
       this.problems.push(
-        `Cannot restore ${this.#missingJobs} waiting jobs of log "${this.name}": their records are trimmed; delete the log, and restore again`,
+        `Cannot restore ${missing} waiting jobs of log "${log}": their records are trimmed; delete the log, and restore again`,
       );
     }
-    // Only after verification: the backup's retention must not trim a log that turns out to hold other records.
-    if (!keep && !sameRetention(info.retention ?? null, this.#retention ?? null)) {
-      await withRetries(() => log.retain(this.#retention ?? null, call));
+    // Otherwise workers are not paused, or later cancellations stay in force.
+    const isExact = !!this.#queue && missing === 0 && (!keep || this.#queue.known <= first);
+    for (const { saved: { name }, isPlaced } of this.#consumers) {
+      const [was, found] = [this.#was(name), consumers.find((one) => one.name === name)];
+      if (found === undefined) {
+        this.problems.push(`Cannot restore consumer "${name}" of log "${log}": it was deleted meanwhile`);
+        continue;
+      }
+      const [saved, jobs] = [this.#jobs.count(name), found.waiting + found.leased];
+      if (isPlaced && isExact && (jobs < saved || jobs > saved + info.next - next)) {
+        this.problems.push(
+          `Cannot restore consumer "${name}" of log "${log}": it has ${
+            count(jobs, "unfinished job")
+          }, and the backup has ${saved}; ` +
+            "stop the programs that change its jobs, and restore again with --existing replace",
+        );
+      }
+      if (this.#before === null || !isPlaced && jobs === saved && !hasWorked(found)) continue;
+      const action = !isPlaced ? "kept" : keep || was === undefined ? "placed" : "replaced";
+      this.report.push({
+        log,
+        consumer: name,
+        action,
+        ...was && { before: was.waiting + was.leased },
+        saved,
+        jobs,
+        ...action === "replaced" && !this.#queue && { isSought: true },
+      });
     }
-    await this.release();
   }
 
-  /** Lets retention run again. */
-  async release(): Promise<void> {
-    const { call, withRetries } = this.#options;
-    if (this.#isHeld) await withRetries(() => this.#log.consumer(holdName).forget(call));
-    this.#isHeld = false;
-  }
-
-  #verify(info: LogInfo, consumers: readonly ConsumerInfo[]): void {
+  #verifyRecords(info: LogInfo, consumers: readonly ConsumerInfo[]): void {
     const { name, first, next } = this.#saved;
     const deleted = Math.max(0, Math.min(info.first, next) - first);
     const missing = deleted + Math.max(0, next - info.next);
-    // After an earlier restore, or in the source cluster, retention deletes records that no consumer needs.
-    let isHarmless = missing === deleted && info.retention !== undefined &&
+    // After an earlier restore, or in the source cluster, retention deletes records that no consumer needs. Steps keep the others aside.
+    const hasKeptAside = !!this.#queue && this.#consumers.some(({ isPlaced }) => isPlaced);
+    let isHarmless = missing === deleted && (info.retention !== undefined || hasKeptAside) &&
       info.first <= this.#writer!.firstWritten;
-    for (const { saved, isPlaced } of this.#consumers) {
+    for (const { saved, isPlaced } of this.#queue ? [] : this.#consumers) {
       const found = consumers.find((one) => one.name === saved.name);
-      if (found === undefined) {
-        this.problems.push(
-          `Cannot restore consumer "${saved.name}" of log "${name}": it was deleted meanwhile`,
-        );
-        continue;
-      }
+      if (found === undefined || !isPlaced && hasWorked(found)) continue;
       const needed = saved.unfinished.reduce((least, offset) => Math.min(least, offset), saved.next);
-      const hasWorked = !isPlaced && found.done + found.failed > 0;
       const isKeptAside = found.needed <= needed &&
         found.waiting + found.leased >= saved.unfinished.length + next - saved.next;
-      if (!isKeptAside && Math.max(needed, first) < first + deleted && !hasWorked) isHarmless = false;
+      if (!isKeptAside && Math.max(needed, first) < first + deleted) isHarmless = false;
     }
     if (missing === 0 || isHarmless) return;
     this.problems.push(
@@ -202,6 +315,10 @@ export class LogRestore {
       );
     }
   }
+}
+
+function hasWorked(consumer: ConsumerInfo | undefined): boolean {
+  return consumer !== undefined && consumer.done + consumer.failed > 0;
 }
 
 function ifAbsent(error: unknown): null {

@@ -12,7 +12,7 @@ const batchRecords = 1_000;
 const batchBytes = 512 << 10;
 
 /** Splits the records into batches that fit in one append. */
-function* batchesOf<T extends { readonly bytes: Uint8Array }>(
+export function* batchesOf<T extends { readonly bytes: Uint8Array }>(
   records: readonly T[],
 ): Generator<readonly T[]> {
   for (let from = 0; from < records.length;) {

@@ -6,6 +6,7 @@ import { Resends, withResends } from "../../../services/call/resends.ts";
 import { widestServiceLimits } from "../../../services/limits.ts";
 import { keysPrefix, metadataOf } from "../../../services/machines/kv/etcd_layout.ts";
 import { binaryString } from "../../../services/memory/bytes.ts";
+import { beginsJobs, isBlank } from "../../backups/file/job_lines.ts";
 import { SortBuffer } from "../../backups/restore/etcd_order.ts";
 import { withRetries } from "../../backups/restore/retry.ts";
 import { isOverfull, writeEntries } from "../../backups/restore/write_entries.ts";
@@ -25,6 +26,7 @@ import { timeoutOf, withNode } from "../connect.ts";
 import { chunksOf, linesOf, nameOf } from "../io/input.ts";
 import { interruptible } from "../io/interruptible.ts";
 import { Progress } from "../io/progress.ts";
+import { importJobs } from "./job_export.ts";
 
 export async function importKeys(call: Call): Promise<number> {
   const path = fileOf(call, 0);
@@ -59,6 +61,8 @@ export async function importKeys(call: Call): Promise<number> {
 export async function importRecords(call: Call): Promise<number> {
   const name = call.operands[0]!;
   const path = fileOf(call, 1);
+  const { first, lines } = await peeked(linesOf(chunksOf(call, path), nameOf(path)));
+  if (first !== undefined && beginsJobs(first)) return await importJobs(call, lines, nameOf(path));
   return await withNode(call, async (carillon) => {
     const renumber = call.on("append");
     const log = carillon.log(name);
@@ -79,6 +83,7 @@ export async function importRecords(call: Call): Promise<number> {
         last = record.offset;
         return record;
       },
+      lines,
       appends: renumber,
       source: "log read",
       what: "record",
@@ -145,7 +150,25 @@ function fileOf(call: Call, index: number): string {
   return path;
 }
 
+/** Reads up to the first line that is not blank. `lines` has all of them, and throws the error of that reading too. */
+async function peeked(
+  source: AsyncGenerator<Uint8Array>,
+): Promise<{ readonly first: Uint8Array | undefined; readonly lines: AsyncGenerator<Uint8Array> }> {
+  let [blanks, step] = [0, source.next()];
+  const lineOf = (): Promise<Uint8Array | undefined> => step.then(({ value }) => value, () => undefined);
+  for (let line; (line = await lineOf()) !== undefined && isBlank(line); blanks++) step = source.next();
+  async function* lines(): AsyncGenerator<Uint8Array> {
+    while (blanks-- > 0) yield new Uint8Array(0);
+    const { done, value } = await step;
+    if (!done) yield value;
+    yield* source;
+  }
+  return { first: await lineOf(), lines: lines() };
+}
+
 interface Work<T> {
+  /** Default: those of the file. */
+  readonly lines?: AsyncGenerator<Uint8Array>;
   readonly read: (line: Uint8Array, what: string) => T;
   readonly write: (items: readonly T[]) => Promise<void>;
   /** Repeating the import would write the items twice. */
@@ -173,7 +196,7 @@ const refusals: readonly string[] = [
 async function inBatches<T extends NewEntry | NumberedRecord>(
   call: Call,
   path: string,
-  { read, write, appends, source, what }: Work<T>,
+  { lines: given, read, write, appends, source, what }: Work<T>,
 ): Promise<number> {
   const name = nameOf(path);
   const remedy = appends
@@ -239,7 +262,7 @@ async function inBatches<T extends NewEntry | NumberedRecord>(
     }
   };
   const all = async (): Promise<void> => {
-    const lines = linesOf(chunksOf(call, path), name);
+    const lines = given ?? linesOf(chunksOf(call, path), name);
     const order = new LineOrder<T>();
     for (;;) {
       let item: T;
@@ -247,7 +270,7 @@ async function inBatches<T extends NewEntry | NumberedRecord>(
         const { done: isOver, value: line } = await lines.next();
         if (isOver) break;
         number++;
-        if (line.every((byte) => byte === 0x20 || byte === 0x09)) continue;
+        if (isBlank(line)) continue;
         item = readLine(line, place(number), source, read);
         checkItem(item, place(number), widestServiceLimits, call.clock.unixMs());
       } catch (error) {

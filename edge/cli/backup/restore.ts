@@ -8,6 +8,7 @@ import { binaryBytes } from "../../../services/memory/bytes.ts";
 import type { CarillonWithAdmin, Credential } from "../../admin/api.ts";
 import type { Head } from "../../backups/file/content.ts";
 import { refusePartial } from "../../backups/file/missing.ts";
+import { describeConsumers } from "../../backups/restore/consumer_report.ts";
 import { advancingCounter } from "../../backups/restore/etcd_counter.ts";
 import type { Joined } from "../../backups/restore/parts.ts";
 import { some } from "../../backups/restore/plan.ts";
@@ -383,16 +384,18 @@ function stopped(error: unknown, { counts: { keys, records } }: Restore, keep: b
 
 async function report(
   { output }: Call,
-  { counts, problems }: Restore,
+  { counts, problems, consumers }: Restore,
   settings: object,
 ): Promise<number> {
   const { keys, records, logs, existing, ended, trimmed, undated } = counts;
   const written = `${count(keys, "key")}, and ${count(records, "record")}`;
+  for (const line of describeConsumers(consumers)) await output.note(line);
+  const changed = consumers.length > 0 && { consumers };
   if (problems.size > 0) {
     throw new CarillonError(
       "exists-differently",
       `${[...problems.values()].join("; ")}. Everything else was restored: ${written}`,
-      { outcome: "applied", facts: { logs: [...problems.keys()], keys, records, existing } },
+      { outcome: "applied", facts: { logs: [...problems.keys()], keys, records, existing, ...changed } },
     );
   }
   if (output.format !== "text") {
@@ -403,6 +406,7 @@ async function report(
       records,
       existing,
       ...Object.fromEntries(others),
+      ...changed,
       ...settings,
     });
     return exits.fine;

@@ -117,6 +117,10 @@ export const logCommands: readonly Command[] = [
       { name: "limit", short: "n", value: "N", help: "print at most N records (default: all)" },
       { name: "bytes", value: "N", help: "stop after the page of records that reaches N bytes in total" },
       { name: "clamp", help: "if the offset is out of range, start at the nearest record" },
+      {
+        name: "jobs",
+        help: "export the log with its consumers and all its jobs, for `log import`; needs the right admin",
+      },
       generation,
       consistency,
       after,
@@ -124,11 +128,14 @@ export const logCommands: readonly Command[] = [
     ],
     client: true,
     examples: ["log read audit", "log read audit --from tail-10", "log read audit --from 7 --limit 1"],
-    run: async (call) => (await import("../data/log.ts")).read(call),
+    run: async (call) =>
+      call.on("jobs")
+        ? (await import("../backup/job_export.ts")).exportJobs(call)
+        : (await import("../data/log.ts")).read(call),
   },
   {
     words: ["log", "import"],
-    summary: "import records from the output of `log read --ndjson`, preserving their offsets",
+    summary: "import records from the output of `log read --ndjson` or `--jobs`, preserving their offsets",
     operands: [log, lines],
     flags: [
       { name: "append", help: "append the records at the log's tail, with new offsets" },

@@ -126,9 +126,13 @@ export function read(call: Call): Promise<number> {
     let left = options.limit ?? Infinity;
     let bytes = 0;
     const documents: unknown[] = [];
+    const isExport = call.output.format === "ndjson" && options.from === undefined &&
+      Math.min(left, bytesMax) === Infinity;
+    let [records, next] = [0, 0];
     for (;;) {
       const page = await log.read({ ...options, limit: Math.min(left, 1_000) });
       left -= page.records.length;
+      [records, next] = [records + page.records.length, page.next];
       for (const record of page.records) {
         bytes += record.bytes().byteLength;
         if (call.output.format === "json") documents.push(recordData("json", record));
@@ -138,6 +142,9 @@ export function read(call: Call): Promise<number> {
       if (page.records.length === 0 || page.next >= page.tail || left <= 0 || bytes >= bytesMax) break;
     }
     if (call.output.format === "json") await call.output.json(documents);
+    if (isExport) {
+      await (await import("../backup/job_export.ts")).warnOfJobs(call, carillon, next - records, next);
+    }
     return exits.fine;
   });
 }

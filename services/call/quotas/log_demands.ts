@@ -77,6 +77,9 @@ export function ofQueue(context: Context, group: GroupId, reader: Reader): reado
     case queue.opClearLetter:
       // Each job waits, and its record may have to be kept aside.
       return [{ group, name, keyMemory: 2 * rowBytes * readReplayHead(reader).count, bytes: reader.left }];
+    case queue.opBeginRestore:
+    case queue.opPlaceConsumer:
+      return [{ group, name, keyMemory: consumerBytes + rowBytes }];
     case queue.opRestoreRows:
     case queue.opRestoreRowsV2:
       // A row takes about three times its head in memory.

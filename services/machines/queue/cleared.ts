@@ -25,7 +25,7 @@ export function isCleared(
   failures: string,
   { at, fingerprint }: LetterId,
 ): boolean {
-  return rows.get(tableOf(log, "cleared", name), keyOf(failures, at))?.numbers[0] === fingerprint;
+  return rows.get(tableOf(log, "cleared", name), clearedKey(failures, at))?.numbers[0] === fingerprint;
 }
 
 export function setCleared(
@@ -35,7 +35,7 @@ export function setCleared(
   failures: string,
   { at, fingerprint }: LetterId,
 ): void {
-  rows.set(tableOf(log, "cleared", name), keyOf(failures, at), [fingerprint]);
+  rows.set(tableOf(log, "cleared", name), clearedKey(failures, at), [fingerprint]);
 }
 
 export function countCleared(
@@ -46,7 +46,7 @@ export function countCleared(
   [from, to]: OffsetRange,
 ): number {
   return from < to
-    ? rows.count(tableOf(log, "cleared", name), keyOf(failures, from), keyOf(failures, to))
+    ? rows.count(tableOf(log, "cleared", name), clearedKey(failures, from), clearedKey(failures, to))
     : 0;
 }
 
@@ -61,7 +61,10 @@ export function keepCleared(
   const table = tableOf(log, "cleared", name);
   let steps = rowsPerStep;
   for (
-    const [low, high] of [[`${failures}\0`, keyOf(failures, from)], [keyOf(failures, to), `${failures}\x01`]]
+    const [low, high] of [[`${failures}\0`, clearedKey(failures, from)], [
+      clearedKey(failures, to),
+      `${failures}\x01`,
+    ]]
   ) {
     for (const { key } of rows.entries(table, low, high)) {
       if (steps-- === 0) return;
@@ -75,6 +78,6 @@ export function dropCleared(rows: QueueRows, log: string, name: string, failures
   for (const { key } of rows.entries(table, `${failures}\0`, `${failures}\x01`)) rows.delete(table, key);
 }
 
-function keyOf(failures: string, at: number): string {
+export function clearedKey(failures: string, at: number): string {
   return `${failures}\0${orderedKey(at)}`;
 }

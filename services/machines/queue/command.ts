@@ -86,6 +86,9 @@ export const opSlot = 30;
 export const opSlotWithRuns = 31;
 export const opScheduleV2 = 41;
 export const opRestoreRowsV2 = 42;
+/** See restore.ts. */
+export const opBeginRestore = 39;
+export const opPlaceConsumer = 40;
 export const opTakeFlagged = 33;
 /** See forgotten.ts. */
 export const opForgetV2 = 34;

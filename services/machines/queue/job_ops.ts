@@ -2,17 +2,12 @@
 import type { Reader } from "../../memory/bytes.ts";
 import { orderedKey } from "../../memory/packed_map.ts";
 import type { Offsets } from "../log/outcome.ts";
-import { readRecord } from "../log/tail_run.ts";
 import { badRequest } from "../machine.ts";
-import { cancelledIn, setCancelled } from "./cancelled.ts";
-import { dropCleared } from "./cleared.ts";
 import { readDues, readTiming, type Timing } from "./command.ts";
-import { encodeKept, isRecord } from "./kept.ts";
+import { isRecord } from "./kept.ts";
 import type { QueueResult, Target } from "./result.ts";
-import { isMark, restoreMark } from "./schedule_marks.ts";
-import { restoreSchedule } from "./schedules.ts";
-import { consumerKey, consumersOf, type QueuesView } from "./state.ts";
-import { offsetOf, readRows, tableLayouts, tableOf, type WholeRow } from "./tables.ts";
+import { consumersOf, type QueuesView } from "./state.ts";
+import { offsetOf, readRows, tableOf } from "./tables.ts";
 
 const applied: QueueResult = { kind: "applied" };
 
@@ -137,75 +132,4 @@ export function dropKept({ logs, log, jobs }: Target, reader: Reader): QueueResu
   if (!reader.done) return badRequest;
   jobs.trim(0, Math.min(offset, logs.extent(log).first));
   return applied;
-}
-
-/** Adds rows of a backup. They come from a client, so those that would break an invariant of `Jobs` are skipped. */
-export function restoreRows(target: Target, reader: Reader, isV2: boolean = false): QueueResult {
-  const rows = readRows(reader, target.log);
-  if (rows === null || rows.some(({ kind, body }) => kind === "kept" && !isRecord(body))) return badRequest;
-  const { next } = target.logs.extent(target.log);
-  if (
-    rows.some(({ kind, key }) =>
-      tableLayouts[kind].isByOffset && kind !== "cancelled" && offsetOf(key) >= next
-    )
-  ) {
-    return { kind: "past-tail", next };
-  }
-  for (const row of rows) {
-    if (isV2 && isMark(row)) restoreMark(target, row);
-    else if (isV2 && row.kind === "schedules") restoreSchedule(target.state.rows, row, true);
-    else restoreRow(target, row);
-  }
-  return applied;
-}
-
-function restoreRow({ state: { rows, consumers }, logs, log, jobs, position }: Target, row: WholeRow): void {
-  const [offset, now, { first, next }] = [offsetOf(row.key), position.major, logs.extent(log)];
-  const consumer = consumers.edit(consumerKey(log, row.consumer));
-  if (row.consumer !== "" && consumer === undefined) return;
-  switch (row.kind) {
-    case "delays":
-      if (offset >= first) jobs.delay(offset, row.numbers[0]!, now);
-      return;
-    case "waiting":
-      // The program may have created the consumer before the restore.
-      consumer!.next = Math.max(consumer!.next, first);
-      if (offset >= consumer!.next || consumer!.open.has(offset) || jobs.isGone(offset)) return;
-      return jobs.wait(row.consumer, offset, { due: row.numbers[0]!, lease: 0, tries: 0 }, now);
-    case "ids": {
-      // In the cluster that was backed up, a later job may have the id by now.
-      const isUsed = rows.get(row, row.key) ?? rows.get(tableOf(log, "offsets"), row.text);
-      if (!isUsed && !jobs.isGone(offset) && jobs.dueOf(offset) < Infinity) {
-        jobs.identify(offset, row.text, now);
-      }
-      return;
-    }
-    // The first follows from the ids, and attempts start anew after a restore.
-    case "offsets":
-    case "reasons":
-    case "endings":
-      return;
-    // Only a forget adds one.
-    case "forgotten":
-      return;
-    case "letters":
-      // The backup's own rows follow its cursor.
-      dropCleared(rows, log, row.consumer, row.key);
-      break;
-    case "schedules":
-      return restoreSchedule(rows, row, false);
-    case "cancelled":
-      return setCancelled(rows, log, cancelledIn(row).filter((one) => one >= first && one < next));
-    case "kept":
-      if (!jobs.isGone(offset)) return;
-      // Like every restored record, it gets a position of this cluster.
-      return rows.set(
-        row,
-        row.key,
-        [],
-        "",
-        encodeKept({ ...readRecord(row.body, 0, offset, true), position }),
-      );
-  }
-  rows.set(row, row.key, row.numbers, row.text, row.body);
 }

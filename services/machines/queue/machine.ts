@@ -31,13 +31,14 @@ import {
   dropKept,
   oldestActive,
   postponeJobs,
-  restoreRows,
   timeJobs,
   trimFinished,
 } from "./job_ops.ts";
 import { forgottenAt, rememberForgotten } from "./forgotten.ts";
 import { Jobs } from "./jobs.ts";
 import { changeJob } from "./one_job.ts";
+import { beginRestore, placeConsumer, restoreRows } from "./restore.ts";
+import { isPausedByRestore } from "./restoring.ts";
 import type { QueueResult, Running, Target } from "./result.ts";
 import { adoptRows } from "./row_copy.ts";
 import type { QueueRows } from "./rows.ts";
@@ -90,8 +91,10 @@ const handlers: Readonly<Record<number, (target: Target, reader: Reader) => Queu
   [command.opPostponeJobs]: postponeJobs,
   [command.opTrimKeeping]: (target, reader) => trimFinished(target, reader, true),
   [command.opDropKept]: dropKept,
-  [command.opRestoreRows]: restoreRows,
+  [command.opRestoreRows]: (target, reader) => restoreRows(target, reader, false),
   [command.opRestoreRowsV2]: (target, reader) => restoreRows(target, reader, true),
+  [command.opBeginRestore]: beginRestore,
+  [command.opPlaceConsumer]: placeConsumer,
 };
 
 const addingSchedules: readonly number[] = [
@@ -294,7 +297,7 @@ export class QueueMachine implements Machine {
   /** When a take will next find a record that `available` does not count; Infinity if never. */
   soonest(log: string, name: string): Micros {
     const consumer = this.consumer(log, name);
-    if (consumer === undefined) return Infinity;
+    if (consumer === undefined || isPausedByRestore(this.rows, log)) return Infinity;
     const mayOpen = this.rows.hasJobs(log) && roomOf(this.#state, log, consumer) > 0;
     return Math.min(consumer.soonest, mayOpen ? this.jobs(log).soonest(name) : Infinity);
   }
@@ -305,6 +308,7 @@ export class QueueMachine implements Machine {
    */
   available(log: string, name: string): number {
     if (this.#logs.refusal(log) !== null) return Infinity;
+    if (isPausedByRestore(this.rows, log)) return 0;
     const { first, next } = this.#logs.extent(log);
     const consumer = this.consumer(log, name);
     if (consumer === undefined) return next - first;

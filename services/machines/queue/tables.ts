@@ -57,6 +57,8 @@ const layouts = {
   cleared: { code: 23, isOfConsumer: true, numbers: 1 },
   /** Level 6. By dead-letter log: up to this timestamp, letters from before the consumer's creation are its own; see queue/letter_backup.ts. */
   adopted: { code: 24, isOfConsumer: true, numbers: 1 },
+  /** Level 6. See restoring.ts. */
+  restoring: { code: 38, isOfConsumer: true, numbers: 1 },
 } as const satisfies Record<string, Layout>;
 
 export type TableKind = keyof typeof layouts;

@@ -9,6 +9,7 @@ import { Consumer, type Open, openMax } from "./consumer.ts";
 import { redeliveryOf, suspectCrashes } from "./crashes.ts";
 import { forgottenAt } from "./forgotten.ts";
 import { rowsPerStep } from "./jobs.ts";
+import { isPausedByRestore } from "./restoring.ts";
 import type { LeasedRecord, QueueResult, Target } from "./result.ts";
 import { consumerKey, type QueuesView } from "./state.ts";
 import { tableOf } from "./tables.ts";
@@ -59,6 +60,7 @@ export function take(target: Target, reader: Reader, name: string, isV2: boolean
   consumer.next = Math.max(consumer.next, first);
   const hasRows = state.rows.hasJobs(log);
   if (hasRows) {
+    if (isPausedByRestore(state.rows, log)) return taken;
     if (!jobs.inherit(name, consumer)) return { ...taken, isPartial: true };
     jobs.expire(now, rowsPerStep);
     jobs.openDue(name, consumer, now, Math.min(limit, roomOf(state, log, consumer)));

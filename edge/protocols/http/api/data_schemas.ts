@@ -311,7 +311,11 @@ export const dataSchemas = {
   JobPage: object({ jobs: list("JobInfo"), "cursor?": text("Absent on the last page."), position }),
   JobChanged: object({ changed: boolean, "state?": jobState, position }),
   Cancelled: object({ cancelled: boolean, position }),
-  JobsRestored: object({ missing: count("Jobs whose records have been trimmed."), position }),
+  JobsRestored: object({
+    missing: count("Jobs whose records have been trimmed."),
+    "next?": count("Only for `carillon backup restore`."),
+    position,
+  }),
   Delayed: object({ position }),
   Settled: object(
     { lost: nameList, "unknown?": nameList, position },

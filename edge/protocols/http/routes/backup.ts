@@ -2,6 +2,8 @@
 import type { BackupOptions } from "../../../../services/backup/backup.ts";
 import { toBackUp } from "../../../access/intents.ts";
 import { backupType } from "../../../backups/file/blocks.ts";
+import type { BackupForm } from "../../../backups/file/content.ts";
+import { blocksHeader } from "../../../formats/backup_frame.ts";
 import { guarded } from "../api/failures.ts";
 import * as parameter from "../api/parameters.ts";
 import { callOptions } from "../params.ts";
@@ -25,7 +27,13 @@ export const backupRoutes: Routes = {
         1,
       ),
     },
-    headers: parameter.timeoutHeader,
+    headers: {
+      ...parameter.timeoutHeader,
+      [blocksHeader]: parameter.plain(
+        "`J`: the client reads `J` blocks. A request with `Carillon-Timeout` and without this header gets the form that 0.3.0 can save.",
+        "J",
+      ),
+    },
     answers: { 200: { description: "A backup.", headers: ["Carillon-Partial"], body: { bytes: null } } },
     errors: [...guarded, "closed", "timeout", "disk-full"],
     curl: "curl localhost:4100/v1/backup -o backup.carillon",
@@ -46,7 +54,7 @@ async function backup(call: RouteCall<Pick<BackupOptions, "partial" | "groups" |
       // The backup format allows NDJSON heartbeats between blocks, and a problem document after them.
       format: "ndjson",
       position: file.position,
-      open: () => file.chunks(),
+      open: () => file.chunks(formFor(request)),
     });
     return {
       ...reply,
@@ -56,4 +64,9 @@ async function backup(call: RouteCall<Pick<BackupOptions, "partial" | "groups" |
     file.close();
     throw error;
   }
+}
+
+/** Every release's client sends its timeout. Other programs, such as curl, store the file without reading it. */
+function formFor({ headers }: Request): BackupForm {
+  return headers.has("carillon-timeout") && !headers.get(blocksHeader)?.includes("J") ? "older" : "current";
 }

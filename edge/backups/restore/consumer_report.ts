@@ -1,0 +1,43 @@
+/** What a restore has done with the consumers of logs that existed before it. */
+import { count } from "../../util/units.ts";
+
+/** The counts are of unfinished jobs. */
+export interface RestoredConsumer {
+  readonly log: string;
+  readonly consumer: string;
+  /** `kept`: it has progress of its own. `placed`: it had none, or did not exist. `replaced`: by `--existing replace`. */
+  readonly action: "kept" | "placed" | "replaced";
+  /** Absent if it did not exist. */
+  readonly before?: number;
+  readonly saved: number;
+  /** It includes the jobs that were appended after the backup. */
+  readonly jobs: number;
+  /** Only below command level 6: the jobs that were appended after the backup run again. */
+  readonly isSought?: true;
+}
+
+const linesMax = 20;
+
+/** One line for each, for standard error. */
+export function describeConsumers(all: readonly RestoredConsumer[]): readonly string[] {
+  const lines = all.slice(0, linesMax).map(({ log, consumer, action, before, saved, jobs }) => {
+    const name = `consumer "${consumer}" of log "${log}"`;
+    const now = count(jobs, "unfinished job");
+    if (action === "kept") return `${name} keeps its progress: it has ${now}, and the backup has ${saved}`;
+    const done = action === "placed" ? "was placed as in the backup" : "was moved back to the backup";
+    const later = jobs > saved ? `, ${jobs - saved} of them appended after the backup` : "";
+    return `${name} ${done}: it has ${now}${later}; ${
+      before === undefined ? "it did not exist" : `it had ${before}`
+    }`;
+  });
+  if (all.length > linesMax) {
+    lines.push(`and ${count(all.length - linesMax, "more consumer")}, which --json lists`);
+  }
+  if (all.some(({ isSought }) => isSought)) {
+    lines.push(
+      "! The cluster is below command level 6, so consumers were only moved: jobs that were appended after the backup run again, " +
+        "and those that were cancelled since stay cancelled. To restore each job's state, finish the upgrade to 0.5.0 and restore again",
+    );
+  }
+  return lines;
+}
