@@ -63,7 +63,7 @@ const coarseMap: Bun.BunPlugin = {
       atlas.arcs = atlas.arcs.map((arc: number[][]) => {
         const sums = [0, 0];
         const rounded = (axis: number): number => Math.round(sums[axis]! / gridDivisor);
-        return arc.map((point) =>
+        return arc.flatMap((point) =>
           point.map((step, axis) => {
             const before = rounded(axis);
             sums[axis]! += step;
@@ -71,7 +71,11 @@ const coarseMap: Bun.BunPlugin = {
           })
         );
       });
-      return { contents: JSON.stringify(atlas), loader: "json" };
+      // The page pairs the numbers again: the brackets of 5 000 points would take 10 kB.
+      const contents = `const atlas = ${JSON.stringify(atlas)};
+        atlas.arcs = atlas.arcs.map((arc) => arc.flatMap((x, at) => at % 2 === 0 ? [[x, arc[at + 1]]] : []));
+        export default atlas;`;
+      return { contents, loader: "js" };
     }),
 };
 
