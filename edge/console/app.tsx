@@ -9,6 +9,7 @@ import { ClusterView } from "./cluster/cluster.tsx";
 import { Keys } from "./data/keys.tsx";
 import { Logs } from "./data/logs.tsx";
 import { Health } from "./health/health.tsx";
+import { Jobs } from "./jobs/jobs.tsx";
 import { useCell } from "./api/cell.ts";
 import { useFocus } from "./parts/focus.ts";
 import { addressOf, go, type PageName, type Route, useRoute } from "./parts/route.ts";
@@ -110,7 +111,7 @@ function Page(
     case "keys":
       return <Keys of={of} groups={cluster.status?.groups ?? []} />;
     case "logs":
-      return <Logs of={of} />;
+      return of.has("log") && of.get("show") === "jobs" ? <Jobs of={of} /> : <Logs of={of} />;
     case "health":
       return <Health cluster={cluster} />;
     case "cluster":

@@ -514,12 +514,6 @@ const jobs: readonly Finding[] = [{
   harm: "usability",
   evidence: { kind: "code", file: "docs/building/queues.md", quote: "are safe to call at every start" },
 }, {
-  name: "waiting-jobs-are-invisible",
-  summary:
-    "With jobs waiting behind the retention, the console says that the log has no records. No call shows one job, or all schedules.",
-  harm: "usability",
-  evidence: { kind: "code", file: "edge/console/data/tail.tsx", quote: "This log has no records yet." },
-}, {
   name: "attempts-end-early",
   summary:
     "Refusals at a tenant's quota use up attempts. The guide's first example gives up after 9 s, and never reaches its `maxMs`.",

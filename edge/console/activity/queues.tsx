@@ -3,6 +3,7 @@ import type { JSX } from "preact";
 import type { QueuePage } from "../../../services/api.ts";
 import { usePoll } from "../api/live.ts";
 import { consumerCells, consumerHeadings } from "../data/consumers.tsx";
+import { jobsAddress } from "../data/job_selection.ts";
 import { addressOf } from "../parts/route.ts";
 import { Empty, ProblemAlert } from "../parts/states.tsx";
 import { Table } from "../parts/table.tsx";
@@ -28,7 +29,7 @@ export function Queues(
       <ProblemAlert problem={problem} />
       {unavailable.length > 0 && <p class="broken">These groups did not respond: {unavailable.join(", ")}</p>}
       <Table
-        headings={["log", "group", "consumer", ...consumerHeadings]}
+        headings={["log", "group", "consumer", ...consumerHeadings, "jobs"]}
         rows={consumers.map((one) => ({
           id: JSON.stringify([one.log, one.name]),
           isBroken: Boolean(one.deadLetters),
@@ -37,6 +38,7 @@ export function Queues(
             one.group,
             one.name,
             ...consumerCells(one),
+            <a key="jobs" href={jobsAddress({ log: one.log, consumer: one.name })}>View jobs</a>,
           ],
         }))}
         empty={(start ?? cursor) === null ? "No log has a consumer." : "None of these logs has a consumer."}

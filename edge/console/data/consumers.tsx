@@ -1,8 +1,10 @@
-/** The progress of a log's consumers. Renders nothing if there are none. */
+/** The progress of a log's consumers, with links to their jobs. */
 import type { JSX } from "preact";
 import type { ConsumerInfo } from "../../../services/api.ts";
 import { span } from "../../util/units.ts";
-import { usePoll } from "../api/live.ts";
+import { type Polled, usePoll } from "../api/live.ts";
+import { jobsAddress } from "./job_selection.ts";
+import { Empty } from "../parts/states.tsx";
 
 const counts = ["waiting", "delayed", "leased", "done", "retried", "failed"] as const;
 
@@ -17,14 +19,36 @@ export function consumerCells(consumer: ConsumerInfo): string[] {
   ];
 }
 
-function consumersPath(log: string): string {
-  return `/v1/logs/${encodeURIComponent(log)}/consumers`;
+/** Reads nothing if `log` is null. */
+export function useConsumers(log: string | null): Polled<{ readonly consumers: readonly ConsumerInfo[] }> {
+  return usePoll(log === null ? null : `/v1/logs/${encodeURIComponent(log)}/consumers`, 3_000);
 }
 
-export function Consumers({ log }: { readonly log: string }): JSX.Element | null {
-  // Errors are ignored: reading the records fails too, and the page reports that.
-  const { value } = usePoll<{ consumers: ConsumerInfo[] }>(consumersPath(log), 3_000);
-  if (value === null || value.consumers.length === 0) return null;
+interface ConsumersProps {
+  readonly log: string;
+  readonly consumers: readonly ConsumerInfo[];
+}
+
+/** Explains a log without records. Retention keeps delayed jobs aside, and dead ones are in another log. */
+export function NoRecords({ log, consumers }: ConsumersProps): JSX.Element {
+  const total = (of: "waiting" | "leased" | "deadLetters"): number =>
+    consumers.reduce((sum, consumer) => sum + (consumer[of] ?? 0), 0);
+  const jobs = ([["waiting", "waiting"], ["leased", "running"], ["deadLetters", "dead"]] as const)
+    .filter(([of]) => total(of) > 0)
+    .map(([of, state]) =>
+      `${total(of).toLocaleString("en")} ${total(of) === 1 ? "job is" : "jobs are"} ${state}`
+    );
+  if (jobs.length === 0) return <Empty>This log has no records yet.</Empty>;
+  return (
+    <Empty>
+      <a href={jobsAddress({ log })}>{jobs.join(", ")}</a>. Their records have been trimmed from the log, but
+      the jobs are kept.
+    </Empty>
+  );
+}
+
+export function Consumers({ log, consumers }: ConsumersProps): JSX.Element | null {
+  if (consumers.length === 0) return null;
   return (
     <table>
       <thead>
@@ -34,9 +58,11 @@ export function Consumers({ log }: { readonly log: string }): JSX.Element | null
         </tr>
       </thead>
       <tbody>
-        {value.consumers.map((consumer) => (
+        {consumers.map((consumer) => (
           <tr key={consumer.name}>
-            <th>{consumer.name}</th>
+            <th>
+              <a href={jobsAddress({ log, consumer: consumer.name })}>{consumer.name}</a>
+            </th>
             {consumerCells(consumer).map((cell, at) => <td key={at} class="number">{cell}</td>)}
           </tr>
         ))}

@@ -8,9 +8,10 @@ import { useDraw } from "../parts/draw.ts";
 import { useFocus } from "../parts/focus.ts";
 import { useLive } from "../api/live.ts";
 import { usePermissions } from "../api/rights.ts";
+import { jobsAddress } from "./job_selection.ts";
 import { go } from "../parts/route.ts";
 import { Empty, ProblemAlert } from "../parts/states.tsx";
-import { Consumers } from "./consumers.tsx";
+import { Consumers, NoRecords, useConsumers } from "./consumers.tsx";
 import { bytesIn } from "./entries.ts";
 
 interface LogRecord {
@@ -48,6 +49,9 @@ export function Tail({ log, isNew, kept }: TailProps): JSX.Element {
   const path = `/v1/logs/${encodeURIComponent(log)}/records`;
   const permissions = usePermissions();
   const isReadable = permissions.onLog(log, "read");
+  // Errors are ignored: reading the records fails too, and the page reports that.
+  const queue = useConsumers(isReadable ? log : null);
+  const consumers = queue.value?.consumers ?? [];
   const records = useMemo<Shown[]>(() => [], [log]);
   const [isRead, begin] = useState(false);
   const [problem, setProblem] = useState<Problem | null>(null);
@@ -96,12 +100,17 @@ export function Tail({ log, isNew, kept }: TailProps): JSX.Element {
     <section class="entry tail">
       <header>
         <h2>{log}</h2>
+        {consumers.length > 0 && <a href={jobsAddress({ log })}>View jobs</a>}
         <button type="button" onClick={() => go("logs")}>Close</button>
       </header>
       {kept !== "" && <small>{kept}</small>}
-      {isReadable ? <Consumers log={log} /> : <Empty>This token may not read this log.</Empty>}
+      {isReadable
+        ? <Consumers log={log} consumers={consumers} />
+        : <Empty>This token may not read this log.</Empty>}
       <ProblemAlert problem={problem} />
-      {isRead && records.length === 0 && <Empty>This log has no records yet.</Empty>}
+      {isRead && records.length === 0 && (queue.value ?? queue.problem) !== null && (
+        <NoRecords log={log} consumers={consumers} />
+      )}
       <ol>
         {records.toReversed().map(({ offset, time, type, text, left }) => (
           <li key={offset}>

@@ -12,7 +12,7 @@ export function useShortcuts(actions: Actions): void {
     const press = (event: KeyboardEvent): void => {
       const { target, key } = event;
       if (event.ctrlKey || event.metaKey || event.altKey || event.defaultPrevented) return;
-      const typing = target instanceof HTMLElement && target.matches("input, textarea, dialog *");
+      const typing = target instanceof HTMLElement && target.matches("input, select, textarea, dialog *");
       if (typing && key === "Escape") target.blur();
       const action = newest.current[key];
       if (action === undefined || typing) return;
