@@ -257,7 +257,7 @@ slow.test("the rows of letters that were cleared in reverse are freed with the f
   expect([await scene.rows(), await scene.clear(first!, true), await scene.rows()]).toEqual([29, true, 0]);
 });
 
-for (const existing of ["keep"]) {
+for (const existing of ["keep", "replace"]) {
   slow.test(
     `a restored queue has the backup's dead jobs in a log that has survived (${existing})`,
     async () => {
