@@ -1,6 +1,6 @@
 /** The whole client, for programs whose size does not matter, and whose files may be replaced while they run. */
 import * as locks from "../../services/kv/lock.ts";
-import * as workers from "../../services/queue/worker.ts";
+import * as workers from "./workers.ts";
 import * as jobs from "./jobs.ts";
 import * as management from "./management.ts";
 import type { Part } from "./part.ts";

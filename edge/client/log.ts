@@ -332,7 +332,7 @@ class RemoteLog implements Queue {
   consumer(name: string): Consumer {
     return new InvokedConsumer(
       name,
-      new Runner(new RemoteConsumer(this.#transport, this.name, this.#path, name)),
+      new Runner(new RemoteConsumer(this.#transport, this.#parts, this.name, this.#path, name)),
     );
   }
 

@@ -10,7 +10,7 @@ export interface Parts {
   readonly schedules: Part<typeof import("./schedules.ts")>;
   readonly jobs: Part<typeof import("./jobs.ts")>;
   readonly passing: Part<typeof import("./passing.ts")>;
-  readonly workers: Part<typeof import("../../services/queue/worker.ts")>;
+  readonly workers: Part<typeof import("./workers.ts")>;
 }
 
 export const lazyParts: Parts = {
@@ -19,5 +19,5 @@ export const lazyParts: Parts = {
   schedules: new LazyPart("schedules and replay", () => import("./schedules.ts")),
   jobs: new LazyPart("jobs", () => import("./jobs.ts")),
   passing: new LazyPart("fetch", () => import("./passing.ts")),
-  workers: new LazyPart("consume", () => import("../../services/queue/worker.ts")),
+  workers: new LazyPart("consume", () => import("./workers.ts")),
 };

@@ -1,12 +1,9 @@
 /** Consumers of a log over HTTP. */
-import type { CarillonError } from "../../core/errors.ts";
 import type {
   CallOptions,
   Consumer,
   ConsumerInfo,
   From,
-  Job,
-  JobNames,
   LogDeleted,
   ReadOptions,
   Revived,
@@ -20,108 +17,48 @@ import type {
 import { parseConsumer } from "../../services/log/names.ts";
 import { consumerOperations } from "../../services/operations/log.ts";
 import type { WorkerHost } from "../../services/queue/consume.ts";
-import { needsLevel6, olderSettlement } from "../../services/queue/older_settlement.ts";
-import { takeRemotely, withRevival } from "../../services/queue/remote_take.ts";
-import { type Batched, batchItem } from "./batch_item.ts";
-import {
-  deletedOf,
-  type Document,
-  documentsOf,
-  maybeNumber,
-  numberOf,
-  recordOf,
-  textOf,
-  textsOf,
-} from "./items.ts";
+import { deletedOf, type Document, maybeNumber, numberOf, textOf } from "./items.ts";
 import { laneOfLog } from "./lanes.ts";
-import { type DataRequest, jsonBody, polled, type Recorded, send, withQuery } from "./request.ts";
+import type { RemoteLeases } from "./leases.ts";
+import type { Parts } from "./parts.ts";
+import { type DataRequest, jsonBody, type Recorded, send, withQuery } from "./request.ts";
 import type { Transport } from "./transport.ts";
-
-/** Longer parameters are sent in the body, because servers and proxies refuse long URLs. */
-const queryLengthMax = 4_000;
 
 export class RemoteConsumer implements Consumer {
   readonly name: string;
   readonly #transport: Transport;
   readonly #log: string;
   readonly #path: string;
+  readonly #parts: Parts;
+  #leases: RemoteLeases | undefined;
 
-  constructor(transport: Transport, log: string, logPath: string, name: string) {
+  constructor(transport: Transport, parts: Parts, log: string, logPath: string, name: string) {
     this.name = parseConsumer(name);
     this.#transport = transport;
+    this.#parts = parts;
     this.#log = log;
     this.#path = `${logPath}/consumers/${encodeURIComponent(name)}`;
   }
 
   take(options: TakeOptions = {}): Promise<Taken> {
-    return takeRemotely(
-      { take: (one) => this.#take(one), settle: (one) => this.settle(one) },
-      options,
-      hostOf(this.#transport),
+    return this.#parts.workers.use(this.#transport, options, (part) => this.#leasesIn(part).take(options));
+  }
+
+  settle(settlement: Settlement): Promise<Settled> {
+    return this.#parts.workers.use(
+      this.#transport,
+      settlement,
+      (part) => this.#leasesIn(part).settle(settlement),
     );
   }
 
-  #take(options: TakeOptions = {}): Promise<Taken> {
-    const maxTries = options.maxTries === Infinity ? 0 : options.maxTries;
-    let first: Taken | undefined;
-    const ask = (waitMs: number, generation: number | undefined): Promise<Taken> => {
-      const mustExist = !options.waitOnly && first !== undefined || options.mustExist;
-      const fields = { ...options, maxTries, waitMs, generation, mustExist };
-      // A long poll would hold a batch open, and only headers have the flags.
-      const isPlain = waitMs === 0 && !options.waitOnly && !mustExist && !options.countCrashes;
-      return this.#send(consumerOperations.take, options, {
-        fields,
-        method: "POST",
-        path: "/take",
-        waitMs,
-        onlyReads: options.waitOnly === true,
-        batched: isPlain ? this.#item(consumerOperations.take, fields) : undefined,
-        result: (document) => {
-          const taken = {
-            jobs: documentsOf(document, "jobs").map((job) => jobOf(job, this.#log, this.name)),
-            ...document.isolated === true && { isolated: true as const },
-            ...document.revived !== undefined && { revived: revivedOf(document.revived as Document) },
-            ...maybeNumber({ generation, ...document }, "generation"),
-            position: textOf(document, "position"),
-          };
-          return withRevival(first ??= taken, taken);
-        },
-      });
-    };
-    return polled(this.#transport, options, ask, ({ jobs }) => jobs.length === 0 && !options.waitOnly);
-  }
-
-  async settle(settlement: Settlement): Promise<Settled> {
-    try {
-      return await this.#settle(settlement);
-    } catch (error) {
-      // Nodes before 0.5.0 refuse the whole request.
-      const { stack, ...rest } = settlement;
-      if (!(stack || needsLevel6(rest)) || (error as CarillonError).code !== "bad-request") throw error;
-      return await this.#settle(olderSettlement(rest));
-    }
-  }
-
-  #settle(settlement: Settlement): Promise<Settled> {
-    const { done, retry, postpone, afterMs, release, extend, start, leaseMs, fail, reason, failures } =
-      settlement;
-    const stack = settlement.stack || undefined;
-    const jobs = { done, retry, postpone, release, extend, start, fail, reason, stack };
-    // In a query or a batch, `start` is otherwise the bound of a range.
-    const body = start || stack || withQuery("", jobs).length > queryLengthMax ? jsonBody(jobs) : null;
-    return this.#send(consumerOperations.settle, settlement, {
-      fields: body === null ? settlement : { afterMs, leaseMs, failures },
-      method: "POST",
-      path: "/settle",
-      content: () => body ?? {},
-      expected: [412],
-      batched: start || stack ? undefined : this.#item(consumerOperations.settle, settlement),
-      result: (result) => ({
-        lost: textsOf(result, "lost"),
-        ...result["unknown"] !== undefined && { unknown: textsOf(result, "unknown") },
-        position: textOf(result, "position"),
-      }),
-    });
+  #leasesIn({ RemoteLeases }: typeof import("./workers.ts")): RemoteLeases {
+    return this.#leases ??= new RemoteLeases(
+      this.#transport,
+      this.#log,
+      this.name,
+      (...args) => this.#send(...args),
+    );
   }
 
   async info(options: ReadOptions = {}): Promise<ConsumerInfo> {
@@ -162,12 +99,6 @@ export class RemoteConsumer implements Consumer {
       log,
     });
   }
-
-  #item(operation: Recorded, options: object): Batched {
-    const batched = batchItem(operation, this.#log, options);
-    if (batched.item !== null) batched.item.consumer = this.name;
-    return batched;
-  }
 }
 
 export function hostOf(transport: Transport): WorkerHost {
@@ -178,28 +109,6 @@ export function hostOf(transport: Transport): WorkerHost {
     get isClosed() {
       return transport.closed;
     },
-  };
-}
-
-function jobOf(document: Document, log: string, consumer: string): Job {
-  return Object.assign(
-    recordOf(document),
-    {
-      log,
-      consumer,
-      id: textOf(document, "id"),
-      tries: numberOf(document, "tries"),
-    },
-    namesIn(document),
-    maybeNumber(document, "crashes"),
-  );
-}
-
-export function namesIn({ key, appendedId, schedule }: Document): JobNames {
-  return {
-    ...typeof key === "string" && { key },
-    ...typeof appendedId === "string" && { appendedId },
-    ...typeof schedule === "string" && { schedule },
   };
 }
 

@@ -10,7 +10,7 @@ import * as schedules from "../../../edge/client/schedules.ts";
 import type { JobLog, Queue } from "../../../services/api.ts";
 import type { Pass } from "../../../edge/requests/send.ts";
 import * as locks from "../../../services/kv/lock.ts";
-import * as workers from "../../../services/queue/worker.ts";
+import * as workers from "../../../edge/client/workers.ts";
 import * as passing from "../../../edge/client/passing.ts";
 import { failure } from "../../harness/failure.ts";
 import { slow } from "../../harness/slow.ts";
