@@ -1,5 +1,5 @@
 /**
- * The gate for jobs that have crashed a process at least twice in a row (docs/design/services.md#workers). They run in small
+ * The gate for jobs that have crashed a process at least twice in a row (docs/design/services.md#crashes). They run in small
  * groups, and after a third crash alone, so that the fourth has one culprit. All other jobs bypass the gate.
  */
 import type { After } from "../call/activities.ts";

@@ -1,5 +1,5 @@
 /**
- * Finds the job that crashes its workers, for takes with `takeCountsCrashes` (docs/design/services.md#workers). A crash expires the leases
+ * Finds the job that crashes its workers, for takes with `takeCountsCrashes` (docs/design/services.md#crashes). A crash expires the leases
  * of all jobs in that process. A suspect is therefore leased as unstarted, and is charged with a further crash only if its worker
  * has reported its start. Workers start one suspect at a time, so the others can wait without a loss.
  */
