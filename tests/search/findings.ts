@@ -445,26 +445,6 @@ const cluster: readonly Finding[] = [{
 
 /** Queues, workers and schedules. */
 const jobs: readonly Finding[] = [{
-  name: "forget-reruns-finished-jobs",
-  summary:
-    "After `queue forget`, a worker that still runs creates the consumer again. Finished jobs then have a second effect, even with `tx.done`. Reproduced.",
-  harm: "wrong data",
-  evidence: {
-    kind: "code",
-    file: "services/machines/queue/take.ts",
-    quote: "new Consumer(logs.extent(log).first)",
-  },
-}, {
-  name: "offset-key-drops-jobs",
-  summary:
-    "The guide advises a job's offset as an idempotency key. Offsets repeat after a restore and across queues, so a receiver drops new jobs. `job.id` changes with each attempt. Reproduced.",
-  harm: "lost data",
-  evidence: {
-    kind: "code",
-    file: "docs/building/queues.md",
-    quote: "the record's offset as an idempotency key",
-  },
-}, {
   name: "restore-reruns-finished-jobs",
   summary:
     "If a program creates a deleted queue again before it is restored with `--existing keep`, finished jobs run again. The restore reports success. Reproduced.",
@@ -492,15 +472,9 @@ const jobs: readonly Finding[] = [{
   harm: "broken program",
   evidence: { kind: "test", file: "tests/upgrade/sustained_programs.long.test.ts" },
 }, {
-  name: "hung-job-is-unseen",
-  summary:
-    "If a handler never returns, its lease is renewed for ever and retention stops. `doctor` reports nothing. Reproduced.",
-  harm: "lasting",
-  evidence: { kind: "code", file: "services/queue/worker.ts", quote: "void this.#renew(attempt, now)" },
-}, {
   name: "replaced-job-is-retried",
   summary:
-    "A job that is replaced while it runs, and then fails, is retried after its replacement. So the old value wins. Reproduced.",
+    "A job that is replaced while it runs, and then fails, is retried after its replacement. So the old value wins, and `work` only warns. Reproduced.",
   harm: "wrong data",
   evidence: {
     kind: "code",
@@ -508,39 +482,38 @@ const jobs: readonly Finding[] = [{
     quote: "A running job is not affected, and is retried if it fails",
   },
 }, {
-  name: "new-retention-stops-start",
+  name: "crashes-can-take-healthy-jobs",
   summary:
-    "The guide calls `create` safe at every start, but a release that adds a retention to it gets `exists-differently`.",
+    "A crash can still make a dead letter of a healthy job: with `maxTries: 1`, with `consume` or `take`, and if several jobs that kill their process arrive during its attempts, since each runs twice before it is a suspect. Found by reading.",
   harm: "usability",
-  evidence: { kind: "code", file: "docs/building/queues.md", quote: "are safe to call at every start" },
+  evidence: { kind: "code", file: "services/machines/queue/crashes.ts", quote: "export const fatalCrashes" },
 }, {
   name: "attempts-end-early",
-  summary:
-    "Refusals at a tenant's quota use up attempts. The guide's first example gives up after 9 s, and never reaches its `maxMs`.",
+  summary: "Refusals at a tenant's quota use up attempts.",
   harm: "usability",
   evidence: { kind: "code", file: "services/machines/queue/take.ts", quote: "open.tries >= triesMax" },
 }, {
-  name: "dead-letters-say-little",
-  summary: "The right `consume` may replay dead letters, but not read them.",
-  harm: "usability",
-  evidence: { kind: "code", file: "services/queue/job.ts", quote: "export function failureOf(" },
-}, {
-  name: "worker-awaits-frozen-node",
+  name: "first-lookup-reads-dead-letters",
   summary:
-    "A worker whose node froze took no job for 28 s, although its renewals had failed over after 16 s. Seen once, and not traced.",
+    "The first lookup of a job after a node's start reads its dead-letter log to build an index, which took 0.6 s for 200 000 letters. That index, of up to 32 MiB for a group, is not counted in the memory budget.",
   harm: "transient",
-  evidence: { kind: "code", file: "services/queue/worker.ts", quote: "const taking = this.#jobs.next();" },
+  evidence: { kind: "code", file: "services/queue/letter_index.ts", quote: "const heldBytesMax" },
 }, {
-  name: "job-arguments-surprise",
+  name: "dead-letter-count-differs",
   summary:
-    "`delayMs: null` is refused as delayMs 0. The schedule `0 12 * * ? *`, which is daily at Amazon, runs hourly. A schedule's name cannot contain `:` or `/`.",
+    "`deadLetters` omits the letters from before level 5, and is too high after a trim of a shared or remote dead-letter log, until a replay reaches its end. The listing is right. Found by reading.",
   harm: "usability",
-  evidence: { kind: "code", file: "services/queue/times.ts", quote: "export function parseDelay(" },
+  evidence: {
+    kind: "code",
+    file: "services/queue/dead_letters.ts",
+    quote: "export function deadLetterCount(",
+  },
 }, {
-  name: "carillon-type-lacks-jobs",
-  summary: "The type `Carillon` lacks `work` and `tx.done`, and what `open` returns has no exported name.",
-  harm: "usability",
-  evidence: { kind: "code", file: "services/api.ts", quote: "export interface Carillon extends" },
+  name: "idle-worker-awaits-frozen-node",
+  summary:
+    "A client that only waits for jobs leaves a frozen node when its poll times out, after about 23 s. Calculated.",
+  harm: "transient",
+  evidence: { kind: "code", file: "services/queue/consume.ts", quote: "const waitMs = 20_000;" },
 }];
 
 /** State machines, the SQLite adapter and tenants. */
