@@ -35,6 +35,7 @@ export function visitsOf(
   if (section === "running") return sorted(open, from);
   const start: Rank = section === "due" || from[0] > queue.now ? from : [queue.now + 1, 0];
   const sources = [sorted(open, start)];
+  if (section === "due" && from[0] === 0) sources.push(hastened(queue, name, from[1]));
   if (section !== "delayed") sources.push(waiting(queue, name, consumer, start, true));
   if (section !== "backing-off") {
     sources.push(waiting(queue, name, consumer, start, false), ...delays(queue, name, consumer, start));
@@ -79,16 +80,23 @@ function delays(queue: QueueAt, name: string, { next }: Consumer, from: Rank): r
   ];
 }
 
+/** They come first, because a take that reaches one makes it due at that time, and must not move it behind a cursor. */
+function* hastened(queue: QueueAt, name: string, from: number): Generator<Visit, void> {
+  for (const { key } of queue.state.rows.entries(tableOf(queue.log, "hastened", name), orderedKey(from))) {
+    const offset = offsetOf(key);
+    yield { rank: [0, offset], job: liveJob(queue, name, offset) };
+  }
+}
+
 function* unreached(queue: QueueAt, name: string, consumer: Consumer, from: number): Generator<Visit, void> {
   const { first, next } = queue.logs.extent(queue.log);
   const nextPlain = firstPlain(queue, next);
-  let [plain, hastened] = [-1, -1];
   for (let offset = Math.max(from, consumer.next, first);; offset++) {
-    if (plain < offset) plain = nextPlain(offset);
-    if (hastened < offset) hastened = queue.jobs.firstIn("hastened", offset, name);
-    offset = Math.min(plain, hastened);
+    offset = nextPlain(offset);
     if (offset >= next) return;
-    yield { rank: [0, offset], job: liveJob(queue, name, offset) };
+    // `hastened` has it, even if its delay has ended since.
+    const isHastened = queue.jobs.exceptionFor(name, offset) === "hastened";
+    yield { rank: [0, offset], job: isHastened ? undefined : liveJob(queue, name, offset) };
   }
 }
 

@@ -177,6 +177,19 @@ test("a job that becomes due between two pages is listed", async () => {
     .toEqual(["b waiting", "retried waiting", "delayed waiting"]);
 });
 
+test("a job that was run now is listed although a take passes it between two pages", async () => {
+  await using queue = await startQueue("embedded", "eu1");
+  const { log, take } = queue;
+  await log.append("first");
+  await log.append("run", { delayMs: dayMs, id: "ada" });
+  await log.appendAll(["a", "b"]);
+  await log.runJob((await all(log, { id: "ada" }))[0]!.key);
+  const { jobs, cursor } = await log.jobs({ state: "waiting", limit: 1 });
+  expect((await take({ limit: 2 })).map((job) => job.text())).toEqual(["first", "a"]);
+  const rest = await log.jobs({ state: "waiting", cursor });
+  expect([...jobs, ...rest.jobs].map((job) => job.text())).toContain("run");
+});
+
 test("a page ends after about a mebibyte", async () => {
   await using queue = await startQueue("client", "us1");
   for (let left = 5; left > 0; left--) await queue.log.append("x".repeat(600_000));
