@@ -20,6 +20,8 @@ const ofWorld: readonly string[] = [
   ...["orderedWrites", "shardsCreated", "shardKeysMoved", "shard steps: repair drop"],
   ...["recoveries", "wipedDisks", "callsInOutage", "cluster checks: complete"],
   ...["sinkRestartsInCall", "bank: switches forward", "bank: mends"],
+  ...under("job listings", ["listed as dead", "listings of kept jobs", "comparisons with counts"]),
+  ...under("job restores", ["reused offsets", "in place"]),
   ...under("calls by front", ["embedded", "client", "batching client", "etcd", "deno"]),
   ...under("calls by client", ["register", "pipeline", "lister", "transferrer", "counter", "tenant"]),
   ...under("calls by client", ["sequence reader", "writer of a-once-"]),

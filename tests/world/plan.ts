@@ -12,6 +12,7 @@ import { type CheckpointLimits, defaultCheckpointLimits } from "../../edge/stora
 import { defaultServiceLimits, type ServiceLimits } from "../../services/limits.ts";
 import type { ClockFaults } from "../sim/clocks.ts";
 import { Prng } from "../sim/prng.ts";
+import type { JobKeys } from "./check/job_keys.ts";
 import { harmless } from "./datagrams.ts";
 import type { Loss } from "./disaster.ts";
 import type { DiskFaults } from "./disk.ts";
@@ -40,6 +41,8 @@ export interface Work {
   readonly valueBytes: number;
   /** A backup that an operator restores. */
   readonly restore?: BackupFile;
+  /** Shared by the clusters of one seed. */
+  readonly jobKeys?: JobKeys;
 }
 
 export interface FrontPlan {

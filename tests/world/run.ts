@@ -2,6 +2,7 @@
 import { AssertionError } from "../../core/assert.ts";
 import type { LinkDriver } from "../../edge/network/link/open.ts";
 import { Violation } from "../sim/oracle/violation.ts";
+import { JobKeys } from "./check/job_keys.ts";
 import { has } from "./features/feature.ts";
 import { drawPlan, type Plan, type PlanOptions } from "./plan.ts";
 import type { BackupFile } from "./work/saved.ts";
@@ -42,10 +43,11 @@ export async function runPlan(plan: Plan, trace: Trace | null = null): Promise<O
   ];
   const counts = Object.fromEntries(plan.features.map((name) => [`features: ${name}`, 1]));
   let [digest, failure, restore]: [string, Failure | null, BackupFile | null] = ["", null, null];
+  const jobKeys = new JobKeys();
   for (const one of plans) {
     trace?.(`features: ${one.features.join(",")}`);
     const world: World = new World(
-      restore === null ? one : { ...one, work: { ...one.work, restore } },
+      { ...one, work: { ...one.work, jobKeys, ...restore !== null && { restore } } },
       trace,
     );
     failure = await world.run().then(() => null, toFailure);

@@ -1,32 +1,41 @@
 /**
- * Records where the replicas first hand out each record of a log. Clients cannot know that: if the response to a take is
+ * Reports where the replicas hand out the records of a log. Clients cannot know that: if the response to a take is
  * lost, its records are released, and a later take gets them as if they were new.
  */
-import { formatPosition } from "../../../core/position.ts";
-import { QueueMachine } from "../../../services/machines/queue/machine.ts";
+import { formatPosition, type Position } from "../../../core/position.ts";
+import { type LeasedRecord, QueueMachine } from "../../../services/machines/queue/machine.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
 
-/** A process runs one world at a time. */
-let observed: { readonly log: string; readonly first: Map<number, string> } | null = null;
+/** Each replica calls it, and again if it replays its journal. */
+type Observer = (consumer: string, record: LeasedRecord, position: Position) => void;
+
+/** By log. A process runs one world at a time. */
+const observers = new Map<string, Observer>();
 
 const { apply } = QueueMachine.prototype;
 QueueMachine.prototype.apply = function (position, reader) {
   const { bytes, at } = reader;
   const result = apply.call(this, position, reader);
-  if (result.kind !== "taken" || observed === null) return result;
-  // The log's name follows the op.
-  const name = new Reader().reset(bytes, at + 1);
-  if (name.binary(name.u8()) !== observed.log) return result;
-  // Each replica applies its log in order, but a log may move, and its new group may apply a take before a slow replica does.
-  const text = formatPosition(position);
-  for (const { offset } of result.records) {
-    if (text < (observed.first.get(offset) ?? "~")) observed.first.set(offset, text);
-  }
+  if (result.kind !== "taken") return result;
+  // The names of the log and the consumer follow the op.
+  const names = new Reader().reset(bytes, at + 1);
+  const [observer, consumer] = [observers.get(names.binary(names.u8())), names.binary(names.u8())];
+  for (const record of result.records) observer?.(consumer, record, position);
   return result;
 };
 
+/** It replaces the log's previous observer. */
+export function observeDeliveries(log: string, observer: Observer): void {
+  observers.set(log, observer);
+}
+
 /** Returns the position of the first take of each offset. The map fills until this is called again. */
 export function observeTakes(log: string): ReadonlyMap<number, string> {
-  observed = { log, first: new Map() };
-  return observed.first;
+  const first = new Map<number, string>();
+  observeDeliveries(log, (_, { offset }, position) => {
+    // Each replica applies its log in order, but a log may move, and its new group may apply a take before a slow replica does.
+    const text = formatPosition(position);
+    if (text < (first.get(offset) ?? "~")) first.set(offset, text);
+  });
+  return first;
 }

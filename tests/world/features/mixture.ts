@@ -65,6 +65,7 @@ const rows: readonly Row[] = [
   [2, { with: ["leases", "eager-reads"] }],
   [1, { with: ["spanning", "logs", "lagging-node"] }],
   [2, { with: ["bank"] }],
+  [1, { with: ["job-listings", "job-restores", "log-moves"] }],
   [1, { with: ["outcomes"] }],
   [1, { with: ["routed", "skew"] }],
   [2, { with: ["black-out"] }],

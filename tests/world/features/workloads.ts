@@ -36,6 +36,8 @@ const kinds: readonly Feature[] = [
   workload("backups", 0.25, [1, 2], appendsInTransactions),
   workload("queues", 0.1, [2, 4], timed),
   workload("jobs", 0.06, [2, 3], { ...appendsInTransactions, favours: ["log-moves", "skew"] }),
+  workload("job-listings", 0.06, [2, 3], { ...appendsInTransactions, favours: ["log-moves", "skew"] }),
+  workload("job-restores", 0.04, [1, 1], { ...appendsInTransactions, favours: ["log-moves"] }),
   workload("log-deletions", 0.08, [2, 3]),
   workload("expiry", 0.1, [2, 3], timed),
   workload("durations", 0.03, [1, 1], {

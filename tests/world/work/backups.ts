@@ -7,10 +7,12 @@ import type { CallOptions } from "../../../services/api.ts";
 import type { MissingKeys } from "../../../services/backup/missing.ts";
 import type { NamedKey } from "../../../services/memory/text.ts";
 import { demand } from "../../sim/oracle/violation.ts";
+import { sightingOf } from "../check/job_keys.ts";
 import { observeTakes } from "../check/takes.ts";
 import type { Client, Reply } from "../client.ts";
 import type { Api } from "../fronts.ts";
 import { type Kit, mayLackGroups, newValue, type Users } from "./kit.ts";
+import { askQueue } from "./queue_calls.ts";
 import { read, save, type Saved, saveInParts, textOf } from "./saved.ts";
 import { accounts } from "./transfers.ts";
 
@@ -70,6 +72,8 @@ export class Backups implements Users {
 
   async finish(client: Client): Promise<void> {
     while (!await this.#save(client, false)) await client.pause(20);
+    // A cluster that restores the backup must show the same keys.
+    await sightLedger(this.#kit, client, "backup");
   }
 
   checkSoFar(): void {
@@ -180,6 +184,7 @@ export class Backups implements Users {
     const job = taken.ok ? taken.value.jobs[0] : undefined;
     if (!taken.ok || job === undefined) return;
     const { id, offset } = job;
+    this.#kit.jobKeys.saw("backup", "a take", sightingOf(job, job.text()));
     const isTaken = (saved: Saved): boolean => (stateIn(saved)?.next ?? 0) > offset;
     const position = this.#firstTakes.get(offset);
     demand(
@@ -249,6 +254,20 @@ export class Backups implements Users {
 
   #ask<T>(client: Client, call: (api: Api, options: CallOptions) => Promise<T>): Promise<Reply<T>> {
     return client.ask((api) => call(api, { timeoutMs: client.timeoutMs }));
+  }
+}
+
+/** Lists the first jobs of the ledger's consumers, if it exists. Each of its records has another text. */
+export async function sightLedger({ jobKeys, world }: Kit, client: Client, oracle: string): Promise<void> {
+  for (;; await client.pause(20)) {
+    const page = await askQueue(client, ledger, (queue, options) => queue.jobs(options), ["not-found"]);
+    for (const job of page.ok ? page.value.jobs : []) {
+      jobKeys.saw(oracle, `a listing for the oracle "${oracle}"`, sightingOf(job, job.text()));
+      world.coverage.add(
+        `job keys: listed ${oracle === "backup" ? "before" : "after"} a restore of a cluster`,
+      );
+    }
+    if (page.ok || page.code === "not-found") return;
   }
 }
 

@@ -34,6 +34,8 @@ export const footprints: Readonly<Partial<Record<Kind, Footprint>>> = {
   "backups": { data: "everywhere", oracles: ["backup"] },
   "queues": { data: "everywhere", oracles: ["queue"] },
   "jobs": { data: "everywhere", oracles: ["jobs"] },
+  "job-listings": { data: "everywhere", oracles: ["job-listing"] },
+  "job-restores": { data: "everywhere", oracles: ["job-restore"] },
   "log-deletions": { data: "everywhere", oracles: ["log-deletion"] },
   "durations": { data: "everywhere", oracles: ["durations"] },
   "placements": { data: "everywhere", oracles: ["erasure", "placement"] },

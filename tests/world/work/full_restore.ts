@@ -8,6 +8,7 @@ import { timeOfMajor } from "../../../services/machines/log/time.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Client } from "../client.ts";
 import { Adapter } from "./adapters.ts";
+import { sightLedger } from "./backups.ts";
 import type { Kit, Users } from "./kit.ts";
 import { type BackupFile, read, save, type Saved, textOf } from "./saved.ts";
 
@@ -44,6 +45,7 @@ export class FullRestore implements Users {
       () => `a count at the time of the backup gives ${past.ok ? past.value.count : past.code}`,
     );
     await this.#checkEtcd(client, source);
+    await sightLedger(this.#kit, client, "full-restore");
     coverage.add("recoveries: restored clusters");
   }
 

@@ -12,6 +12,7 @@ import { Mortal } from "../../harness/mortal.ts";
 import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Expected } from "../check/errors.ts";
+import { sightingIn, sightingOf } from "../check/job_keys.ts";
 import type { Client } from "../client.ts";
 import { homesOf } from "../features/feature.ts";
 import type { Api } from "../fronts.ts";
@@ -142,6 +143,12 @@ export class Jobs implements Users {
           ),
       };
       const handle = async (job: api.RunningJob): Promise<void> => {
+        try {
+          this.#kit.jobKeys.saw("jobs", "a handler", sightingOf(job));
+        } catch (error) {
+          // The worker would take a violation for a failed attempt.
+          loop.fail(error);
+        }
         if (prng.chance(0.2)) throw new Error("the receiver is down");
         if (prng.chance(0.15)) process.pause(leaseMs * prng.range(0.8, 2.5));
         if (prng.chance(0.25)) {
@@ -242,19 +249,19 @@ export class Jobs implements Users {
         (one, options) =>
           one.log(log).consumer(consumer).take({ ...options, limit: 100, leaseMs: 5_000, maxTries: 0 }),
       );
+      for (const job of jobs) this.#kit.jobKeys.saw("jobs", "a take", sightingOf(job));
       if (jobs.length > 0) await ask(client, this.#effect(jobs), ["check-failed"]);
       const info = await insist(client, (one, options) => one.log(log).consumer(consumer).info(options));
       if (info.needed >= records.length && !(this.#replays && info.deadLetters! > 0)) break;
     }
-    const letters = (await readAll(client, failures)).map((letter) =>
-      letter.json<{ offset: number }>().offset
-    );
+    const letters = (await readAll(client, failures)).map((letter) => sightingIn(letter));
+    for (const letter of letters) this.#kit.jobKeys.saw("jobs", "a dead letter", letter);
     const entries = await insist(client, (one, options) => one.kv.getMany(records.map(keyOf), options));
     const slots = new Set<number | undefined>();
     for (const record of records) {
       const { offset, appendedAtMs } = record;
       const effects = entries[offset]?.json<number>() ?? 0;
-      const dead = this.#replays ? 0 : letters.filter((one) => one === offset).length;
+      const dead = this.#replays ? 0 : letters.filter((one) => one.offset === offset).length;
       const isRepeated = (): boolean =>
         dead > 0 && effects <= 1 && this.#kit.world.plan.durability === "async" &&
         excused("async-dead-letter");

@@ -3,6 +3,7 @@ import type { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, Millis } from "../../../core/ids.ts";
 import type { Prng } from "../../sim/prng.ts";
 import type { Attempt, Expected } from "../check/errors.ts";
+import type { JobKeys } from "../check/job_keys.ts";
 import type { Destination } from "../check/residency.ts";
 import type { Versions } from "../check/versions.ts";
 import type { Client, Source } from "../client.ts";
@@ -32,6 +33,7 @@ export interface Kit {
   readonly world: World;
   readonly prng: Prng;
   readonly versions: Versions;
+  readonly jobKeys: JobKeys;
   /** Mean pause between two calls of one client. */
   readonly thinkMs: Millis;
   client(name: string): Client;

@@ -4,6 +4,7 @@
  */
 import type { Consumer, Job } from "../../../services/api.ts";
 import { demand } from "../../sim/oracle/violation.ts";
+import { sightingOf } from "../check/job_keys.ts";
 import type { Client } from "../client.ts";
 import type { Api } from "../fronts.ts";
 import { type Kit, newValue, type Users } from "./kit.ts";
@@ -93,6 +94,7 @@ export class Queues implements Users {
     const taken = await client.ask((api) => own(api).take({ ...options, leaseMs: 50 }));
     if (!taken.ok || taken.value.jobs.length === 0) return;
     const { offset } = taken.value.jobs[0]!;
+    this.#kit.jobKeys.saw("queue", "a take", sightingOf(taken.value.jobs[0]!));
     demand(
       offset === sought.value.next,
       "queue",
@@ -130,7 +132,9 @@ export class Queues implements Users {
     }
   }
 
-  #handedOut({ offset, tries }: Job, position: string): void {
+  #handedOut(job: Job, position: string): void {
+    const { offset, tries } = job;
+    this.#kit.jobKeys.saw("queue", "a take", sightingOf(job));
     if (tries > 1) this.counts.workedAgain++;
     const done = this.#done.get(offset);
     demand(

@@ -13,6 +13,7 @@ import type { Services } from "../../../services/services.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import { Client } from "../client.ts";
 import type { Incarnation } from "../machine.ts";
+import { sightLedger } from "./backups.ts";
 import type { Kit, Users } from "./kit.ts";
 import { type BackupFile, chunksOf, read, save, type Saved, textOf } from "./saved.ts";
 
@@ -38,6 +39,7 @@ export class Restores implements Users {
   }
 
   async finish(client: Client): Promise<void> {
+    await sightLedger(this.#kit, client, "restore");
     for (;;) {
       const reply = await client.askEmbedded(({ components: { services } }) =>
         save(services, { timeoutMs: client.timeoutMs })

@@ -6,6 +6,7 @@ import type { Millis, NodeId } from "../../../core/ids.ts";
 import { excused } from "../../search/excusing.ts";
 import type { Violation } from "../../sim/oracle/violation.ts";
 import type { Prng } from "../../sim/prng.ts";
+import { JobKeys } from "../check/job_keys.ts";
 import { Versions } from "../check/versions.ts";
 import { Client } from "../client.ts";
 import { has } from "../features/feature.ts";
@@ -22,6 +23,8 @@ import { footprints, strikesKind } from "./footprints.ts";
 import { FullRestore } from "./full_restore.ts";
 import { History } from "./history.ts";
 import { LogDeletions } from "./log_deletions.ts";
+import { JobListings } from "./job_listings.ts";
+import { JobRestores } from "./job_restores.ts";
 import { Jobs } from "./jobs.ts";
 import type { Kit, Users } from "./kit.ts";
 import { Lists } from "./lists.ts";
@@ -76,6 +79,8 @@ const kinds = {
   "backups": (kit: Kit): Users => new Backups(kit),
   "queues": (kit: Kit): Users => new Queues(kit),
   "jobs": (kit: Kit): Users => new Jobs(kit),
+  "job-listings": (kit: Kit): Users => new JobListings(kit),
+  "job-restores": (kit: Kit): Users => new JobRestores(kit),
   "log-deletions": (kit: Kit): Users => new LogDeletions(kit),
   "expiry": (kit: Kit): Users => new ExpiringEntries(kit),
   "durations": (kit: Kit): Users => new Durations(kit),
@@ -99,6 +104,7 @@ export class Workload implements Kit {
   readonly world: World;
   readonly prng: Prng;
   readonly versions: Versions;
+  readonly jobKeys: JobKeys;
   readonly thinkMs: Millis;
   finished = false;
   /** Empty until the clients begin. */
@@ -111,6 +117,7 @@ export class Workload implements Kit {
     this.world = world;
     this.prng = prng;
     this.versions = new Versions(world);
+    this.jobKeys = work.jobKeys ?? new JobKeys();
     const busyMs = bursts.reduce((sum, { from, until }) => sum + Math.min(until, safetyMs) - from, 0);
     const clients = Object.values(work.clients).reduce((sum, count) => sum + count, 0);
     this.thinkMs = Math.min(Math.ceil(busyMs * clients / work.turns), thinkMsMax);
