@@ -228,6 +228,9 @@ function resumeCommand(
       return isResumable ? `${again}   (writes nothing twice)` : null;
     case "log import":
       if (code === "exists-differently") {
+        if (facts["jobs"] === true) {
+          return "carillon log ls   (import the jobs into a log that does not exist)";
+        }
         return `${again} --append   (appends the records at the log's tail)`;
       }
       return isResumable && facts["appends"] !== true ? `${again}   (writes nothing twice)` : null;

@@ -261,7 +261,7 @@ slow.test("an export with --jobs keeps all jobs, and one without warns", async (
     if (at > 0) expect((await run(lines.toSpliced(at, 1).join("\n"))).code, lines[at]).not.toBe(0);
   }
   expect((await run(stdout.replace('"unfinished":[', '"unfinished":[null,'))).stderr).toContain(
-    "it is not as",
+    '"unfinished" is not as',
   );
   expect(await run(`\n${stdout}`)).toMatchObject({ code: 0 });
   expect(await jobsOf(log)).toEqual(before);
@@ -292,3 +292,22 @@ slow.test("keys and schedules survive a restore, also with times in the future",
   await restore(cluster, file, "keep");
   expect(await jobsOf(log)).toEqual(before);
 });
+
+slow.test.each([["backup", "restore", "backup-jobs-older.carillon"], [
+  "log",
+  "import",
+  "export-jobs.ndjson",
+]])(
+  "%s %s still reads %s",
+  async (noun, verb, name) => {
+    await using cluster = await twoSites();
+    const log = (await cluster.client(fra)).log("jobs");
+    const file = Bun.fileURLToPath(new URL(`../data/${name}`, import.meta.url));
+    const args = [noun, verb, ...noun === "log" ? ["jobs"] : [], file];
+    expect(await cluster.carillon(fra, args)).toMatchObject({ code: 0 });
+    expect(await jobsOf(log)).toMatchObject([
+      { text: "remind zoë", id: "a", dueAt: Date.UTC(2090, 0) / 1_000 },
+      { text: "für ada", state: "waiting" },
+    ]);
+  },
+);

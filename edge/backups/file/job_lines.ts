@@ -90,20 +90,21 @@ export async function* sectionsOfLines(
       bytes += record.bytes.byteLength;
       continue;
     }
-    const content = contentOf(line, kind);
+    const content = contentOf(line, kind, refuse);
     if (log !== undefined && next < log.next) {
       refuse(`the records from offset ${next} on are missing before it`);
     }
-    if (kind === "queue" && isLog(content)) {
-      const { position } = content;
-      [log, next] = [{ ...content, group: "" }, content.first];
+    if (kind === "queue") {
+      const { position, ...saved } = content as SavedLog & { readonly position: string };
+      if (saved.first > saved.next) refuse('"first" is after "next"');
+      [log, next] = [{ ...saved, group: "" }, saved.first];
       yield { kind: "head", content: { position, at: "", groups: [], keys: 0, logs: 1, bytes: 0 } };
       yield { kind: "log", content: log };
-    } else if (kind === "consumer" && isConsumer(content, next)) yield { kind, content };
-    else if (kind === "jobs" && isPage(content)) {
-      yield { kind, content: { ...content, bytes: fromBase64(content.bytes)! } };
-    } else if (kind !== "end") refuse(`it is not as "carillon log read --jobs" wrote it`);
-    else if (content !== read - 1) refuse("lines were removed from the export, or added to it");
+    } else if (kind === "consumer") yield { kind, content: content as SavedConsumer };
+    else if (kind === "jobs") {
+      const page = content as { readonly consumer?: string; readonly bytes: string };
+      yield { kind, content: { ...page, bytes: fromBase64(page.bytes)! } };
+    } else if (content !== read - 1) refuse("lines were removed from the export, or added to it");
   }
   if (previous !== "end") refuse("the export's last line does not follow, so it was interrupted");
   yield { kind: "end", content: { keys: 0, logs: 1, records: next - log!.first, bytes: 0 } };
@@ -119,48 +120,58 @@ function kindOf(line: Uint8Array): string | undefined {
   return kindPattern.exec(new TextDecoder().decode(line.subarray(0, 64)))?.[1];
 }
 
-function contentOf(line: Uint8Array, kind: string): unknown {
+function contentOf(line: Uint8Array, kind: string, refuse: (why: string) => never): unknown {
+  let content: unknown;
   try {
-    return (JSON.parse(utf8OrNull(line) ?? "") as Record<string, unknown>)[kind];
+    content = fieldsOf(JSON.parse(utf8OrNull(line) ?? ""))[kind];
   } catch {
-    return undefined;
+    refuse(line.includes(13) ? "lines end with CR alone; end them with LF" : "it is not JSON in UTF-8");
   }
+  for (const [field, isValid] of Object.entries(rules[kind] ?? {})) {
+    if (!isValid(fieldsOf(content)[field])) {
+      refuse(`"${field}" is not as "carillon log read --jobs" wrote it`);
+    }
+  }
+  return content;
 }
 
-type Fields = Readonly<Record<string, unknown>>;
-const fieldsOf = (value: unknown): Fields =>
-  typeof value === "object" && value !== null ? value as Fields : {};
-const isCount = (value: unknown): value is number => Number.isSafeInteger(value) && value as number >= 0;
-const isName = (value: unknown): boolean => typeof value === "string" && consumerName.test(value);
-const isBase64 = (value: unknown): boolean => typeof value === "string" && fromBase64(value) !== null;
-const isDelay = (value: unknown): boolean =>
-  isCount(fieldsOf(value).offset) && isCount(fieldsOf(value).untilMs);
-
-function isListOf(isItem: (item: unknown) => boolean, list: unknown = []): boolean {
-  return Array.isArray(list) && list.every(isItem);
+function fieldsOf(value: unknown): Readonly<Record<string, unknown>> {
+  return typeof value === "object" && value !== null ? value as Record<string, unknown> : {};
 }
 
-/** The node validates the retention. */
-function isLog(value: unknown): value is SavedLog & { readonly position: string } {
-  const { name, position, first, next, delays, needed, forgotten, hasJobs = true, retention = {} } = fieldsOf(
-    value,
-  );
-  return typeof name === "string" && logName.test(name) && typeof position === "string" &&
-    !!parsePosition(position) &&
-    isCount(first) && isCount(next) && first <= next && hasJobs === true &&
-    retention === fieldsOf(retention) &&
-    isListOf(isDelay, delays) && isListOf(isName, forgotten) &&
-    isListOf((one) => isName(fieldsOf(one).name) && isCount(fieldsOf(one).offset), needed);
-}
+type Rule = (value: unknown) => boolean;
+const optional = (rule: Rule): Rule => (value) => value === undefined || rule(value);
+const listOf = (rule: Rule): Rule => (value) => Array.isArray(value) && value.every(rule);
+const textWith = (test: (text: string) => boolean): Rule => (value) =>
+  typeof value === "string" && test(value);
+const isCount: Rule = (value) => Number.isSafeInteger(value) && value as number >= 0;
+const isName: Rule = textWith((text) => consumerName.test(text));
+const isBase64: Rule = textWith((text) => fromBase64(text) !== null);
+const areDelays: Rule = optional(
+  listOf((one) => isCount(fieldsOf(one).offset) && isCount(fieldsOf(one).untilMs)),
+);
 
-function isConsumer(value: unknown, end: number): value is SavedConsumer {
-  const { name, next, unfinished = null, delays, letters = "" } = fieldsOf(value);
-  return isName(name) && isCount(next) && next <= end && isListOf(isCount, unfinished) &&
-    isListOf(isDelay, delays) &&
-    isBase64(letters);
-}
-
-function isPage(value: unknown): value is { readonly consumer?: string; readonly bytes: string } {
-  const { consumer, bytes } = fieldsOf(value);
-  return (consumer === undefined || isName(consumer)) && isBase64(bytes);
-}
+/** By kind of line, and field. The node checks the ranges of offsets and limits. */
+const rules: Readonly<Record<string, Readonly<Record<string, Rule>>>> = {
+  queue: {
+    name: textWith((text) => logName.test(text)),
+    position: textWith((text) => !!parsePosition(text)),
+    first: isCount,
+    next: isCount,
+    retention: optional((value) =>
+      value === fieldsOf(value) && Object.values(fieldsOf(value)).every(isCount)
+    ),
+    delays: areDelays,
+    hasJobs: optional((value) => value === true),
+    needed: optional(listOf((one) => isName(fieldsOf(one).name) && isCount(fieldsOf(one).offset))),
+    forgotten: optional(listOf(isName)),
+  },
+  consumer: {
+    name: isName,
+    next: isCount,
+    unfinished: listOf(isCount),
+    delays: areDelays,
+    letters: optional(isBase64),
+  },
+  jobs: { consumer: optional(isName), bytes: isBase64 },
+};

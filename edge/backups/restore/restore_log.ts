@@ -215,7 +215,18 @@ export class LogRestore {
       this.#consumers.some(({ saved }) => !hasWorked(this.#was(saved.name)));
     if (temporary.includes(consumer ?? "") || this.#isInUse(consumer) && !isWanted) return;
     if (this.#queue) return await this.#queue.writePage(rows);
-    const { missing } = await withRetries(() => this.#log.restoreJobs(bytes, call));
+    const { missing } = await withRetries(() => this.#log.restoreJobs(bytes, call)).catch(
+      (error: unknown) => {
+        if (!(error instanceof CarillonError) || error.code !== "not-found" || "log" in error.facts) {
+          throw error;
+        }
+        const why =
+          "the node runs a release before 0.4.0; upgrade all nodes, and restore again with --existing replace";
+        throw new CarillonError("bad-request", `Cannot restore all jobs of log "${this.name}": ${why}`, {
+          cause: error,
+        });
+      },
+    );
     this.#missingJobs += missing;
   }
 
@@ -272,7 +283,7 @@ export class LogRestore {
       if (found === undefined || !isPlaced && hasWorked(found)) continue;
       const needed = saved.unfinished.reduce((least, offset) => Math.min(least, offset), saved.next);
       const isKeptAside = found.needed <= needed &&
-        found.waiting + found.leased >= saved.unfinished.length + next - saved.next;
+        found.waiting + found.leased >= this.#jobs.count(saved.name);
       if (!isKeptAside && Math.max(needed, first) < first + deleted) isHarmless = false;
     }
     if (missing === 0 || isHarmless) return;

@@ -98,8 +98,8 @@ export function importJobs(call: Call, lines: AsyncIterable<Uint8Array>, source:
         "exists-differently",
         `${problems.get(name)}; ${count(written, "record")} had been written`,
         {
-          outcome: written > 0 ? "applied" : "unknown",
-          facts: { log: name, written },
+          outcome: counts.logs > 0 ? "applied" : "none",
+          facts: { log: name, written, jobs: true },
         },
       );
     }
