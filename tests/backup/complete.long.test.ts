@@ -91,13 +91,19 @@ test("records that are missing at the end are an error", async () => {
   const backup = await queueBackup();
   await using target = await serve();
   target.intercept = async (request, pass) => {
-    if (request.url.includes("/consumers/fast/seek")) await target.services.log("jobs").trim(100);
+    const step = request.url.endsWith("/jobs/restore") ? await request.clone().text() : "";
+    if (step.includes('"consumer":"fast"')) await target.services.log("jobs").trim(100);
     return await pass();
   };
   const { code, stderr } = await target.carillon(restore, backup);
   expect([code, stderr]).toEqual([4, expect.stringContaining('100 of the 2500 records of log "jobs"')]);
-  // They cannot be written again either.
-  expect(await target.carillon(replace, backup)).toMatchObject({ code: 4 });
+  // They cannot be written again, but their jobs are kept aside.
+  target.intercept = (_, pass) => pass();
+  expect(await target.carillon(replace, backup)).toMatchObject({ code: 0 });
+  expect(await target.services.log("jobs").consumer("slow").info()).toMatchObject({
+    waiting: jobs - 9,
+    needed: 3,
+  });
 });
 
 test("so are keys that the cluster has not confirmed", async () => {
