@@ -7,6 +7,7 @@ import type { Context } from "../../call/context.ts";
 import { parseCount } from "../../call/parse.ts";
 import { checkTimed } from "../../call/time.ts";
 import { parseConsumer } from "../../log/names.ts";
+import { liveJob } from "../../machines/queue/one_job.ts";
 import { listDead } from "../dead_jobs.ts";
 import { ownerOf, parseJobKey } from "../job_key.ts";
 import { parseId, recordsMax } from "../times.ts";
@@ -149,8 +150,10 @@ class Page {
     }
     for (const { rank, job } of visits) {
       if (this.#isFull) return { ...at, rank };
-      const isDue = job!.due <= current.now;
-      this.#add(await this.#reader.describe(at.consumer, isDue ? { ...job!, state: "waiting" } : job!));
+      // Its state must be of the same moment as its id and its last error.
+      const present = liveJob(this.#reader.current, at.consumer, job!.offset);
+      if (present === undefined || present.state !== (this.#options.state ?? present.state)) continue;
+      this.#add(await this.#reader.describe(at.consumer, present));
     }
     return next === undefined ? null : { ...at, rank: next.rank };
   }

@@ -1,8 +1,9 @@
 /** Keys of jobs, their listing, and changes of single jobs. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { Prng } from "../../../core/prng.ts";
 import type { Job, JobInfo, JobsOptions, Queue } from "../../../services/api.ts";
 import { jobKeys } from "../../../services/queue/job_key.ts";
+import { QueueReader } from "../../../services/queue/listing/job_info.ts";
 import { failure } from "../../harness/failure.ts";
 import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
@@ -188,6 +189,27 @@ test("a job that was run now is listed although a take passes it between two pag
   expect((await take({ limit: 2 })).map((job) => job.text())).toEqual(["first", "a"]);
   const rest = await log.jobs({ state: "waiting", cursor });
   expect([...jobs, ...rest.jobs].map((job) => job.text())).toContain("run");
+});
+
+test("an entry describes one moment, although its job changes while the page is read", async () => {
+  await using queue = await startQueue("embedded", "eu1");
+  const { log, consumer, take } = queue;
+  for (const id of ["first", "finished", "retried"]) await log.append(id, { id });
+  const [, finished, retried] = await take();
+  const { describe } = QueueReader.prototype;
+  using _ = spyOn(QueueReader.prototype, "describe").mockImplementationOnce(
+    async function (this: QueueReader, ...args): Promise<JobInfo | null> {
+      const job = await describe.apply(this, args);
+      await consumer.settle({ done: [finished!.id], retry: [retried!.id], afterMs: dayMs, reason: "later" });
+      return job;
+    },
+  );
+  const { jobs } = await log.jobs({ state: "running" });
+  expect(jobs.map((job) => [job.text(), job.appendedId, job.lastError])).toEqual([[
+    "first",
+    "first",
+    undefined,
+  ]]);
 });
 
 test("a page ends after about a mebibyte", async () => {
