@@ -90,8 +90,10 @@ class Round {
     const { next } = await this.#ask((queue, options) => queue.info(options));
     const file = await this.#embedded((services) => save(services, { timeoutMs }));
     await this.#appendAgain("a listing after the backup");
-    const logs = prng.chance(0.5) ? [this.#log] : [this.#log, this.#failures];
-    const replaces = this.#kit.world.upgrade.allows(6) && prng.chance(0.4);
+    // Level 5 can neither restore in place, nor give a new log the letters that its predecessor has left.
+    const isCurrent = this.#kit.world.upgrade.allows(6);
+    const logs = isCurrent && prng.chance(0.5) ? [this.#log] : [this.#log, this.#failures];
+    const replaces = isCurrent && prng.chance(0.4);
     if (replaces) await this.#finishJobs(before);
     else for (const name of logs) await this.#ask((queue, options) => queue.delete(options), name);
     await this.#embedded((services) => this.#restore(services, file, logs, !replaces && prng.chance(0.5)));
