@@ -256,7 +256,8 @@ export class LogRestore {
             "stop the programs that change its jobs, and restore again with --existing replace",
         );
       }
-      if (this.#before === null || !isPlaced && jobs === saved && !hasWorked(found)) continue;
+      const isAsSaved = keep && was !== undefined && !hasWorked(was) && was.waiting + was.leased === saved;
+      if (this.#before === null || isAsSaved && jobs === saved) continue;
       const action = !isPlaced ? "kept" : keep || was === undefined ? "placed" : "replaced";
       this.report.push({
         log,
