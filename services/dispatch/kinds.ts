@@ -48,7 +48,7 @@ export function kindsOf(cbor: Cbor, times: () => Times = () => noTimes): readonl
     kind(
       "job",
       OneJob,
-      (job) => [job.id, packRecord(job), packJobFacts(job)] as const,
+      (job) => [job.id, packRecord(job), ...packJobFacts(job)] as const,
       // Nodes before 0.5.0 send no facts, and ignore them.
       ([id, record, facts]) => Object.assign(new OneJob(unpackRecord(record), parseJobId(id), cbor), facts),
     ),
@@ -78,8 +78,8 @@ function kind<T, Packed>(
 }
 
 /** Fields that are undefined are not sent. */
-function packJobFacts({ key, appendedId, schedule, crashes }: Job): object {
-  return { key, appendedId, schedule, crashes };
+function packJobFacts({ key, appendedId, schedule, crashes }: Job): readonly object[] {
+  return key === undefined ? [] : [{ key, appendedId, schedule, crashes }];
 }
 
 type PackedRecord = readonly [

@@ -106,6 +106,17 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Attempts": () => [find("services/", /triesDefault, ([\d_]+)/), constant("services/", "triesDefault")],
   "Leased jobs": () => [constant("services/", "openMax")],
   "Runs of consecutive slots": () => [constant("services/machines/queue", "runsMax")],
+  "Unfinished jobs of a log": () => [
+    constant("services/queue/schedule", "marksMax"),
+    constant("services/machines/queue", "schedulesMax"),
+  ],
+  "Jobs per page": () => [
+    constant("services/queue", "recordsMax"),
+    constant("services/queue/listing", "limitDefault"),
+    services.pageBytes,
+  ],
+  "Forgotten consumers": () => [constant("services/machines/queue", "forgottenMax")],
+  "Stack in a dead letter": () => [constant("services/queue", "stackLengthMax")],
   "Records per `log.delay`": () => [constant("services/", "delayedMax")],
 
   "Changes kept": history,

@@ -66,7 +66,12 @@ async function transcript(client: Carillon, name: string, companion: () => unkno
         ? typeof value
         : value;
     });
-    results.push(JSON.parse(text.replaceAll(name, "NAME").replace(/[0-9a-f]{20}/g, "VERSION")));
+    // A job's key depends on the name of its log.
+    results.push(
+      JSON.parse(
+        text.replaceAll(name, "NAME").replace(/-[0-9a-f]{24}/g, "-KEY").replace(/[0-9a-f]{20}/g, "VERSION"),
+      ),
+    );
     return result as T;
   };
   const [key, log] = [`${name}/ü`, client.log(name)];
