@@ -35,6 +35,7 @@ const subjects: readonly Subject[] = [
     "client.ts",
     "browser.ts",
     "services/api.ts",
+    "edge/library/handle.ts",
     "edge/client/remote.ts",
     "edge/client/token.ts",
     "services/api/common.ts",
@@ -55,6 +56,7 @@ const subjects: readonly Subject[] = [
     "services/api/log.ts",
     "services/api/queue.ts",
     "services/api/replay.ts",
+    "services/api/job_listing.ts",
     "services/api/jobs.ts",
   ]),
   subjectOf("Tenants", "tenants", [

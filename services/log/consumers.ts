@@ -37,7 +37,7 @@ export async function createConsumers(
     };
     for (let isPartial = true; isPartial;) {
       const { result } = await orderAnywhere<QueueResult>(context, plainName(log.name), command);
-      if ("forgottenAt" in result) {
+      if ("forgottenAt" in result && result.forgottenAt !== undefined) {
         revived.push(reportRevival(context, plainName(log.name), name, result.forgottenAt));
       }
       isPartial = result.kind === "partial";

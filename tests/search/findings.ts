@@ -445,16 +445,6 @@ const cluster: readonly Finding[] = [{
 
 /** Queues, workers and schedules. */
 const jobs: readonly Finding[] = [{
-  name: "restore-reruns-finished-jobs",
-  summary:
-    "If a program creates a deleted queue again before it is restored with `--existing keep`, finished jobs run again. The restore reports success. Reproduced.",
-  harm: "wrong data",
-  evidence: {
-    kind: "code",
-    file: "edge/backups/restore/restore_log.ts",
-    quote: "const isPlaced = kept === null;",
-  },
-}, {
   name: "restore-changes-due-times",
   summary:
     "After a restore, a job's `dueAt` counts as a delay, which a leap of the clock extends. A new consumer can inherit the retry delay of another.",
@@ -462,14 +452,9 @@ const jobs: readonly Finding[] = [{
   evidence: { kind: "code", file: "services/queue/backup.ts", quote: "delayOf(due, times)" },
 }, {
   name: "export-omits-kept-jobs",
-  summary: "An export with `log read` omits the waiting jobs that retention has passed.",
-  harm: "lost data",
-  evidence: { kind: "test", file: "tests/upgrade/sustained_programs.long.test.ts" },
-}, {
-  name: "old-backup-save-fails",
   summary:
-    "`backup save` of 0.3.0 saves nothing at upgraded nodes once retention has passed a delayed job, and says that the node stopped.",
-  harm: "broken program",
+    "An export with `log read` but without `--jobs` omits the waiting jobs that retention has passed. Command lines before 0.5.0 do not warn of that.",
+  harm: "lost data",
   evidence: { kind: "test", file: "tests/upgrade/sustained_programs.long.test.ts" },
 }, {
   name: "replaced-job-is-retried",

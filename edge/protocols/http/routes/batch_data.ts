@@ -81,7 +81,7 @@ export class BatchData {
   #reserve(items: readonly (api.Entry | api.Job)[], keysOnly = false): void {
     let bytes = 0;
     for (const item of items) {
-      bytes += itemBytes + ("key" in item ? item.key.length : 0) + (keysOnly ? 0 : item.bytes().byteLength);
+      bytes += itemBytes + (item.key?.length ?? 0) + (keysOnly ? 0 : item.bytes().byteLength);
     }
     if (bytes > 0) this.#count(bytes, items.length === 1);
   }
