@@ -21,8 +21,13 @@ export interface Plan {
 export type Rounds = Record<string, Record<Run["load"] | "idle", Ran>[]>;
 
 /** Starts Carillon with the queue. A tenth of its `backlog` is in back-off, and the rest is delayed. */
-export async function startQueue(dir: string, nodes: number, backlog = 0): Promise<System> {
-  const system = await startCarillon(dir, "sync", "auto", nodes);
+export async function startQueue(
+  dir: string,
+  nodes: number,
+  backlog = 0,
+  command?: readonly string[],
+): Promise<System> {
+  const system = await startCarillon(dir, "sync", "auto", nodes, {}, {}, command);
   await using carillon = await open(system.endpoints.map(({ host, port }) => `http://${host}:${port}`));
   const log = carillon.log("jobs");
   const consumer = log.consumer("worker");
@@ -39,18 +44,24 @@ export async function startQueue(dir: string, nodes: number, backlog = 0): Promi
   return system;
 }
 
+/** A system whose application is built from another checkout, and thus with that one's client. */
+export type QueueSystem = System & { readonly checkout?: string };
+
 export async function measureJobs(
-  systems: ReadonlyMap<string, System>,
+  systems: ReadonlyMap<string, QueueSystem>,
   { jobs, concurrency, rounds }: Plan,
   { dir, say }: { readonly dir: string; say(line: string): void },
 ): Promise<Rounds> {
-  const entrypoints = [join(import.meta.dirname!, "../programs/jobs.ts")];
-  await Bun.build({ entrypoints, outdir, target: "node", naming: "jobs.mjs" });
   using stack = new DisposableStack();
-  const programs = [...systems].map(([title, system]) => ({
-    title,
-    run: startProgram(system, concurrency, stack),
-  }));
+  const programs: { readonly title: string; run(run: Run): Promise<Ran> }[] = [];
+  for (const [title, system] of systems) {
+    const entrypoints = [
+      join(system.checkout ?? join(import.meta.dirname!, "../.."), "bench/programs/jobs.ts"),
+    ];
+    const naming = `jobs-${programs.length}.mjs`;
+    await Bun.build({ entrypoints, outdir, target: "node", naming });
+    programs.push({ title, run: startProgram(join(outdir, naming), system, concurrency, stack) });
+  }
   for (const { run } of programs) await run({ load: "flow", jobs: 2 * jobs });
   const results: Rounds = {};
   for (let round = 1; round <= rounds; round++) {
@@ -71,12 +82,13 @@ export async function measureJobs(
 }
 
 function startProgram(
+  file: string,
   { name, endpoints }: System,
   concurrency: number,
   stack: DisposableStack,
 ): (run: Run) => Promise<Ran> {
   const hosts = endpoints.map(({ host, port }) => `${host}:${port}`);
-  const child = spawn("node", [join(outdir, "jobs.mjs"), name, String(concurrency), ...hosts], {
+  const child = spawn("node", [file, name, String(concurrency), ...hosts], {
     stdio: ["pipe", "pipe", "inherit"],
   });
   stack.defer(() => void child.kill());

@@ -39,12 +39,13 @@ export async function startCarillon(
   nodes = 3,
   security: Security = {},
   env: Readonly<Record<string, string>> = {},
+  command: readonly string[] = fastestCommand(),
 ): Promise<System> {
   const tls = security.tls ? await testAuthority() : undefined;
   const root = security.token ? crypto.randomUUID() : undefined;
   let etcdPorts: readonly number[] = [];
   const cluster = await RealCluster.start({
-    ...{ parent, durability, link, nodes, command: fastestCommand() },
+    ...{ parent, durability, link, nodes, command },
     ...tls && { tls },
     async beforeStart(all) {
       all.forEach((node) => node.env = { ...env, ...root && { CARILLON_LISTEN_TOKEN: root } });
