@@ -27,6 +27,7 @@ import {
 } from "../machines/queue/command.ts";
 import { failureOf, formatJobId, type JobId, type JobIdentity, namesOf } from "./job.ts";
 import { jobKeys } from "./job_key.ts";
+import { hasLevel } from "./level.ts";
 import type { DeadLetterLog } from "./options.ts";
 import type { DispositionResult, QueueResult } from "../machines/queue/machine.ts";
 import { removeFromCatalog } from "../log/catalog_calls.ts";
@@ -51,6 +52,12 @@ export async function orderSettlement(
   options: CallOptions | undefined,
   failures?: Homed,
 ): Promise<SettleResult> {
+  // A node that has just started would use the older command, which neither counts a letter nor keeps an error.
+  if (
+    !logs.context.upgraded.reached(5) && dispositions.some(({ kind }) => kind === "fail" || kind === "retry")
+  ) {
+    await hasLevel(logs.context, 5, options);
+  }
   const { result, position } = await orderAnywhere<QueueResult>(logs.context, log, {
     service: queueService,
     // A group would take a log that it has never had for an empty one.

@@ -79,9 +79,9 @@ export function changeJob(target: Target, reader: Reader): QueueResult {
   const open = consumer.open.get(offset);
   if (offset >= consumer.next) {
     // The log's delays and cancellations apply to all consumers, so this one needs an exception.
-    state.rows.delete(tableOf(log, "hastened", name), orderedKey(offset));
+    const hastened = state.rows.delete(tableOf(log, "hastened", name), orderedKey(offset));
     state.rows.set(tableOf(log, action === "run" ? "hastened" : "skipped", name), orderedKey(offset), [
-      job.due,
+      hastened?.numbers[0] ?? job.due,
       0,
     ]);
     if (action === "cancel") jobs.collect(offset);

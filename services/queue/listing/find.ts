@@ -2,6 +2,7 @@
 import type { JobInfo, ReadOptions } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
 import { plainName } from "../../machines/log/command.ts";
+import { deadLetterLogsOf, lettersOf } from "../../machines/queue/letters.ts";
 import { liveJob } from "../../machines/queue/one_job.ts";
 import { tableOf } from "../../machines/queue/tables.ts";
 import { findDead } from "../dead_jobs.ts";
@@ -19,11 +20,29 @@ export async function findJob(
   wanted: Wanted,
   options: ReadOptions | undefined,
 ): Promise<JobInfo | null> {
-  const live = await findLive(reader, consumer, wanted);
-  if (live !== null) return live;
-  const dead = await findDead(context, plainName(reader.found.name), consumer, wanted, options);
-  // It may have been replayed between the two lookups.
-  return dead === null ? await findLive(reader, consumer, wanted) : reader.describeDead(consumer, dead);
+  for (;;) {
+    const before = turnoverOf(reader, consumer);
+    const live = await findLive(reader, consumer, wanted);
+    if (live !== null) return live;
+    const dead = await findDead(context, plainName(reader.found.name), consumer, wanted, options);
+    if (dead !== null) return reader.describeDead(consumer, dead);
+    // It may have been replayed between the two lookups, and may even have failed again.
+    const replayed = await findLive(reader, consumer, wanted);
+    const after = turnoverOf(reader, consumer);
+    if (replayed !== null || after.rounds === before.rounds || after.failed === before.failed) {
+      return replayed;
+    }
+  }
+}
+
+/** `rounds` rises with each replay of the consumer's jobs, and `failed` with each dead letter. */
+function turnoverOf(
+  { found: { name }, queues }: QueueReader,
+  consumer: string,
+): { readonly rounds: number; readonly failed: number } {
+  const rounds = deadLetterLogsOf(queues.rows, name, consumer)
+    .reduce((sum, failures) => sum + lettersOf(queues.rows, name, consumer, failures).round, 0);
+  return { rounds, failed: queues.consumer(name, consumer)?.failed ?? 0 };
 }
 
 async function findLive(reader: QueueReader, consumer: string, wanted: Wanted): Promise<JobInfo | null> {

@@ -2,6 +2,7 @@
 import { expect, spyOn, test } from "bun:test";
 import { Prng } from "../../../core/prng.ts";
 import type { Job, JobInfo, JobsOptions, Queue } from "../../../services/api.ts";
+import * as deadJobs from "../../../services/queue/dead_jobs.ts";
 import { jobKeys } from "../../../services/queue/job_key.ts";
 import { QueueReader } from "../../../services/queue/listing/job_info.ts";
 import { failure } from "../../harness/failure.ts";
@@ -211,6 +212,49 @@ test("an entry describes one moment, although its job changes while the page is 
     undefined,
   ]]);
 });
+
+test("a job that is run and then cancelled before its consumer reaches it no longer counts as delayed", async () => {
+  await using queue = await startQueue("embedded", "eu1");
+  const { log, consumer } = queue;
+  await log.append("first");
+  await log.append("delayed", { delayMs: dayMs });
+  const [{ key }] = await all(log, { state: "delayed" }) as [JobInfo];
+  await log.runJob(key);
+  await log.cancelJob(key);
+  expect(await consumer.info()).toMatchObject({ waiting: 1, delayed: 0 });
+});
+
+test("a lookup finds a job that is replayed and fails again meanwhile", async () => {
+  await using queue = await startQueue("embedded", "eu1");
+  const { log, consumer, take } = queue;
+  const fail = async () => await consumer.settle({ fail: ids(await take()) });
+  await log.append("job");
+  await fail();
+  const [{ key }] = await all(log) as [JobInfo];
+  const { findDead } = deadJobs;
+  using _ = spyOn(deadJobs, "findDead").mockImplementationOnce(async (...args) => {
+    await log.replay("w");
+    const dead = await findDead(...args);
+    await fail();
+    return dead;
+  });
+  expect(await all(log, { key })).toMatchObject([{ state: "dead" }]);
+});
+
+test.each(["fail", "retry"] as const)(
+  "a node that has just started keeps the error of a job: %s",
+  async (fate) => {
+    await using queue = await startQueue("embedded", "eu1", { durability: "sync" });
+    const { log, take, cluster, carillon } = queue;
+    await carillon.log("errors").create({ group: "eu" });
+    await log.append("job");
+    const settlement = { [fate]: ids(await take()), afterMs: dayMs, reason: "refused", failures: "errors" };
+    await cluster.restart(["eu1"]);
+    const restarted = cluster.node("eu1").log("jobs") as Queue;
+    await restarted.consumer("w").settle(settlement);
+    expect(await all(restarted)).toMatchObject([{ lastError: "refused" }]);
+  },
+);
 
 test("a page ends after about a mebibyte", async () => {
   await using queue = await startQueue("client", "us1");
