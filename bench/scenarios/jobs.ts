@@ -44,7 +44,7 @@ export async function startQueue(
   return system;
 }
 
-/** A system whose application is built from another checkout, and thus with that one's client. */
+/** A system whose application uses the client of another checkout. */
 export type QueueSystem = System & { readonly checkout?: string };
 
 export async function measureJobs(
@@ -52,14 +52,13 @@ export async function measureJobs(
   { jobs, concurrency, rounds }: Plan,
   { dir, say }: { readonly dir: string; say(line: string): void },
 ): Promise<Rounds> {
+  const entrypoints = [join(import.meta.dirname!, "../programs/jobs.ts")];
   using stack = new DisposableStack();
   const programs: { readonly title: string; run(run: Run): Promise<Ran> }[] = [];
   for (const [title, system] of systems) {
-    const entrypoints = [
-      join(system.checkout ?? join(import.meta.dirname!, "../.."), "bench/programs/jobs.ts"),
-    ];
     const naming = `jobs-${programs.length}.mjs`;
-    await Bun.build({ entrypoints, outdir, target: "node", naming });
+    const plugins = system.checkout === undefined ? [] : [libraryOf(system.checkout)];
+    await Bun.build({ entrypoints, outdir, target: "node", naming, plugins });
     programs.push({ title, run: startProgram(join(outdir, naming), system, concurrency, stack) });
   }
   for (const { run } of programs) await run({ load: "flow", jobs: 2 * jobs });
@@ -79,6 +78,14 @@ export async function measureJobs(
     }
   }
   return results;
+}
+
+function libraryOf(checkout: string): Bun.BunPlugin {
+  return {
+    name: "another checkout's library",
+    setup: (build) =>
+      void build.onResolve({ filter: /^\.\.\/\.\.\/mod\.ts$/ }, () => ({ path: join(checkout, "mod.ts") })),
+  };
 }
 
 function startProgram(
