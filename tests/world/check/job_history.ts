@@ -52,8 +52,6 @@ export class JobHistory {
   #writtenMs = 0;
   /** No node has had a later time. */
   #latestMs = 0;
-  /** By node and time, how far its steady time has leapt. */
-  readonly #leapsMs = new Map<string, number>();
   #shift: Span = [0, 0];
 
   /** `leasesMs`: by consumer, the lease of all its takes. */
@@ -150,8 +148,6 @@ export class JobHistory {
 
   /** Checks the jobs whose offsets are known. */
   check(): void {
-    this.#sampleClocks();
-    const leapsMs = [...this.#leapsMs.values()].reduce((sum, ms) => sum + ms, 0);
     for (const [consumer, leaseMs] of this.#leasesMs) {
       const own = [...this.#events].filter(({ subject }) => subject[0] === consumer);
       const deliveries = [...this.#deliveries.values()].filter((one) => one.consumer === consumer);
@@ -161,7 +157,7 @@ export class JobHistory {
             (subject[1] ?? text) === text ? eventFor(text) ?? [] : []
           ),
           ...deliveries.filter((one) => one.offset === offset).flatMap((one) => eventsOf(one, leaseMs)),
-        ], leapsMs);
+        ]);
         demand(violation === null, "job-listing", () => `job ${offset} of ${consumer}: ${violation}`);
       }
     }
@@ -176,15 +172,15 @@ export class JobHistory {
 
   /** A read compares due times with its node's clock, which may be ahead of all positions. */
   #sampleClocks(): void {
-    for (const { id, incarnation } of this.#world.machines.values()) {
+    for (const { incarnation } of this.#world.machines.values()) {
       const context = incarnation?.services?.context;
       if (context === undefined) continue;
-      for (const { from, to } of context.times().leaps) {
-        this.#leapsMs.set(`${id} ${from}`, (to - from) / 1_000);
-      }
       const shiftMs = context.times().shift / 1_000;
       this.#latestMs = Math.max(this.#latestMs, timeOfMajor(context.now()));
-      this.#shift = [Math.min(this.#shift[0], shiftMs), Math.max(this.#shift[1], shiftMs)];
+      this.#shift = [
+        Math.min(this.#shift[0], Math.floor(shiftMs)),
+        Math.max(this.#shift[1], Math.ceil(shiftMs)),
+      ];
     }
   }
 }

@@ -145,12 +145,8 @@ interface Course {
   readonly open: readonly number[];
 }
 
-/**
- * Null if the events are linearizable. Each takes effect as late as it can (Lowe's just-in-time linearization).
- * `leapsMs`: by how much timestamps have leapt ahead. Nodes may extend delays and leases by that.
- */
-export function findJobViolation(given: readonly JobEvent[], leapsMs = 0): string | null {
-  const events = given.map((event) => ({ ...event, step: extending(event.step, leapsMs) }));
+/** Null if the events are linearizable. Each takes effect as late as it can (Lowe's just-in-time linearization). */
+export function findJobViolation(events: readonly JobEvent[]): string | null {
   const moments = events.flatMap(({ calledAt, answeredAt }, index) => [
     { at: calledAt, index, isCall: true },
     ...answeredAt < Infinity ? [{ at: answeredAt, index, isCall: false }] : [],
@@ -171,13 +167,6 @@ export function findJobViolation(given: readonly JobEvent[], leapsMs = 0): strin
     courses = next;
   }
   return null;
-}
-
-function extending(step: Step, ms: number): Step {
-  return (job) =>
-    step(job).map((next) =>
-      next === job || next.due === null ? next : { ...next, due: [next.due[0], next.due[1] + ms] }
-    );
 }
 
 /** The courses in which the event `index` has taken effect by now, perhaps after others. */
