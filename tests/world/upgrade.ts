@@ -45,6 +45,14 @@ export class Upgrade {
     return level <= this.#level || this.isOver;
   }
 
+  /** Stricter than `allows`: a new cluster also has an older level until all its nodes have met. */
+  hasReached(level: number): boolean {
+    return this.allows(level) &&
+      [...this.#world.machines.values()].some(({ incarnation }) =>
+        (incarnation?.services?.commandLevel() ?? 0) >= level
+      );
+  }
+
   begin(): void {
     const { loop } = this.#world;
     if (this.#finishAt !== null) this.#finish(this.#finishAt).catch((error) => loop.fail(error));

@@ -50,7 +50,7 @@ export class JobRestores implements Users {
   async #repeat(client: Client, isWanted: () => boolean): Promise<void> {
     const { upgrade, coverage } = this.#kit.world;
     for (; isWanted(); await client.pause(200)) {
-      if (!upgrade.allows(5)) continue;
+      if (!upgrade.hasReached(5)) continue;
       const round = new Round(this.#kit, client, `first-restored-${++this.#rounds}`);
       try {
         await round.run();

@@ -71,7 +71,7 @@ export class Jobs implements Users {
 
   async #create(client: Client): Promise<void> {
     const isWanted = (): boolean => !client.closing || client.pinned;
-    while (isWanted() && !this.#kit.world.upgrade.allows(5)) await client.pause(100);
+    while (isWanted() && !this.#kit.world.upgrade.hasReached(5)) await client.pause(100);
     for (const name of [failures, log]) {
       const settings = { group: this.#group, consumers: name === log ? [consumer] : [] };
       while (
