@@ -12,7 +12,7 @@ import { orderedKey } from "../memory/packed_map.ts";
 import { deadLetterCount } from "./dead_letters.ts";
 import { firstPlain } from "./unreached.ts";
 
-/** Of the delays that have ended but have not been dropped. There are more only while no worker takes jobs. */
+/** Of the ended delays, and of the cancelled jobs, that have not been dropped. There are more only while no worker takes jobs. */
 const visitedMax = 2_000;
 
 /** Shorter attempts are ordinary, and are not reported. */
@@ -32,7 +32,7 @@ export function infoOf(
   // In an idle group the last timestamp does not advance, but leases still expire.
   const now = Math.max(replica.applied.major, context.now());
   const from = Math.max(state.next, machine.extent(stored).first);
-  let { waiting, delayed, oldest } = unreached(queues, found, from, now);
+  let { waiting, delayed, oldest } = unreached(queues, found, name, from, now);
   for (const kind of ["skipped", "hastened"] as const) {
     const exceptions = tableOf(stored, kind, name);
     if (kind === "skipped") waiting -= rows.size(exceptions);
@@ -84,21 +84,26 @@ export function infoOf(
 function unreached(
   queues: QueueMachine,
   { name, machine }: Found,
+  consumer: string,
   from: number,
   now: Micros,
 ): { readonly waiting: number; readonly delayed: number; readonly oldest: Micros } {
   const [{ rows }, { next }] = [queues, machine.extent(name)];
   if (from >= next) return { waiting: 0, delayed: 0, oldest: Infinity };
   const delays = tableOf(name, "delays");
+  const isSkipped = (offset: number): boolean =>
+    rows.get(tableOf(name, "skipped", consumer), orderedKey(offset)) !== undefined;
   let [delayed, oldest, visited] = [rows.count(delays, orderedKey(from)), Infinity, 0];
   for (const { key, numbers: [due = 0] } of rows.byDue(delays)) {
     if (due > now || delayed === 0 || visited++ === visitedMax) break;
     if (offsetOf(key) < from) continue;
     delayed--;
-    oldest = Math.min(oldest, due);
+    if (!isSkipped(offsetOf(key))) oldest = Math.min(oldest, due);
   }
   const bounded = queues.delayed(name, now).filter(([offset]) => offset >= from);
-  const plain = firstPlain({ state: queues.current, log: name, now }, next)(from);
+  const nextPlain = firstPlain({ state: queues.current, log: name, now }, next);
+  let plain = nextPlain(from);
+  for (let left = visitedMax; left > 0 && isSkipped(plain); left--) plain = nextPlain(plain + 1);
   if (plain < next) {
     oldest = Math.min(
       oldest,

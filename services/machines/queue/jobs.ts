@@ -188,6 +188,8 @@ export class Jobs {
     if (this.isGone(offset)) {
       this.#rows.set(this.#table("kept"), orderedKey(offset), [], "", encodeKept(record));
     }
+    // After a seek, the consumer may have yet to reach it, and a waiting row would be void.
+    this.#delete("skipped", offset, name);
     if (!this.#needs(name, consumer, offset)) this.wait(name, offset, { due: now, lease: 0, tries: 0 }, now);
     return true;
   }

@@ -12,6 +12,9 @@ import type { QueueReader } from "./job_info.ts";
 
 export type Wanted = { readonly key: string } | { readonly id: string };
 
+/** Replays and failures of other jobs also repeat a search, and may continue for hours. */
+const searchesMax = 5;
+
 /** Null if it is neither unfinished nor dead. */
 export async function findJob(
   context: Context,
@@ -20,7 +23,7 @@ export async function findJob(
   wanted: Wanted,
   options: ReadOptions | undefined,
 ): Promise<JobInfo | null> {
-  for (;;) {
+  for (let left = searchesMax - 1;; left--) {
     const before = turnoverOf(reader, consumer);
     const live = await findLive(reader, consumer, wanted);
     if (live !== null) return live;
@@ -29,7 +32,7 @@ export async function findJob(
     // It may have been replayed between the two lookups, and may even have failed again.
     const replayed = await findLive(reader, consumer, wanted);
     const after = turnoverOf(reader, consumer);
-    if (replayed !== null || after.rounds === before.rounds || after.failed === before.failed) {
+    if (replayed !== null || left === 0 || after.rounds === before.rounds || after.failed === before.failed) {
       return replayed;
     }
   }

@@ -97,14 +97,23 @@ class Page {
         const at: Cursor = isFirst && part === from.part ? from : { consumer, part };
         if (this.#visitsLeft <= 0) return at;
         this.#visitsLeft -= sectionVisits;
-        const rest = section === "found"
-          ? await this.#addFound(at, wanted!)
+        const adding = section === "found"
+          ? this.#addFound(at, wanted!)
           : section === "dead"
-          ? await this.#addDead(at)
-          : await this.#addLive(at, section);
+          ? this.#addDead(at)
+          : this.#addLive(at, section);
+        const rest = await adding.catch((error: unknown) => this.#ifForgotten(consumer, error));
         if (rest !== null) return rest;
       }
     }
+    return null;
+  }
+
+  /** A consumer that the caller has not named may be forgotten while its page is read. */
+  #ifForgotten(consumer: string, error: unknown): null {
+    const isGone = error instanceof CarillonError && error.code === "not-found" &&
+      error.facts["consumer"] === consumer;
+    if (!isGone || this.#options.consumer !== undefined) throw error;
     return null;
   }
 

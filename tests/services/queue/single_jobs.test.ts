@@ -1,0 +1,67 @@
+/** Where lookups and changes of single jobs meet replays, counts and deleted consumers. */
+import { expect, spyOn, test } from "bun:test";
+import * as deadJobs from "../../../services/queue/dead_jobs.ts";
+import { failure } from "../../harness/failure.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+import { startQueue } from "./job_kit.ts";
+
+onVirtualTime();
+
+test("a replay delivers a job that was cancelled after a seek", async () => {
+  await using queue = await startQueue("embedded", "eu1");
+  const { log, consumer, take, texts } = queue;
+  await log.append("job");
+  const [job] = await take();
+  await consumer.settle({ fail: [job!.id] });
+  await consumer.seek(0);
+  expect(await log.cancelJob(job!.key!)).toMatchObject({ changed: true, state: "waiting" });
+  expect(await log.replayJob(job!.key!)).toMatchObject({ changed: true, state: "dead" });
+  expect(await texts()).toEqual(["job"]);
+});
+
+test("a job that was cancelled by its key is not overdue", async () => {
+  await using queue = await startQueue("embedded", "eu1");
+  const { log, consumer, cluster } = queue;
+  await log.append("plain");
+  await log.append("delayed", { delayMs: 1_000 });
+  await cluster.sleep(60_000);
+  for (const { key } of (await log.jobs()).jobs) await log.cancelJob(key);
+  const idle = await consumer.info();
+  await log.append("new");
+  const { oldestDueMs } = await consumer.info();
+  expect([idle.waiting, idle.oldestDueMs, oldestDueMs! < 30_000]).toEqual([0, undefined, true]);
+});
+
+test("a listing of all consumers continues after one that is forgotten meanwhile", async () => {
+  await using queue = await startQueue("embedded", "eu1");
+  const { log } = queue;
+  await log.append("job");
+  const { listDead } = deadJobs;
+  using spy = spyOn(deadJobs, "listDead");
+  const forgetting = async (): Promise<void> => {
+    await log.create({ consumers: ["a"] });
+    spy.mockImplementationOnce((...args) => log.consumer("a").forget().then(() => listDead(...args)));
+  };
+  await forgetting();
+  expect((await log.jobs()).jobs).toMatchObject([{ consumer: "a" }, { consumer: "w" }]);
+  using _ = spyOn(console, "warn").mockImplementation(() => {});
+  await forgetting();
+  expect(await failure(log.jobs({ consumer: "a" }))).toMatchObject({ code: "not-found" });
+});
+
+test("the lookup of a finished job ends although other jobs keep being replayed and failing", async () => {
+  await using queue = await startQueue("embedded", "eu1");
+  const { log, consumer, take } = queue;
+  await log.appendAll(["finished", "fails"]);
+  const [finished, fails] = await take();
+  await consumer.settle({ done: [finished!.id], fail: [fails!.id] });
+  const { findDead } = deadJobs;
+  let rounds = 0;
+  using _ = spyOn(deadJobs, "findDead").mockImplementation(async (...args) => {
+    if (++rounds > 20) throw new Error("the lookup does not end");
+    await log.replay("w");
+    await consumer.settle({ fail: (await take()).map(({ id }) => id) });
+    return await findDead(...args);
+  });
+  expect((await log.jobs({ key: finished!.key })).jobs).toEqual([]);
+});
