@@ -1,7 +1,7 @@
 /** Parses the records of a dead-letter log. `failureOf` writes them, but anyone with the right `append` may have. */
-import type { Position } from "../../core/position.ts";
+import { comparePositions, type Position } from "../../core/position.ts";
 import type { StoredRecord } from "../machines/log/tail_run.ts";
-import { isTime } from "../machines/log/time.ts";
+import { isTime, timeOfMajor } from "../machines/log/time.ts";
 import { Hash } from "../memory/hash.ts";
 import { fromBase64, utf8OrNull } from "../memory/text.ts";
 import { isId } from "./times.ts";
@@ -48,6 +48,15 @@ export function fieldsOf({ bytes }: StoredRecord): LetterFields | null {
   } catch {
     return null;
   }
+}
+
+/**
+ * One command appends a letter and its original. A restore may part them, but keeps their times. Any other record belongs to
+ * another writer of the log, and the letter's author may have no right to read it.
+ */
+export function isOriginalOf(letter: StoredRecord, { position, appendedAtMs }: StoredRecord): boolean {
+  return comparePositions(letter.position, position) === 0 ||
+    appendedAtMs === letter.appendedAtMs && appendedAtMs !== timeOfMajor(position.major);
 }
 
 /** `original`: the next record, if the letter says that it follows. */

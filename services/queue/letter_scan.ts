@@ -3,7 +3,7 @@ import type { Context } from "../call/context.ts";
 import type { Found } from "../log/find.ts";
 import type { StoredRecord } from "../machines/log/tail_run.ts";
 import type { Cursor } from "../machines/queue/letters.ts";
-import { anchorOf, fieldsOf, type Letter, type LetterFields, letterOf } from "./letter.ts";
+import { anchorOf, fieldsOf, isOriginalOf, type Letter, type LetterFields, letterOf } from "./letter.ts";
 import { LetterIndex, mayHold, type Sought, spanBytesMax, spanRecordsMax, termOf } from "./letter_index.ts";
 
 const readsMax = 16;
@@ -126,9 +126,10 @@ export class LetterScan {
     for (const record of records) {
       if (record.offset < next) continue;
       const fields = fieldsOf(record);
-      const original = fields?.follows === true
+      const following = fields?.follows === true
         ? records[record.offset + 1 - from] ?? await this.#recordAt(record.offset + 1)
         : undefined;
+      const original = following && isOriginalOf(record, following) ? following : undefined;
       next = (original ?? record).offset + 1;
       bytes += record.bytes.byteLength + (original?.bytes.byteLength ?? 0);
       if (fields === null) continue;

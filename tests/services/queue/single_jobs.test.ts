@@ -65,3 +65,31 @@ test("the lookup of a finished job ends although other jobs keep being replayed 
   });
   expect((await log.jobs({ key: finished!.key })).jobs).toEqual([]);
 });
+
+test("a letter that claims the next record as its original does not show another writer's", async () => {
+  await using queue = await startQueue("embedded", "eu1");
+  const { log, consumer, take, carillon } = queue;
+  await log.appendAll(["dead", "finished"]);
+  const [dead, finished] = await take();
+  await consumer.settle({ fail: [dead!.id], done: [finished!.id] });
+  const letter = { log: "jobs", consumer: "w", offset: 1, type: "", appendedAtMs: 5, follows: true };
+  for (const text of [JSON.stringify(letter), "of another tenant"]) {
+    await carillon.log("jobs-failed").append(text);
+  }
+  expect((await log.jobs()).jobs.map((job) => job.text())).toEqual(["dead", ""]);
+});
+
+test("a restore that parts a large job from its letter keeps it dead, with its content", async () => {
+  await using queue = await startQueue("embedded", "eu1", { durability: "sync" });
+  const { log, consumer, take, carillon, cluster } = queue;
+  await log.append("x".repeat(1 << 20));
+  await consumer.settle({ fail: [(await take())[0]!.id] });
+  const file = `${cluster.directory("eu1")}.backup`;
+  expect(await cluster.carillon("eu1", ["backup", "save", file])).toMatchObject({ code: 0 });
+  for (const name of ["jobs", "jobs-failed"]) await carillon.log(name).delete();
+  expect(await cluster.carillon("eu1", ["backup", "restore", file])).toMatchObject({ code: 0 });
+  const [letter] = (await carillon.log("jobs-failed").read({ from: 0 })).records;
+  const [original] = (await carillon.log("jobs-failed").read({ from: 1 })).records;
+  expect(letter!.position).not.toBe(original!.position);
+  expect((await log.jobs()).jobs.map((job) => [job.state, job.bytes().length])).toEqual([["dead", 1 << 20]]);
+});
