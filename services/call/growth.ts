@@ -13,6 +13,7 @@ import { keyClaim } from "../machines/parking/claims.ts";
 import * as queue from "../machines/queue/command.ts";
 import type { Consumer } from "../machines/queue/consumer.ts";
 import { readReplayHead } from "../machines/queue/letters.ts";
+import { addsRow } from "../machines/queue/one_job.ts";
 import { type Operation, readTxn } from "../machines/txn/command.ts";
 import { positionBytes, type Reader } from "../memory/bytes.ts";
 import type { Hosted } from "../replica/replicas.ts";
@@ -146,7 +147,11 @@ function ofQueue(context: Context, group: GroupId, reader: Reader): Growths {
   if (op === queue.opSlot || op === queue.opSlotWithRuns) return ofAppend;
   if (op === queue.opReplay || op === queue.opReplayV2 || op === queue.opClearLetter) {
     reader.skip(reader.u8());
-    return readReplayHead(reader).count > 0 ? ofNewEntry : [];
+    return readReplayHead(reader).count > 0 ? ofNewEntry : op === queue.opClearLetter ? ["entries"] : [];
+  }
+  if (op === queue.opChangeJob) {
+    const { machine } = context.replicas.queues.get(group)!;
+    return addsRow(machine.current, reader.binary(reader.u8()), reader) ? ["entries"] : [];
   }
   const isTake = op === queue.opTakeV2 || op === queue.opTakeBy || op === queue.opTakeFlagged;
   if (!isTake && op !== queue.opSeekV2 && op !== queue.opCreateConsumer) return [];

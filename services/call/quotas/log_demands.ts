@@ -4,6 +4,7 @@ import * as log from "../../machines/log/command.ts";
 import { recordHeaderBytes } from "../../machines/log/tail_run.ts";
 import * as queue from "../../machines/queue/command.ts";
 import { readReplayHead } from "../../machines/queue/letters.ts";
+import { addsRow } from "../../machines/queue/one_job.ts";
 import { countMarks } from "../../machines/queue/schedule_marks.ts";
 import { readMarksMax } from "../../machines/queue/schedules.ts";
 import { tableOf } from "../../machines/queue/tables.ts";
@@ -74,9 +75,15 @@ export function ofQueue(context: Context, group: GroupId, reader: Reader): reado
       return [ofJobs(context, group, name, reader.u16(), { micros: 1, due: 0, id: "" })];
     case queue.opReplay:
     case queue.opReplayV2:
-    case queue.opClearLetter:
-      // Each job waits, and its record may have to be kept aside.
-      return [{ group, name, keyMemory: 2 * rowBytes * readReplayHead(reader).count, bytes: reader.left }];
+    case queue.opClearLetter: {
+      // Each job waits, and its record may have to be kept aside. A single letter leaves a row, even if it is discarded.
+      const rows = 2 * readReplayHead(reader).count + Number(op === queue.opClearLetter);
+      return [{ group, name, keyMemory: rowBytes * rows, bytes: reader.left }];
+    }
+    case queue.opChangeJob:
+      return addsRow(context.replicas.queues.get(group)!.machine.current, name, reader)
+        ? [{ group, name, keyMemory: rowBytes }]
+        : [];
     case queue.opBeginRestore:
     case queue.opPlaceConsumer:
       return [{ group, name, keyMemory: consumerBytes + rowBytes }];

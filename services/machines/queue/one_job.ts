@@ -68,6 +68,12 @@ export function encodeChangeJob(log: string, name: string, offset: number, actio
     .u8(actions.indexOf(action)).out;
 }
 
+/** Whether the command takes memory, since its consumer has yet to reach the record. `reader` is after the log's name. */
+export function addsRow({ consumers }: CurrentQueues, log: string, reader: Reader): boolean {
+  const consumer = consumers.get(consumerKey(log, reader.binary(reader.u8())));
+  return consumer !== undefined && reader.u53() >= consumer.next;
+}
+
 /** `late` if the job's state no longer allows it. */
 export function changeJob(target: Target, reader: Reader): QueueResult {
   const { state, log, jobs, position: { major: now } } = target;

@@ -93,3 +93,25 @@ test("a restore that parts a large job from its letter keeps it dead, with its c
   expect(letter!.position).not.toBe(original!.position);
   expect((await log.jobs()).jobs.map((job) => [job.state, job.bytes().length])).toEqual([["dead", 1 << 20]]);
 });
+
+test("at a quota, only the changes that take no memory pass", async () => {
+  await using queue = await startQueue("client", "eu1");
+  const { carillon, cluster } = queue;
+  const log = carillon.log("t/a/jobs");
+  const consumer = log.consumer("w");
+  await log.create({ group: "eu", consumers: ["w"] });
+  await log.appendAll(["retried", "dead", "unreached"]);
+  const [retried, dead] = (await consumer.take({ limit: 2 })).jobs;
+  await consumer.settle({ retry: [retried!.id], afterMs: 3_600_000, fail: [dead!.id] });
+  const [unreached] = (await log.jobs({ state: "waiting" })).jobs;
+  await carillon.admin.setQuota("t/*/", { keyMemory: 1 });
+  await cluster.sleep(5_000);
+  for (const { key } of [unreached!, dead!]) {
+    expect(await failure(log.cancelJob(key!))).toMatchObject({
+      facts: { quota: "keyMemory" },
+      outcome: "none",
+    });
+  }
+  expect([await log.cancelJob(retried!.key!), await log.replay("w", { discard: true })])
+    .toMatchObject([{ changed: true }, { count: 1 }]);
+});
