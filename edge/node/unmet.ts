@@ -42,7 +42,12 @@ const lists = new WeakMap<Context["replicas"], Unmet>();
 
 const listCall = peerCall(
   "unmet.list",
-  ({ replicas }, _: null) => Promise.resolve(bounded(lists.get(replicas)!.own())),
+  ({ replicas }, asked: { readonly version: 2 } | null) => {
+    const { derived, reported } = lists.get(replicas)!.own();
+    // 0.4.0 sends null. It does not know that this kind names a log, and would show it to any observer.
+    const known = reported.filter(({ kind }) => asked !== null || kind !== "job-stuck");
+    return Promise.resolve(bounded({ derived, reported: known }));
+  },
 );
 
 export class Unmet {
@@ -119,7 +124,7 @@ export class Unmet {
   async #ask(node: NodeId, signal: AbortSignal | undefined): Promise<NodeGoals | null> {
     const options = { timeoutMs, ...signal && { signal } };
     try {
-      return await this.#options.context.peers.call(listCall, [], null, {
+      return await this.#options.context.peers.call(listCall, [], { version: 2 }, {
         what: () => "list the unmet goals",
         node,
         options,
