@@ -4,7 +4,7 @@ import type { ConsumeOptions, WorkOptions } from "../api.ts";
 import { durationMsMax } from "../call/duration.ts";
 import { parseCount } from "../call/parse.ts";
 import type { RetryPolicy } from "../call/retry.ts";
-import { parseDelay, parseLease, recordsMax, triesDefault } from "./times.ts";
+import { parseDelay, parseLease, recordsMax, triesDefault, wholeMs } from "./times.ts";
 
 export const backoffDefault: RetryPolicy = { firstMs: 1_000, lastMs: 300_000 };
 const concurrencyMax = 10_000;
@@ -45,7 +45,7 @@ export function parseWork(handler: unknown, options: WorkOptions): WorkSettings 
     limit: limit === Infinity ? limit : parseCount(limit, 1, Number.MAX_SAFE_INTEGER, "limit"),
     timeLimitMs: timeLimitMs === Infinity
       ? timeLimitMs
-      : parseCount(Math.ceil(timeLimitMs), 0, durationMsMax, "timeLimitMs"),
+      : parseCount(wholeMs(timeLimitMs), 0, durationMsMax, "timeLimitMs"),
     backoff: { firstMs: parseDelay(firstMs, "backoff.firstMs"), lastMs: parseDelay(maxMs, "backoff.maxMs") },
   };
 }
