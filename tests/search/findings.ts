@@ -499,6 +499,18 @@ const jobs: readonly Finding[] = [{
   harm: "usability",
   evidence: { kind: "code", file: "services/machines/queue/take.ts", quote: "open.tries >= triesMax" },
 }, {
+  name: "exhausted-job-runs-without-letters",
+  summary:
+    "While a region cannot create a dead-letter log, `work` runs an exhausted job again every 10 s, unless `maxTries` is 1. In 0.4.0 the job waited. Found by reading.",
+  harm: "usability",
+  evidence: { kind: "code", file: "services/queue/consume.ts", quote: "const postponeMs = 10_000;" },
+}, {
+  name: "unreached-job-counts-differ",
+  summary:
+    "Until a take reaches its record, a job that was run now is never overdue. One that was cancelled by its key holds back retention, and can pass for overdue behind 2 000 others. A leap of the clock counts both as delayed again. Found by reading.",
+  harm: "usability",
+  evidence: { kind: "code", file: "services/queue/info.ts", quote: "const exceptions = tableOf(" },
+}, {
   name: "first-lookup-reads-dead-letters",
   summary:
     "The first lookup of a job after a node's start reads its dead-letter log to build an index, which took 0.6 s for 200 000 letters. That index, of up to 32 MiB for a group, is not counted in the memory budget.",
