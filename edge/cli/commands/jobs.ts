@@ -8,6 +8,7 @@ import { log } from "./data_flags.ts";
 const key: Flag = { name: "key", value: "KEY", help: "only the job with this key, which queue jobs shows" };
 const exitCodes =
   "the exit code is 3 if the job is finished or unknown, and 4 if its state does not allow the change.";
+const consumerAdvice = "give the consumer after the log";
 const loaded = (): Promise<typeof import("../data/jobs.ts")> => import("../data/jobs.ts");
 
 const cancelById = onNode(async ({ call, carillon, operands: [log, operand], options, output }) => {
@@ -26,6 +27,8 @@ const replayAll = onNode(async ({ call, carillon, operands: [log, name], options
     ...options,
     discard,
     ...failures !== undefined && { failures },
+  }).catch(async (error: unknown) => {
+    throw (await loaded()).explainConsumer(call, error);
   });
   const skipped = result.skipped === 0
     ? ""
@@ -51,7 +54,7 @@ export const jobCommands: readonly Command[] = [
       { ...key, help: "only the job with this key" },
       { name: "limit", value: "N", help: "at most N jobs" },
     ],
-    insteadOf: { as: "give the consumer after the log" },
+    insteadOf: { as: consumerAdvice, consumer: consumerAdvice },
     client: true,
     examples: ["queue jobs jobs", "queue jobs jobs mailer --state dead", "queue jobs jobs --id order-7"],
     notes: [
@@ -105,6 +108,11 @@ export const jobCommands: readonly Command[] = [
       },
       { name: "failures", value: "LOG", help: "only those in this dead-letter log" },
     ],
+    insteadOf: {
+      as: consumerAdvice,
+      consumer: consumerAdvice,
+      id: "find the job with queue jobs --id, and give its key with --key",
+    },
     client: true,
     examples: [
       "queue replay jobs mailer",

@@ -3,9 +3,10 @@ import { CarillonError } from "../../../core/errors.ts";
 import { errorFrom } from "../../../core/reasons.ts";
 import type { JobChanged, JobInfo, JobsOptions, JobState, Queue } from "../../../services/api.ts";
 import { parseJobKey } from "../../../services/queue/job_key.ts";
+import { isId } from "../../../services/queue/times.ts";
 import { jobInfoData } from "../../formats/documents.ts";
 import { shellWord, shown } from "../../util/escape.ts";
-import { type Call, exits } from "../command.ts";
+import { type Call, exits, UsageError } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 import { type JobRow, jobRow, showJob, showTable } from "./job_output.ts";
 
@@ -13,17 +14,22 @@ type Verb = "run" | "replay" | "discard" | "cancel";
 type Wanted = Pick<JobsOptions, "consumer" | "state" | "key" | "id">;
 
 const states: readonly JobState[] = ["waiting", "delayed", "running", "backing-off", "dead"];
+/** What other queues call these states. */
+const otherStates: ReadonlyMap<string, JobState> = new Map([
+  ["failed", "dead"],
+  ["active", "running"],
+  ["leased", "running"],
+  ["scheduled", "delayed"],
+  ["retry", "backing-off"],
+  ["retrying", "backing-off"],
+]);
 const pageJobs = 1_000;
 
 export function listJobs(call: Call): Promise<number> {
   const { output, operands: [, consumer] } = call;
-  const wanted = {
-    consumer,
-    state: call.choice("state", states),
-    key: call.text("key"),
-    id: call.text("id"),
-  };
+  const wanted = { consumer, state: stateOf(call), key: call.text("key"), id: call.text("id") };
   if (wanted.key !== undefined && wanted.id !== undefined) call.fail("specify either --key or --id");
+  if (wanted.key !== undefined) checkKey(call, wanted.key);
   const limit = call.number("limit", { min: 1 });
   const isLookup = (wanted.key ?? wanted.id) !== undefined;
   const width = isLookup ? Infinity : output.human ? 32 : 200;
@@ -63,9 +69,6 @@ export function runJobs(call: Call): Promise<number> {
   const [{ output, operands: [, key] }, id] = [call, call.text("id")];
   const given = [key, call.text("key"), id].filter((one) => one !== undefined);
   if (given.length !== 1) call.fail("specify either KEY or --id");
-  if (key !== undefined && !looksLikeKey(key)) {
-    call.fail(`${shown(key)} is not a job's key; for the id with which it was appended, use --id`);
-  }
   if (id === undefined) return changeOne(call, "run", given[0]!);
   return withQueue(call, async (queue) => {
     // Each consumer has its own job with this id.
@@ -91,6 +94,7 @@ export function runJobs(call: Call): Promise<number> {
 
 /** `consumer`: the job must be one of this consumer. */
 export function changeOne(call: Call, verb: Verb, key: string, consumer?: string): Promise<number> {
+  checkKey(call, key);
   return withQueue(call, async (queue) => {
     const options = timeoutOf(call);
     if (consumer !== undefined || verb === "discard") {
@@ -112,6 +116,30 @@ export function changeOne(call: Call, verb: Verb, key: string, consumer?: string
       cancel: `cancelled ${key}`,
     };
     await call.output.result(result, done[verb]);
+  });
+}
+
+/** Users put a key or a state where the consumer belongs. Any other error is returned as it is. */
+export function explainConsumer(call: Call, error: unknown): unknown {
+  const name = call.operands[1];
+  const isMissing = error instanceof CarillonError && error.code === "not-found" &&
+    name !== undefined && error.facts["consumer"] === name;
+  if (!isMissing) return error;
+  const state = states.find((one) => one === name) ?? otherStates.get(name);
+  const verb = call.command.words[1]!;
+  const discard = verb === "replay" && call.on("discard") ? ["--discard"] : [];
+  const [text, next] = looksLikeKey(name)
+    ? ["a job's key goes after --key", queueCommand(call, verb, [], ["--key", name, ...discard])]
+    : verb !== "jobs"
+    ? []
+    : state !== undefined
+    ? ["a state goes after --state", queueCommand(call, verb, [], ["--state", state])]
+    : ["a job's id goes after --id", queueCommand(call, "ls")];
+  if (text === undefined) return error;
+  return errorFrom("not-found", {
+    action: verb === "jobs" ? "list the jobs" : "replay the dead letters",
+    text: `log "${call.operands[0]}" has no consumer "${name}"; ${text}`,
+    next,
   });
 }
 
@@ -147,8 +175,49 @@ function commandFor(call: Call, command: string, more: readonly string[], own: r
   return `carillon ${command} ${words.map((word) => shellWord(word)).join(" ")}`;
 }
 
+function stateOf(call: Call): JobState | undefined {
+  const given = call.text("state") ?? "";
+  const meant = otherStates.get(given);
+  if (meant !== undefined) {
+    throw new UsageError(
+      `Cannot use --state ${given}: the states are ${states.join(", ")}; did you mean "${meant}"?`,
+      queueCommand(call, "jobs", call.operands.slice(1), ["--state", meant]),
+    );
+  }
+  if (["done", "completed", "finished"].includes(given)) {
+    throw new UsageError(
+      `Cannot use --state ${given}: finished jobs are only counted, not listed`,
+      queueCommand(call, "ls"),
+    );
+  }
+  return call.choice("state", states);
+}
+
+/** The next command only reads, since the text may also be an offset, or part of a key. */
+function checkKey(call: Call, key: string): void {
+  try {
+    parseJobKey(key);
+  } catch (error) {
+    if (!(error instanceof CarillonError)) throw error;
+    throw new UsageError(
+      `${error.message}. For the id with which a job was appended, use --id`,
+      queueCommand(call, "jobs", [], /^\d+(-|$)/.test(key) || !isId(key) ? [] : idFlag(key)),
+    );
+  }
+}
+
+function idFlag(id: string): string[] {
+  return id.startsWith("-") ? [`--id=${id}`] : ["--id", id];
+}
+
 async function withQueue(call: Call, work: (queue: Queue) => Promise<void>): Promise<number> {
-  await withNode(call, (carillon) => work(carillon.log(call.operands[0]!) as Queue));
+  await withNode(
+    call,
+    (carillon) =>
+      work(carillon.log(call.operands[0]!) as Queue).catch((error: unknown) => {
+        throw explainConsumer(call, error);
+      }),
+  );
   return exits.fine;
 }
 
@@ -192,19 +261,19 @@ async function absence(
   { key, id, state, consumer }: Wanted,
   why: string,
 ): Promise<{ readonly text: string; readonly next: string }> {
+  if (id !== undefined && looksLikeKey(id)) {
+    return { text: `${why}, which looks like a key`, next: queueCommand(call, "jobs", [], ["--key", id]) };
+  }
   if (consumer === undefined && (await queue.consumers(timeoutOf(call))).length === 0) {
+    const remark = queue.name.endsWith("-failed")
+      ? `. If it is a dead-letter log, name its queue instead: ${shown(queue.name.replace(/-failed$/, ""))}`
+      : "";
     return {
-      text: `log "${queue.name}" has no consumer, so its records are not jobs yet`,
+      text: `log "${queue.name}" has no consumer, so its records are not jobs yet${remark}`,
       next: commandFor(call, "log read", [], []),
     };
   }
-  const lookup = key !== undefined
-    ? ["--key", key]
-    : id === undefined
-    ? []
-    : id.startsWith("-")
-    ? [`--id=${id}`]
-    : ["--id", id];
+  const lookup = key !== undefined ? ["--key", key] : id === undefined ? [] : idFlag(id);
   if (state !== undefined || consumer !== undefined && lookup.length > 0) {
     return { text: why, next: queueCommand(call, "jobs", [], lookup) };
   }

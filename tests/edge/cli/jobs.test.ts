@@ -126,7 +126,12 @@ test("a job that is not found has the exit code of a missing key, and an empty l
       [`run jobs ${keys.delayed}`, 3, "Finished"],
       [`cancel jobs --key ${keys.delayed}`, 3, "Finished"],
       [`replay jobs --key ${keys.delayed} --discard`, 3, "Finished"],
-      ["run jobs order-7", 2, "use --id"],
+      ["run jobs waiting", 2, "use --id"],
+      ["jobs jobs-failed", 0, 'name its queue instead: "jobs"'],
+      ["jobs jobs order-7", 3, "id goes after --id"],
+      ["jobs jobs --state completed", 2, "only counted"],
+      ["jobs jobs --consumer mailer", 2, "after the log"],
+      ["replay jobs --id dead", 2, "queue jobs --id"],
       ["run jobs", 2, "either KEY or --id"],
       [`cancel jobs a --key ${keys.waiting}`, 2, "either ID or --key"],
       ["replay jobs", 2, "NAME is missing"],
@@ -159,6 +164,34 @@ test.each(
     code: 0,
     stdout: expect.stringContaining(then),
   });
+});
+
+test.each(
+  [
+    ["jobs jobs --id KEY", 3],
+    ["run jobs --id KEY", 3],
+    ["jobs jobs KEY", 3],
+    ["jobs jobs dead", 3],
+    ["jobs jobs mailer --state failed", 2],
+    ["jobs jobs --key dead", 2],
+    ["replay jobs --key dead", 2],
+    ["cancel jobs --key 2", 2],
+    ["replay jobs KEY", 3],
+  ] as const,
+)("the slip queue %s gives a command that reaches the job", async (line, code) => {
+  await using shell = await start();
+  const refused = await shell.typed(`queue ${line.replace("KEY", shell.keys.dead)}`);
+  expect(refused).toEqual({ code, stdout: "", stderr: expect.not.stringContaining("Finished") });
+  expect(await shell.typed(nextOf(refused))).toMatchObject({
+    code: 0,
+    stdout: expect.stringContaining(shell.keys.dead),
+  });
+});
+
+test("the command that corrects a discard does not replay the job", async () => {
+  await using shell = await start();
+  const refused = await shell.typed(`queue replay jobs ${shell.keys.dead} --discard`);
+  expect((await shell.typed(nextOf(refused))).stdout).toBe(`discarded ${shell.keys.dead}\n`);
 });
 
 test("an id runs the job of every consumer, and a key changes that of one", async () => {
