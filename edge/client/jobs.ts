@@ -9,12 +9,15 @@ import type {
   JobState,
 } from "../../services/api.ts";
 import { parseJobKey } from "../../services/queue/job_key.ts";
+import { parseId } from "../../services/queue/times.ts";
 import { type Document, documentsOf, maybeNumber, numberOf, recordOf, textOf } from "./items.ts";
 import { explainMissingRoute } from "./missing_route.ts";
 import type { SendToLog } from "./schedules.ts";
 
 export async function jobs(send: SendToLog, log: string, options: JobsOptions): Promise<JobsPage> {
   const { consumer, state, key, id, limit, cursor } = options;
+  // A URL would turn null into the id "null", and the job would seem finished.
+  if (id !== undefined) parseId(id);
   const given = Object.entries({ consumer, state, key, id, limit, cursor }).filter(([, one]) =>
     one !== undefined
   );

@@ -156,6 +156,7 @@ test.each(["embedded", "client"] as const)("mistakes are refused with their caus
     [() => log.jobs({ state: "failed" as never }), "bad-request", "use one of running, waiting"],
     [() => log.jobs({ cursor: "7" }), "bad-request", "not from a listing of jobs"],
     [() => log.jobs({ key: job!.key, id: "a" }), "bad-request", "either a key or an id"],
+    [() => log.jobs({ id: null as never }), "bad-request", "it must be text"],
     [() => log.jobs({ consumer: "typo" }), "not-found", 'no consumer "typo"'],
     [() => carillon.log("typo").jobs(), "not-found", "it does not exist"],
     [() => log.runJob(job!.id), "bad-request", "the id of one attempt"],
