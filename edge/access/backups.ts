@@ -1,6 +1,7 @@
 /** Backups of this node's replicas as files, a limited number at a time. */
 import { CarillonError } from "../../core/errors.ts";
 import type { Backup, BackupOptions } from "../../services/backup/backup.ts";
+import { onlyLog } from "../../services/backup/one_log.ts";
 import { defaultServiceLimits } from "../../services/limits.ts";
 import type { Services } from "../../services/services.ts";
 import { readTimeoutMs } from "../admin/api.ts";
@@ -15,6 +16,8 @@ import type { Service } from "./service.ts";
 
 /** Each backup keeps old data files on disk, and up to 16 MiB of each group in memory. */
 const backupsMax = 4;
+/** Of single logs. They count apart, so that tenants cannot prevent a backup of the cluster. */
+const logBackupsMax = 2;
 
 /** What a backup holds besides data. It is read from this node's replica, so that it needs no quorum. */
 export interface SettingSources {
@@ -30,12 +33,13 @@ export function backupFiles(
   sources: SettingSources,
   shiftMs: () => number = () => 0,
 ): Service["backup"] {
-  const running = new Set<symbol>();
+  const [ofCluster, ofLogs] = [new Set<symbol>(), new Set<symbol>()];
   return async (options = {}) => {
-    if (running.size >= backupsMax) {
+    const [running, max] = options.log === undefined ? [ofCluster, backupsMax] : [ofLogs, logBackupsMax];
+    if (running.size >= max) {
       throw new CarillonError(
         "overloaded",
-        `Cannot make another backup: this node is sending ${backupsMax} already`,
+        `Cannot make another backup: this node is sending ${max} already`,
         { retryable: true },
       );
     }
@@ -65,9 +69,14 @@ export async function backupFile(
 ): Promise<
   Omit<BackupFile, "chunks"> & { chunks(form?: BackupForm, end?: () => void): AsyncIterable<Uint8Array> }
 > {
-  const backup = await take(withWait(options, nowMs() + shiftMs, shiftMs));
+  const { log } = options;
+  if (log !== undefined && (options.partial || options.at !== undefined)) {
+    throw new CarillonError("bad-request", 'Cannot back up a single log with "partial" or "at": omit them');
+  }
+  const taken = await take(withWait(options, nowMs() + shiftMs, shiftMs));
+  const backup = log === undefined ? taken : await onlyLog(taken, log);
   const at = new Date(options.at ?? nowMs()).toISOString();
-  const settings = await settingsOf(sources, options.signal);
+  const settings = log !== undefined ? {} : await settingsOf(sources, options.signal);
   return {
     position: backup.position,
     isPartial: lacksRequested(backup, options),

@@ -38,6 +38,7 @@ import {
   toReadCommands,
   toReadRanges,
   toRevoke,
+  toSave,
 } from "./intents.ts";
 import type { Pipeline } from "./pipeline.ts";
 import type { Backend, Service } from "./service.ts";
@@ -201,7 +202,7 @@ export class GuardedService implements Service {
   }
 
   backup(...args: ArgsOf<Service, "backup">): ResultOf<Service, "backup"> {
-    return this.#pipeline.call(() => toBackUp, [], (backend) => backend.backup(...args));
+    return this.#pipeline.call(() => toSave(args[0]?.log), [], (backend) => backend.backup(...args));
   }
 
   status(...args: ArgsOf<Service, "status">): ResultOf<Service, "status"> {

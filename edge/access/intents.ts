@@ -108,6 +108,13 @@ export const toRevoke: Intent = { ...toAdminister, kind: "monitor" };
 
 export const toBackUp: Intent = { ...toAdminister, kind: "read" };
 
+/** `log`: only this one. Its backup takes as many resources as its group's, so a reader of the log may not make one. */
+export function toSave(log: string | undefined): Intent {
+  return log === undefined
+    ? toBackUp
+    : { needs: [logNeed(log, "read"), logNeed(log, "manage")], kind: "read" };
+}
+
 /** Commands show the keys and logs of all callers. */
 export const toReadCommands: Intent = { ...toAdminister, kind: "read" };
 

@@ -199,6 +199,10 @@ export const BackupOptions = object({
     positive,
     "Makes a part at this time, in Unix milliseconds and at most a minute ahead. Parts with one time form one backup.",
   ),
+  log: optional(
+    nonEmpty,
+    "Saves only this log, without keys, layout and credentials. It needs the rights `read` and `manage` on it, instead of `admin`.",
+  ),
 });
 
 export type TokenTerms = Static<typeof TokenTerms>;

@@ -22,7 +22,7 @@ const quietMs = 60_000;
 
 export async function* backupChunks(
   transport: Transport,
-  { partial = false, groups, at, signal, timeoutMs: given = readTimeoutMs }: BackupOptions,
+  { partial = false, groups, at, log, signal, timeoutMs: given = readTimeoutMs }: BackupOptions,
 ): AsyncGenerator<Uint8Array> {
   const timeoutMs = checkDuration(given, "timeoutMs", { minMs: 1 });
   const stop = new AbortController();
@@ -39,6 +39,7 @@ export async function* backupChunks(
     ...partial && { partial: "true" },
     ...groups && { groups: groups.join() },
     ...at !== undefined && { at: String(at) },
+    ...log !== undefined && { log },
   }).toString();
   try {
     const response = await forward(

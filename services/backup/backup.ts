@@ -13,6 +13,8 @@ export interface BackupOptions extends CallOptions {
   readonly groups?: readonly string[];
   /** Makes a part: the time of its position, in Unix milliseconds. Parts with the same one form one backup. */
   readonly at?: number;
+  /** The file has only this log; see one_log.ts. */
+  readonly log?: string;
   /**
    * For a caller that read the configuration before `at`. The replicas then skip the quorum check, which during an election
    * would last until they have passed the position. `graceMs`: how long a group may be without a coordinator.

@@ -145,6 +145,11 @@ export interface BackupOptions {
    * backup.
    */
   readonly at?: number | undefined;
+  /**
+   * Saves only this log, without keys, layout and credentials. It needs the rights `read` and `manage` on it,
+   * instead of `admin`.
+   */
+  readonly log?: string | undefined;
 }
 
 export interface TokenTerms {

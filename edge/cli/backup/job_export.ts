@@ -2,6 +2,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import { extended } from "../../../core/reasons.ts";
 import type { Carillon } from "../../../services/api.ts";
+import type { CarillonWithAdmin } from "../../admin/api.ts";
 import { type BackupSection, readBackup } from "../../backups/file/content.ts";
 import { linesOfLog, sectionsOfLines } from "../../backups/file/job_lines.ts";
 import { describeConsumers } from "../../backups/restore/consumer_report.ts";
@@ -29,7 +30,7 @@ export function exportJobs(call: Call): Promise<number> {
   if (call.output.format === "json") call.fail("--jobs prints lines, so use --ndjson instead of --json");
   return withNode(call, async (carillon) => {
     const { group } = await carillon.log(name).info(timeoutOf(call));
-    const chunks = carillon.admin.backup({ ...timeoutOf(call), groups: [group] });
+    const chunks = backupOf(call, carillon, name, group);
     await interruptible(call, "the export", async () => {
       for await (const line of linesOfLog(readBackup(chunks, "the export that the node sends"), name)) {
         await call.output.line(JSON.stringify(line));
@@ -37,6 +38,25 @@ export function exportJobs(call: Call): Promise<number> {
     });
     return exits.fine;
   });
+}
+
+/** The merge `rr` refuses `groups`, and nodes before 0.5.0 refuse `log`. */
+async function* backupOf(
+  call: Call,
+  { admin }: CarillonWithAdmin,
+  log: string,
+  group: string,
+): AsyncGenerator<Uint8Array> {
+  const attempts = [{ groups: [group], log }, { log }, { groups: [group] }, {}];
+  for (const options of attempts) {
+    try {
+      return yield* admin.backup({ ...timeoutOf(call), ...options });
+    } catch (error) {
+      // A stream that has begun never ends with this code.
+      const isRefused = error instanceof CarillonError && error.code === "bad-request";
+      if (!isRefused || options === attempts.at(-1)) throw error;
+    }
+  }
 }
 
 /** For an export without `--jobs`. It says nothing if the token may not list the consumers. */

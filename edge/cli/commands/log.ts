@@ -119,7 +119,8 @@ export const logCommands: readonly Command[] = [
       { name: "clamp", help: "if the offset is out of range, start at the nearest record" },
       {
         name: "jobs",
-        help: "export the log with its consumers and all its jobs, for `log import`; needs the right admin",
+        help:
+          "export the log with its consumers and all its jobs, for `log import`; needs the rights read and manage",
       },
       generation,
       consistency,

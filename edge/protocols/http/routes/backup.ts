@@ -1,6 +1,6 @@
 /** /v1/backup: all keys and logs as they are at one position. */
 import type { BackupOptions } from "../../../../services/backup/backup.ts";
-import { toBackUp } from "../../../access/intents.ts";
+import { toSave } from "../../../access/intents.ts";
 import { backupType } from "../../../backups/file/blocks.ts";
 import type { BackupForm } from "../../../backups/file/content.ts";
 import { blocksHeader } from "../../../formats/backup_frame.ts";
@@ -26,6 +26,10 @@ export const backupRoutes: Routes = {
         1_800_000_000_000,
         1,
       ),
+      log: parameter.text(
+        "Save only this log, without keys, layout and credentials. It needs the rights `read` and `manage` on it, instead of `admin`.",
+        "audit",
+      ),
     },
     headers: {
       ...parameter.timeoutHeader,
@@ -35,16 +39,18 @@ export const backupRoutes: Routes = {
       ),
     },
     answers: { 200: { description: "A backup.", headers: ["Carillon-Partial"], body: { bytes: null } } },
-    errors: [...guarded, "closed", "timeout", "disk-full"],
+    errors: [...guarded, "not-found", "closed", "timeout", "disk-full"],
     curl: "curl localhost:4100/v1/backup -o backup.carillon",
     serve: backup,
   }),
 };
 
-async function backup(call: RouteCall<Pick<BackupOptions, "partial" | "groups" | "at">>): Promise<Reply> {
+async function backup(
+  call: RouteCall<Pick<BackupOptions, "partial" | "groups" | "at" | "log">>,
+): Promise<Reply> {
   const { server, request, query, service, given } = call;
   const options = callOptions(request, query, server.limits);
-  authorize(request, toBackUp.needs);
+  authorize(request, toSave(given.log).needs);
   const type = { "content-type": backupType };
   if (request.method === "HEAD") return { status: 200, headers: type };
   const file = await service.backup({ ...options, ...given, signal: request.signal });
