@@ -1,6 +1,7 @@
 /** When a consumer or a schedule needs attention. */
 import type { Millis } from "../../core/ids.ts";
 import type { ConsumerInfo } from "../../services/api.ts";
+import { restoreConsumer } from "../../services/machines/log/names.ts";
 import { quoted } from "../cluster/document/refusals.ts";
 import type { UnmetReason } from "../cluster/document/unmet.ts";
 import { count, span } from "../util/units.ts";
@@ -24,6 +25,7 @@ export function queueGoals(
   const goals: UnmetReason[] = [];
   if (oldestDueMs < overdueMs && deadLetters === 0) return goals;
   const common = { subject: log, key: name, needsOperator: true };
+  if (name === restoreConsumer) return [restoreGoal(log)];
   if (oldestDueMs >= overdueMs) {
     goals.push({
       ...common,
@@ -48,6 +50,21 @@ export function queueGoals(
     });
   }
   return goals;
+}
+
+/** For a log that has the temporary consumer of a restore. */
+export function restoreGoal(log: string): UnmetReason & { readonly next: string } {
+  return {
+    kind: "jobs-overdue",
+    subject: log,
+    key: restoreConsumer,
+    needsOperator: true,
+    text:
+      `a restore or import of log ${log} has not ended, so its retention is suspended and its workers may get no jobs`,
+    outlook:
+      "if it was interrupted, repeat it; abandoning it with this command can lose jobs, or run finished ones again",
+    next: `carillon queue forget ${operands(log, restoreConsumer)}`,
+  };
 }
 
 /** For a consumer whose `longestRunning` is at least `stuckMs`. */

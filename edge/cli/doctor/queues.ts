@@ -1,9 +1,10 @@
 /** A summary of the queues. The consumers that need attention are unmet goals. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Inventory } from "../../../services/api.ts";
-import { overdueMs, stuckMs } from "../../health/queue_goals.ts";
+import { restoreConsumer } from "../../../services/machines/log/names.ts";
+import { overdueMs, restoreGoal, stuckMs } from "../../health/queue_goals.ts";
 import { count, span } from "../../util/units.ts";
-import { type Finding, fine } from "./findings.ts";
+import { type Finding, fine, warning } from "./findings.ts";
 
 const shownMax = 5;
 
@@ -14,8 +15,14 @@ export async function queueFindings(carillon: Pick<Inventory, "queues">): Promis
     throw error;
   });
   if (page === null) return [];
-  const well = page.consumers.filter(({ oldestDueMs = 0, deadLetters = 0, longestRunning }) =>
-    oldestDueMs < overdueMs && deadLetters === 0 && (longestRunning?.ms ?? 0) < stuckMs
+  const restores = page.consumers.filter(({ name }) => name === restoreConsumer);
+  const restoring = new Set(restores.map(({ log }) => log));
+  // The nodes report these only once their jobs are overdue.
+  const paused = restores.filter(({ oldestDueMs = 0 }) => oldestDueMs < overdueMs).slice(0, shownMax)
+    .map(({ log }) => restoreGoal(log))
+    .map(({ text, outlook, next }) => warning("queues", `${text}; ${outlook}`, next));
+  const well = page.consumers.filter(({ log, oldestDueMs = 0, deadLetters = 0, longestRunning }) =>
+    !restoring.has(log) && oldestDueMs < overdueMs && deadLetters === 0 && (longestRunning?.ms ?? 0) < stuckMs
   )
     .sort((a, b) => (b.oldestDueMs ?? -1) - (a.oldestDueMs ?? -1));
   const findings = well.slice(0, shownMax).map(({ log, name, delayed, oldestDueMs }) => {
@@ -28,6 +35,6 @@ export async function queueFindings(carillon: Pick<Inventory, "queues">): Promis
     );
   });
   return well.length <= shownMax
-    ? findings
-    : [...findings, fine("queues", "for the other consumers: carillon queue ls")];
+    ? [...paused, ...findings]
+    : [...paused, ...findings, fine("queues", "for the other consumers: carillon queue ls")];
 }
