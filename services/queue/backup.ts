@@ -6,17 +6,18 @@ import type { Micros } from "../../core/ids.ts";
 import type { Times } from "../../core/timekeeper.ts";
 import type { Delay } from "../api.ts";
 import { unixMs } from "../call/time.ts";
-import type { Due } from "../machines/queue/command.ts";
 import { restoreConsumer } from "../machines/log/names.ts";
 import { forgottenOf } from "../machines/queue/forgotten.ts";
 import { withoutRuns } from "../machines/queue/schedules.ts";
 import type { Consumer } from "../machines/queue/consumer.ts";
-import { rowsPerStep } from "../machines/queue/jobs.ts";
+import { postponedMark, rowsPerStep } from "../machines/queue/jobs.ts";
+import { dueTraits } from "../machines/queue/restore.ts";
 import type { ItemSource } from "../machines/queue/rows.ts";
 import { consumerKey, consumersOf, delayedIn, type QueuesView } from "../machines/queue/state.ts";
 import {
   encodeRows,
   offsetOf,
+  type QueueRow,
   type Table,
   tableLayouts,
   tableOf,
@@ -35,6 +36,9 @@ export const jobPageBytesMax: number = 3 << 19;
 export const listedMax = { delays: 19_000, waiting: 16_660 } as const;
 const neededMax = 900;
 
+/** With its `dueTraits`. */
+type Due = readonly [offset: number, due: Micros, traits?: number];
+
 /** The progress of a consumer. */
 export interface BackedUpConsumer {
   readonly name: string;
@@ -42,6 +46,8 @@ export interface BackedUpConsumer {
   readonly unfinished: readonly number[];
   /** The unfinished records that are delayed. Absent if there are none. */
   readonly delays?: readonly Delay[];
+  /** A digit for each of `delays`, with its `dueTraits`. Absent if all are 0. */
+  readonly traits?: string;
   /** A page with the counts of its dead letters, in base64. Earlier releases ignore it here, and would refuse a block. */
   readonly letters?: string;
 }
@@ -50,6 +56,8 @@ export interface BackedUpQueue {
   readonly consumers: readonly BackedUpConsumer[];
   /** The records that were appended with a delay and are not due yet. Absent if there are none. */
   readonly delays?: readonly Delay[];
+  /** As those of a consumer. */
+  readonly traits?: string;
   /** There is more, in pages. */
   readonly hasJobs?: true;
   /** Where each consumer's unfinished jobs begin. A restore needs that before the records. Absent without consumers, or with very many. */
@@ -72,11 +80,13 @@ export function queueOf(
   now: Micros,
   times: Times,
 ): BackedUpQueue {
-  const later = (dues: readonly Due[]) =>
-    ifAny(dues.filter(([, due]) => due > now).map((due) => delayOf(due, times)));
+  const later = (dues: readonly Due[]) => delaysOf(dues.filter(([, due]) => due > now), times);
   const consumers = Array.from(consumersOf(queue, log), ([name, { next, open }]): BackedUpConsumer => {
     const dues = [
-      ...Array.from(open, ([offset, { isBack, due }]): Due => [offset, isBack ? due : 0]),
+      ...Array.from(
+        open,
+        ([offset, { isBack, due, tries }]): Due => [offset, isBack ? due : 0, tries > 0 ? dueTraits.own : 0],
+      ),
       ...listed(queue, tableOf(log, "waiting", name)).filter(([offset]) => offset < next),
     ].sort(([a], [b]) => a - b);
     return {
@@ -114,7 +124,7 @@ export async function* jobPagesOf(
 ): AsyncGenerator<JobPage, void> {
   const pageOf = (rows: readonly WholeRow[]): JobPage => ({
     ...rows[0]!.consumer !== "" && { consumer: rows[0]!.consumer },
-    bytes: encodeRows(converted(rows.map(withoutRuns), anyLog, (due) => unixMs(due, times))),
+    bytes: encodeRows(converted(rows.map(withoutRuns).map(withTraits), anyLog, (due) => unixMs(due, times))),
   });
   const isWanted = (table: Table): boolean =>
     isPaged(table) && (table.kind === "waiting" || !isListed(queue, table));
@@ -147,7 +157,18 @@ function isListed({ rows, delays, consumers }: QueuesView, table: Table): boolea
 
 function listed(queue: QueuesView, table: Table): readonly Due[] {
   if (queue.rows.size(table) === 0 || !isListed(queue, table)) return [];
-  return Array.from(queue.rows.entries(table), ({ key, numbers }) => [offsetOf(key), numbers[0]!]);
+  return Array.from(queue.rows.entries(table), (row) => [offsetOf(row.key), row.numbers[0]!, traitsOf(row)]);
+}
+
+/** For a row of the table `delays` or `waiting`. */
+function traitsOf({ numbers: [, begun, , tries = 0], text }: QueueRow): number {
+  if (tries > 0 || text === postponedMark) return dueTraits.own;
+  return begun === 0 ? dueTraits.fixed : 0;
+}
+
+function withTraits(row: WholeRow): WholeRow {
+  if (row.kind !== "delays" && row.kind !== "waiting") return row;
+  return { ...row, numbers: row.numbers.with(1, traitsOf(row)) };
 }
 
 function lettersOf(queue: QueuesView, table: Table, now: Micros): Pick<BackedUpConsumer, "letters"> {
@@ -161,20 +182,20 @@ function lettersOf(queue: QueuesView, table: Table, now: Micros): Pick<BackedUpC
 
 /** The open jobs whose records are kept aside, as waiting ones. */
 function openAside({ rows }: QueuesView, log: string, name: string, { open }: Consumer): WholeRow[] {
-  return [...open].sort(([a], [b]) => a - b).flatMap(([offset, { isBack, due, lease }]) => {
+  return [...open].sort(([a], [b]) => a - b).flatMap(([offset, { isBack, due, lease, tries }]) => {
     const key = orderedKey(offset);
     if (rows.get(tableOf(log, "kept"), key) === undefined) return [];
     return {
       ...tableOf(log, "waiting", name),
       key,
-      numbers: [isBack ? due : lease, 0, 0, 0],
+      numbers: [isBack ? due : lease, lease, 0, tries],
       text: "",
       body: new Uint8Array(0),
     };
   });
 }
 
-/** Of the numbers of a timed row, only the due time means something in another cluster. */
+/** Of the numbers of a timed row, only the due time and its traits mean something in another cluster. */
 export function converted(
   rows: readonly WholeRow[],
   log: string,
@@ -184,11 +205,15 @@ export function converted(
     ...row,
     log,
     numbers: tableLayouts[row.kind].isTimed
-      ? row.numbers.map((due, at) => at === 0 ? dueOf(due) : 0)
+      ? row.numbers.map((due, at) => at === 0 ? dueOf(due) : at === 1 ? due : 0)
       : row.numbers,
   }));
 }
 
-function ifAny(delays: readonly Delay[]): { readonly delays?: readonly Delay[] } {
-  return delays.length === 0 ? {} : { delays };
+function delaysOf(dues: readonly Due[], times: Times): Pick<BackedUpQueue, "delays" | "traits"> {
+  const traits = dues.map(([, , traits = 0]) => traits);
+  return {
+    ...dues.length > 0 && { delays: dues.map(([offset, due]) => delayOf([offset, due], times)) },
+    ...traits.some((one) => one !== 0) && { traits: traits.join("") },
+  };
 }

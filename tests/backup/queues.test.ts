@@ -1,8 +1,6 @@
 /** What a restore does with the jobs of a queue that has changed since the backup. */
 import { expect, spyOn } from "bun:test";
 import { LogWriter } from "../../edge/backups/restore/write_log.ts";
-import { readBackup } from "../../edge/backups/file/content.ts";
-import { Restore } from "../../edge/backups/restore/restore.ts";
 import { CarillonError } from "../../core/errors.ts";
 import type { Queue } from "../../services/api.ts";
 import { fra, twoSites } from "../edge/cluster/two_sites.ts";
@@ -11,40 +9,14 @@ import { heldAtLevel } from "../harness/held.ts";
 import { slow } from "../harness/slow.ts";
 import { until } from "../harness/until.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
-import { drain, fill, jobsOf, queue, yearMs } from "./queues.ts";
+import { drain, fill, jobsOf, queue, restoreWith, saved, yearMs } from "./queues.ts";
 
 onVirtualTime();
-
-async function saved(cluster: Cluster): Promise<string> {
-  const file = `${cluster.directory(fra)}.backup`;
-  expect(await cluster.carillon(fra, ["backup", "save", file])).toMatchObject({ code: 0 });
-  return file;
-}
 
 async function restore(cluster: Cluster, file: string, existing: string) {
   const ended = await cluster.carillon(fra, ["backup", "restore", file, "--existing", existing, "--json"]);
   expect(ended.code, ended.stderr).toBe(0);
   return { consumers: JSON.parse(ended.stdout).consumers, stderr: ended.stderr };
-}
-
-/** `change` may fail or replace each call of `restoreJobs`. */
-async function restoreWith(
-  cluster: Cluster,
-  file: string,
-  keep: boolean,
-  change: (number: number, page: Uint8Array) => Uint8Array,
-): Promise<readonly string[]> {
-  let calls = 0;
-  const client = await cluster.client(fra);
-  const log = (name: string): Queue => {
-    const one = client.log(name);
-    const restoreJobs = one.restoreJobs.bind(one);
-    return Object.assign(one, { restoreJobs: (page: Uint8Array) => restoreJobs(change(calls++, page)) });
-  };
-  const writeEntries = () => Promise.resolve({ written: 0, existing: 0 });
-  const run = new Restore({ log }, { keep, groups: ["fra"], writeEntries, withRetries: (work) => work() });
-  await run.run(readBackup(Bun.file(file).stream(), "it"));
-  return [...run.problems.values()];
 }
 
 /** Ends every job, appends two, of which it finishes one, and lets retention pass them all. */

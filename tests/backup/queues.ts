@@ -1,5 +1,10 @@
 /** A queue with a job in each state, for the tests of whatever copies it. */
+import { expect } from "bun:test";
+import { readBackup } from "../../edge/backups/file/content.ts";
+import { Restore } from "../../edge/backups/restore/restore.ts";
 import type { Queue } from "../../services/api.ts";
+import { fra } from "../edge/cluster/two_sites.ts";
+import type { Cluster } from "../harness/cluster.ts";
 import { until } from "../harness/until.ts";
 
 export const yearMs = 365 * 86_400_000;
@@ -45,4 +50,30 @@ export async function jobsOf(log: Queue) {
     state: job.state === "backing-off" ? "delayed" : job.state,
     dueAt: job.state === "waiting" ? 0 : Math.floor((job.dueAtMs ?? 0) / 1_000),
   }));
+}
+
+export async function saved(cluster: Cluster): Promise<string> {
+  const file = `${cluster.directory(fra)}.backup`;
+  expect(await cluster.carillon(fra, ["backup", "save", file])).toMatchObject({ code: 0 });
+  return file;
+}
+
+/** `change` may fail or replace each call of `restoreJobs`. */
+export async function restoreWith(
+  cluster: Cluster,
+  file: string,
+  keep: boolean,
+  change: (number: number, page: Uint8Array) => Uint8Array,
+): Promise<readonly string[]> {
+  let calls = 0;
+  const client = await cluster.client(fra);
+  const log = (name: string): Queue => {
+    const one = client.log(name);
+    const restoreJobs = one.restoreJobs.bind(one);
+    return Object.assign(one, { restoreJobs: (page: Uint8Array) => restoreJobs(change(calls++, page)) });
+  };
+  const writeEntries = () => Promise.resolve({ written: 0, existing: 0 });
+  const run = new Restore({ log }, { keep, groups: ["fra"], writeEntries, withRetries: (work) => work() });
+  await run.run(readBackup(Bun.file(file).stream(), "it"));
+  return [...run.problems.values()];
 }

@@ -466,11 +466,21 @@ const cluster: readonly Finding[] = [{
 
 /** Queues, workers and schedules. */
 const jobs: readonly Finding[] = [{
-  name: "restore-changes-due-times",
+  name: "restore-omits-job-history",
   summary:
-    "After a restore, a job's `dueAt` counts as a delay, which a leap of the clock extends. A new consumer can inherit the retry delay of another.",
-  harm: "wrong data",
-  evidence: { kind: "code", file: "services/queue/backup.ts", quote: "delayOf(due, times)" },
+    "After `replace`, attempts and last errors start anew, and a consumer that was forgotten since the backup gets the later jobs again. A dead letter that was trimmed since comes back only if its log is deleted first, as the restore's error says. A consumer that `keep` leaves gets no back-off and no dead letter of the records that its log lacked.",
+  harm: "usability",
+  evidence: {
+    kind: "code",
+    file: "docs/reference/backups.md",
+    quote: "Attempts and last errors start anew.",
+  },
+}, {
+  name: "keep-does-not-verify-jobs",
+  summary:
+    "If `keep` finds records in a log, it reports the number of a placed consumer's jobs, but does not verify it, since later cancellations stay in force.",
+  harm: "usability",
+  evidence: { kind: "code", file: "edge/backups/restore/restore_log.ts", quote: "const isExact =" },
 }, {
   name: "export-omits-kept-jobs",
   summary:

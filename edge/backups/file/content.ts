@@ -59,7 +59,7 @@ export interface SavedEntry {
 }
 
 /** The records and consumers that follow belong to this log, until the next one. */
-export interface SavedLog extends Pick<BackedUpQueue, "needed" | "forgotten"> {
+export interface SavedLog extends Pick<BackedUpQueue, "needed" | "forgotten" | "traits"> {
   readonly name: string;
   readonly group: string;
   readonly first: number;

@@ -147,6 +147,7 @@ const textWith = (test: (text: string) => boolean): Rule => (value) =>
 const isCount: Rule = (value) => Number.isSafeInteger(value) && value as number >= 0;
 const isName: Rule = textWith((text) => consumerName.test(text));
 const isBase64: Rule = textWith((text) => fromBase64(text) !== null);
+const areTraits: Rule = optional(textWith((text) => /^[0-7]*$/.test(text)));
 const areDelays: Rule = optional(
   listOf((one) => isCount(fieldsOf(one).offset) && isCount(fieldsOf(one).untilMs)),
 );
@@ -162,6 +163,7 @@ const rules: Readonly<Record<string, Readonly<Record<string, Rule>>>> = {
       value === fieldsOf(value) && Object.values(fieldsOf(value)).every(isCount)
     ),
     delays: areDelays,
+    traits: areTraits,
     hasJobs: optional((value) => value === true),
     needed: optional(listOf((one) => isName(fieldsOf(one).name) && isCount(fieldsOf(one).offset))),
     forgotten: optional(listOf(isName)),
@@ -171,6 +173,7 @@ const rules: Readonly<Record<string, Readonly<Record<string, Rule>>>> = {
     next: isCount,
     unfinished: listOf(isCount),
     delays: areDelays,
+    traits: areTraits,
     letters: optional(isBase64),
   },
   jobs: { consumer: optional(isName), bytes: isBase64 },

@@ -12,6 +12,8 @@ export interface RestoredConsumer {
   readonly saved: number;
   /** It includes the jobs that were appended after the backup. */
   readonly jobs: number;
+  /** If it is kept: the backup's jobs whose offsets the log has used and trimmed, although it was shorter than the backup's. */
+  readonly unverified?: number;
   /** Only below command level 6: the jobs that were appended after the backup run again. */
   readonly isSought?: true;
 }
@@ -25,13 +27,26 @@ export function describeConsumers(all: readonly RestoredConsumer[]): readonly st
     const now = count(jobs, "unfinished job");
     if (action === "kept") return `${name} keeps its progress: it has ${now}, and the backup has ${saved}`;
     const done = action === "placed" ? "was placed as in the backup" : "was moved back to the backup";
-    const later = jobs > saved ? `, ${jobs - saved} of them appended after the backup` : "";
+    // With `keep`, cancellations stay in force, so the difference is not the number of later jobs.
+    const later = jobs === saved
+      ? ""
+      : jobs > saved && action === "replaced"
+      ? `, ${jobs - saved} of them appended after the backup`
+      : `, and the backup has ${saved}`;
     return `${name} ${done}: it has ${now}${later}; ${
       before === undefined ? "it did not exist" : `it had ${before}`
     }`;
   });
   if (all.length > linesMax) {
     lines.push(`and ${count(all.length - linesMax, "more consumer")}, which --json lists`);
+  }
+  for (const { log, consumer, unverified } of all.filter((one) => one.unverified).slice(0, linesMax)) {
+    lines.push(
+      `! Log "${log}" has used and trimmed the offsets of ${
+        count(unverified!, "job")
+      } that consumer "${consumer}" has in the backup. ` +
+        "If the log was deleted and created again, these are missing: restore it again with --existing replace",
+    );
   }
   if (all.some(({ isSought }) => isSought)) {
     lines.push(

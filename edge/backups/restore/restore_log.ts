@@ -6,9 +6,10 @@
  * records between an interrupted restore and the next one. From command level 6, `QueueRestore` places the jobs. Below, seeks do.
  */
 import { CarillonError } from "../../../core/errors.ts";
-import type { ConsumerInfo, JobLog, Log, LogInfo, LogSettings, Retention } from "../../../services/api.ts";
+import type { ConsumerInfo, Log, LogInfo, LogSettings, Queue, Retention } from "../../../services/api.ts";
 import { restoreConsumer } from "../../../services/machines/log/names.ts";
 import { sameRetention } from "../../../services/machines/log/retention.ts";
+import { timeOfMajor } from "../../../services/machines/log/time.ts";
 import { readRows } from "../../../services/machines/queue/tables.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
 import { fromBase64 } from "../../../services/memory/text.ts";
@@ -25,7 +26,7 @@ import { LogWriter } from "./write_log.ts";
 const temporary: readonly string[] = [restoreConsumer, witness];
 
 export class LogRestore {
-  readonly #log: JobLog;
+  readonly #log: Queue;
   readonly #saved: SavedLog;
   readonly #options: QueueRestoreOptions;
   readonly #jobs: SavedJobs;
@@ -42,6 +43,8 @@ export class LogRestore {
   #queue: QueueRestore | null | undefined;
   /** The trimmed records that a consumer may need again. */
   #trimmed = { from: Infinity, to: 0 };
+  /** The records before this offset may be those of another log with this name. */
+  #uncompared = 0;
   #areConsumersPlaced = false;
   #missingJobs = 0;
   readonly #consumers: { readonly saved: SavedConsumer; readonly isPlaced: boolean }[] = [];
@@ -51,7 +54,7 @@ export class LogRestore {
   readonly report: RestoredConsumer[] = [];
 
   constructor(log: Log, saved: SavedLog, options: QueueRestoreOptions) {
-    this.#log = log as JobLog;
+    this.#log = log as Queue;
     this.#saved = saved;
     this.#options = options;
     this.#jobs = new SavedJobs(saved);
@@ -67,7 +70,8 @@ export class LogRestore {
     const { call, withRetries } = this.#options;
     const { hasJobs, needed, delays, forgotten, first, next } = this.#saved;
     // `create` moves an empty log to the first offset, past the jobs that are kept aside.
-    const found = hasJobs && await withRetries(() => this.#log.info(call).catch(ifAbsent));
+    const found = (hasJobs || needed) && await withRetries(() => this.#log.info(call).catch(ifAbsent));
+    if (found && found.first > 0 && found.next < next) await this.#checkTrimmed(found.first);
     let info: LogInfo & { readonly created?: boolean } = await this.#create(group);
     this.#generation = info.generation;
     this.#known = found === undefined ? info.next : found?.next ?? 0;
@@ -137,6 +141,24 @@ export class LogRestore {
     this.#isHeld = false;
   }
 
+  /**
+   * For a log that is shorter than the backup's, as one is that was created again. Its trimmed records cannot be compared, but a job that
+   * is newer than the backup cannot have one of the backup's offsets. Placing its consumer would end it.
+   */
+  async #checkTrimmed(first: number): Promise<void> {
+    const { savedAt, call, withRetries } = this.#options;
+    this.#uncompared = first;
+    const page = await withRetries(() => this.#log.jobs(call).catch(ifOlder));
+    const other = page?.jobs.find(({ offset, state, appendedAtMs = 0 }) =>
+      offset < first && state !== "dead" && appendedAtMs > timeOfMajor(savedAt)
+    );
+    if (other === undefined) return;
+    throw new CarillonError(
+      "exists-differently",
+      `Cannot restore log "${this.name}": it has other jobs, such as record ${other.offset}, which is newer than the backup`,
+    );
+  }
+
   async #hold(): Promise<void> {
     const { call, withRetries } = this.#options;
     this.#queue = await QueueRestore.begin(this.#log, this.#saved, this.#known, this.#options);
@@ -185,7 +207,7 @@ export class LogRestore {
     if (this.#areConsumersPlaced || !this.#queue) return;
     this.#areConsumersPlaced = true;
     if (!this.#options.keep) await this.#queue.reset();
-    if (!this.#isInUse()) await this.#delay();
+    if (!this.#isInUse()) await this.#queue.delay();
   }
 
   async #delay(): Promise<void> {
@@ -259,6 +281,7 @@ export class LogRestore {
       const isAsSaved = keep && was !== undefined && !hasWorked(was) && was.waiting + was.leased === saved;
       if (this.#before === null || isAsSaved && jobs === saved) continue;
       const action = !isPlaced ? "kept" : keep || was === undefined ? "placed" : "replaced";
+      const unverified = isPlaced ? 0 : this.#jobs.count(name, this.#uncompared);
       this.report.push({
         log,
         consumer: name,
@@ -266,6 +289,7 @@ export class LogRestore {
         ...was && { before: was.waiting + was.leased },
         saved,
         jobs,
+        ...unverified > 0 && { unverified },
         ...action === "replaced" && !this.#queue && { isSought: true },
       });
     }
@@ -331,6 +355,12 @@ export class LogRestore {
 
 function hasWorked(consumer: ConsumerInfo | undefined): boolean {
   return consumer !== undefined && consumer.done + consumer.failed > 0;
+}
+
+/** Nodes before 0.5.0 list no jobs. */
+function ifOlder(error: unknown): null {
+  if (error instanceof CarillonError && error.code === "bad-request") return null;
+  return ifAbsent(error);
 }
 
 function ifAbsent(error: unknown): null {

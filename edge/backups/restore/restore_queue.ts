@@ -15,7 +15,7 @@ import { orderedKey } from "../../../services/memory/packed_map.ts";
 import { anyLog } from "../../../services/queue/backup.ts";
 import { encodeStep, type RestoreStep } from "../../../services/queue/restore_steps.ts";
 import type { SavedConsumer, SavedLog, SavedRecord } from "../file/content.ts";
-import type { SavedJobs } from "./saved_jobs.ts";
+import { delaysIn, type DueJob, type SavedJobs } from "./saved_jobs.ts";
 import { batchesOf, type WriterOptions } from "./write_log.ts";
 
 const pageRows = 1_000;
@@ -37,6 +37,9 @@ export class QueueRestore {
   readonly #options: QueueRestoreOptions;
   /** By name: the offset at which it continues. */
   readonly #placed = new Map<string, number>();
+  readonly #kept: string[] = [];
+  /** They come last, since a cancelled record gets no id, and a consumer may still have it as a job. */
+  readonly #cancellations: (readonly WholeRow[])[] = [];
 
   private constructor(log: JobLog, saved: SavedLog, options: QueueRestoreOptions) {
     this.#log = log;
@@ -76,7 +79,10 @@ export class QueueRestore {
   async place({ name: consumer, next: from, letters = "" }: SavedConsumer): Promise<boolean> {
     const [{ keep: keeps, savedAt }, end] = [this.#options, this.#saved.next];
     const { next } = await this.#send({ kind: "place", consumer, keeps, from, end });
-    if (next === undefined) return false;
+    if (next === undefined) {
+      this.#kept.push(consumer);
+      return false;
+    }
     this.#placed.set(consumer, next);
     await this.#send({ kind: "letters", consumer, savedAt, end, page: letters });
     return true;
@@ -87,30 +93,44 @@ export class QueueRestore {
     return this.#begin("reset");
   }
 
+  /** Restores the delays of the `L` block. */
+  delay(): Promise<void> {
+    return this.#writeJobs("delays", "", delaysIn(this.#saved));
+  }
+
   /** The rows of one table. A consumer that is kept gets only the jobs that its log has never had. */
   async writePage(rows: readonly WholeRow[]): Promise<void> {
     const { consumer = "", kind } = rows[0] ?? {};
-    if (consumer === "" || this.#placed.has(consumer)) await this.#write(rows);
-    else if (kind === "waiting") await this.#write(rows.filter(({ key }) => offsetOf(key) >= this.known));
+    if (kind === "cancelled") this.#cancellations.push(rows);
+    else if (consumer === "" || this.#placed.has(consumer)) await this.#write(rows);
+    else if (kind === "waiting" || kind === "skipped" || kind === "hastened") {
+      await this.#write(rows.filter(({ key }) => offsetOf(key) >= this.known));
+    }
   }
 
   /** Call this after the last page. */
   async finish(jobs: SavedJobs): Promise<void> {
     const { forgotten = [] } = this.#saved;
-    for (const [consumer, next] of this.#placed) {
-      const rows: WholeRow[] = [];
-      for (const [offset, dueMs] of jobs.unpaged(consumer, next)) {
-        const row = rowOf("waiting", consumer, orderedKey(offset), [dueMs, 0, 0, 0]);
-        if (rows.push(row) === pageRows) await this.#write(rows.splice(0));
-      }
-      await this.#write(rows);
-    }
+    for (const [name, next] of this.#placed) await this.#writeJobs("waiting", name, jobs.unpaged(name, next));
+    // Otherwise they would run every record that this restore has appended.
+    for (const name of this.#kept) await this.#writeJobs("skipped", name, jobs.finished(name, this.known));
+    for (const rows of this.#cancellations) await this.#write(rows);
     await this.#write(forgotten.map((name) => rowOf("forgotten", "", name, [0])));
   }
 
   async #begin(mode: RestoreMode): Promise<void> {
     const { next } = await this.#send({ kind: "begin", mode, end: this.#saved.next, known: this.known });
     this.known = next ?? this.known;
+  }
+
+  async #writeJobs(kind: TableKind, consumer: string, jobs: Iterable<DueJob>): Promise<void> {
+    const rows: WholeRow[] = [];
+    for (const [offset, dueMs, traits] of jobs) {
+      const numbers = kind === "waiting" ? [dueMs, traits, 0, 0] : [dueMs, traits];
+      const row = rowOf(kind, consumer, orderedKey(offset), numbers);
+      if (rows.push(row) === pageRows) await this.#write(rows.splice(0));
+    }
+    await this.#write(rows);
   }
 
   async #write(rows: readonly WholeRow[]): Promise<void> {

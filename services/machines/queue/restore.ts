@@ -8,6 +8,7 @@
  * `end` is the log's next offset in the backup, and later jobs stay as they are. The consumer `restoreConsumer` owns all that is
  * temporary, so forgetting it ends a restore: the records that are kept aside in case a consumer needs them, and the table `restoring`.
  */
+import type { Micros } from "../../../core/ids.ts";
 import type { Reader } from "../../memory/bytes.ts";
 import { orderedKey } from "../../memory/packed_map.ts";
 import { consumerName, restoreConsumer } from "../log/names.ts";
@@ -18,7 +19,7 @@ import { dropCleared } from "./cleared.ts";
 import { beginForLog, opBeginRestore, opPlaceConsumer } from "./command.ts";
 import type { Consumer } from "./consumer.ts";
 import { forgottenAt, rememberForgotten } from "./forgotten.ts";
-import { rowsPerStep } from "./jobs.ts";
+import { postponedMark, rowsPerStep } from "./jobs.ts";
 import { encodeKept, isRecord } from "./kept.ts";
 import { isPausedByRestore, restoringOf } from "./restoring.ts";
 import type { QueueResult, Target } from "./result.ts";
@@ -34,6 +35,16 @@ import { ensureConsumer } from "./take.ts";
  */
 export const restoreModes = ["hold", "pause", "reset"] as const;
 export type RestoreMode = typeof restoreModes[number];
+
+/** The bits of the second number of a timed row, in backups and in op 42. */
+export const dueTraits = {
+  /** It was given as a time, so a leap of the clock does not extend it. */
+  fixed: 1,
+  /** It is a retry's or a postponement's, so no new consumer inherits it. */
+  own: 2,
+  /** The consumer has this job although its record is cancelled: it ran at that time, or was replayed later. */
+  uncancelled: 4,
+} as const;
 
 /** `known`: the log's next offset before the restore. */
 export function encodeBeginRestore(log: string, mode: RestoreMode, end: number, known: number): Uint8Array {
@@ -115,6 +126,8 @@ function restoreRowV2(target: Target, row: WholeRow): void {
   const { state: { consumers }, logs, log, jobs, position: { major: now } } = target;
   const [offset, { first }] = [offsetOf(row.key), logs.extent(log)];
   const consumerOf = (name: string): Consumer | undefined => consumers.get(consumerKey(log, name));
+  const [due = 0, traits = 0] = row.numbers;
+  const begun = (traits & dueTraits.fixed) === 0 ? now : 0;
   if (row.consumer === restoreConsumer) return;
   if (isMark(row)) return restoreMark(target, row);
   switch (row.kind) {
@@ -133,14 +146,22 @@ function restoreRowV2(target: Target, row: WholeRow): void {
       if (offset < Math.max(first, consumerOf(row.consumer)?.next ?? Infinity)) return;
       if (jobs.dueOf(offset) === Infinity) return;
       break;
+    case "delays":
+      if (offset >= first) jobs.delay(offset, due, begun);
+      return;
     case "waiting":
-      if (jobs.dueOf(offset) === Infinity) return;
-      return restoreRow(target, { ...row, numbers: [row.numbers[0] || now] });
+      if (jobs.dueOf(offset) === Infinity && (traits & dueTraits.uncancelled) === 0) return;
+      return restoreWaiting(target, row.consumer, offset, {
+        due: due || now,
+        begun,
+        mark: (traits & dueTraits.own) === 0 ? "" : postponedMark,
+      });
   }
   restoreRow(target, row);
 }
 
-function restoreRow({ state: { rows, consumers }, logs, log, jobs, position }: Target, row: WholeRow): void {
+function restoreRow(target: Target, row: WholeRow): void {
+  const { state: { rows, consumers }, logs, log, jobs, position } = target;
   const [offset, now, { first, next }] = [offsetOf(row.key), position.major, logs.extent(log)];
   const consumer = consumers.edit(consumerKey(log, row.consumer));
   if (row.consumer !== "" && consumer === undefined) return;
@@ -149,10 +170,7 @@ function restoreRow({ state: { rows, consumers }, logs, log, jobs, position }: T
       if (offset >= first) jobs.delay(offset, row.numbers[0]!, now);
       return;
     case "waiting":
-      // The program may have created the consumer before the restore.
-      consumer!.next = Math.max(consumer!.next, first);
-      if (offset >= consumer!.next || consumer!.open.has(offset) || jobs.isGone(offset)) return;
-      return jobs.wait(row.consumer, offset, { due: row.numbers[0]!, lease: 0, tries: 0 }, now);
+      return restoreWaiting(target, row.consumer, offset, { due: row.numbers[0]!, begun: now, mark: "" });
     case "ids": {
       // In the cluster that was backed up, a later job may have the id by now.
       const isUsed = rows.get(row, row.key) ?? rows.get(tableOf(log, "offsets"), row.text);
@@ -190,6 +208,20 @@ function restoreRow({ state: { rows, consumers }, logs, log, jobs, position }: T
       );
   }
   rows.set(row, row.key, row.numbers, row.text, row.body);
+}
+
+function restoreWaiting(
+  { state: { consumers }, logs, log, jobs }: Target,
+  name: string,
+  offset: number,
+  { due, begun, mark }: { readonly due: Micros; readonly begun: Micros; readonly mark: string },
+): void {
+  const consumer = consumers.edit(consumerKey(log, name));
+  if (consumer === undefined) return;
+  // The program may have created the consumer before the restore.
+  consumer.next = Math.max(consumer.next, logs.extent(log).first);
+  if (offset >= consumer.next || consumer.open.has(offset) || jobs.isGone(offset)) return;
+  jobs.wait(name, offset, { due, lease: 0, tries: 0 }, begun, mark);
 }
 
 function hold(target: Target): Consumer {
