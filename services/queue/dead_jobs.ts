@@ -39,6 +39,14 @@ export interface DeadPage {
   readonly cursor?: string;
 }
 
+/** What is left to list of one dead-letter log. Its end is null until a page has been read. */
+interface Stretch {
+  readonly from: number;
+  readonly end: number | null;
+}
+
+const logStart: Stretch = { from: 0, end: null };
+
 type WantedJob = { readonly key: string } | { readonly id: string };
 
 /** A letter that is dead at the cursor `before`. */
@@ -66,21 +74,24 @@ export async function listDead(
     const jobs: DeadJob[] = [];
     let [pages, left] = [pagesMax, bytes];
     for (const failures of owner.deadLetterLogs().filter((name) => name >= start.failures)) {
-      for (let from = failures === start.failures ? start.from : 0, end = Infinity; from < end;) {
+      // The end is that of the first page, or a caller that replays jobs which fail again would never reach it.
+      for (let { from, end } = failures === start.failures ? start : logStart; from < (end ?? Infinity);) {
+        const cursorAt = (offset: number): string => `${offset}.${end ?? ""}.${failures}`;
         const isFull = (): boolean => jobs.length >= limit || jobs.length > 0 && left <= 0;
-        if (pages-- === 0 || isFull()) return { jobs, cursor: `${from}.${failures}` };
+        if (pages-- === 0 || isFull()) return { jobs, cursor: cursorAt(from) };
         const before = owner.cursorIn(failures);
-        const wanted = { log, consumer, failures, next: before.next, anchor: before.anchor, from, end: null };
+        const wanted = { log, consumer, failures, next: before.next, anchor: before.anchor, from, end };
         const page = await readLetters(context, { ...wanted, limit: spanRecordsMax }, options);
+        end = page?.end ?? 0;
         for (const letter of page?.letters ?? []) {
           if (owner.isCleared(failures, letter, before)) continue;
           const job = await deadJobOf(context, owner, failures, letter);
           if (job === null) continue;
-          if (isFull()) return { jobs, cursor: `${letter.at}.${failures}` };
+          if (isFull()) return { jobs, cursor: cursorAt(letter.at) };
           jobs.push(job);
           left -= job.record.bytes.byteLength + job.reason.length;
         }
-        [from, end] = [page?.next ?? 0, page?.end ?? 0];
+        from = page?.next ?? 0;
       }
     }
     return { jobs };
@@ -201,10 +212,10 @@ async function deadJobOf(
   };
 }
 
-function parseCursor(cursor: string | undefined): { readonly from: number; readonly failures: string } {
-  if (cursor === undefined) return { from: 0, failures: "" };
-  const [, from, failures] = /^(\d{1,15})\.([\w./-]{1,128})$/.exec(cursor) ?? [];
-  if (from !== undefined) return { from: Number(from), failures: failures! };
+function parseCursor(cursor: string | undefined): Stretch & { readonly failures: string } {
+  if (cursor === undefined) return { ...logStart, failures: "" };
+  const [, from, end, failures] = /^(\d{1,15})\.(\d{0,15})\.([\w./-]{1,128})$/.exec(cursor) ?? [];
+  if (from !== undefined) return { from: Number(from), end: end ? Number(end) : null, failures: failures! };
   throw new CarillonError(
     "bad-request",
     "Cannot use this cursor: it is malformed. Pass the cursor of the previous page unchanged, or none",

@@ -1,6 +1,5 @@
 /** `Queue.jobs`: walks the consumers, and the sections of each, until a page is full. */
 import { CarillonError } from "../../../core/errors.ts";
-import type { Micros } from "../../../core/ids.ts";
 import { formatPosition } from "../../../core/position.ts";
 import type { JobInfo, JobsOptions, JobsPage, JobState } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
@@ -16,7 +15,7 @@ import { findJob, type Wanted } from "./find.ts";
 import { QueueReader } from "./job_info.ts";
 import { type Section, sections, type Visit, visitsOf } from "./live_jobs.ts";
 
-export const jobStates: readonly JobState[] = ["running", "waiting", "backing-off", "delayed", "dead"];
+export const jobStates: readonly JobState[] = ["running", "backing-off", "delayed", "waiting", "dead"];
 const limitDefault = 100;
 /** The index entries that one page may visit. A section counts as `sectionVisits`, since it may ask another node. */
 const visitsMax = 10_000;
@@ -47,12 +46,11 @@ export async function listJobs(context: Context, log: string, options: JobsOptio
     }
     const names = (consumer === undefined ? [...queues.of(found.name).keys()] : [consumer])
       .filter((name) => name >= from.consumer && (owner === undefined || ownerOf(log, name) === owner));
-    const begun = Math.min(from.begun ?? Infinity, reader.current.now);
-    const page = new Page(context, reader, log, { ...options, limit }, begun);
+    const page = new Page(context, reader, log, { ...options, limit });
     const cursor = await page.fill(names, from, wanted);
     return {
       jobs: page.jobs,
-      ...cursor !== null && { cursor: formatCursor(cursor, begun) },
+      ...cursor !== null && { cursor: formatCursor(cursor) },
       position: formatPosition(found.replica.applied),
     };
   });
@@ -65,7 +63,6 @@ class Page {
   readonly #log: string;
   readonly #limit: number;
   readonly #options: JobsOptions;
-  readonly #begun: Micros;
   #bytesLeft: number;
   #visitsLeft = visitsMax;
 
@@ -74,13 +71,11 @@ class Page {
     reader: QueueReader,
     log: string,
     options: JobsOptions & { readonly limit: number },
-    begun: Micros,
   ) {
     this.#context = context;
     this.#reader = reader;
     this.#log = log;
     this.#limit = options.limit;
-    this.#begun = begun;
     this.#options = options;
     this.#bytesLeft = context.limits.pageBytes;
   }
@@ -145,12 +140,10 @@ class Page {
     const { current, queues, found } = this.#reader;
     const consumer = queues.consumer(found.name, at.consumer);
     if (consumer === undefined) return null;
-    // Otherwise a job that becomes due would move to a section that has been listed, and be missed.
-    const queue = this.#options.state === undefined ? { ...current, now: this.#begun } : current;
     // The records are read afterwards, because the state may change during a read.
     const visits: Visit[] = [];
     let next: Visit | undefined;
-    for (const visit of visitsOf(queue, at.consumer, consumer, section, at.rank ?? [0, 0])) {
+    for (const visit of visitsOf(current, at.consumer, consumer, section, at.rank ?? [0, 0])) {
       if (this.#visitsLeft-- <= 0 || visit.job && this.jobs.length + visits.length >= this.#limit) {
         next = visit;
         break;

@@ -6,8 +6,11 @@ import { offsetOf, tableOf } from "../../machines/queue/tables.ts";
 import { orderedKey } from "../../memory/packed_map.ts";
 import { firstPlain } from "../unreached.ts";
 
-/** The parts of a listing, in order. Jobs that wait are either `due`, or `unreached` records without a delay. */
-export const sections = ["running", "due", "unreached", "backing-off", "delayed"] as const;
+/**
+ * The parts of a listing. Time moves a job only to a later one, so that none is missed between two pages. Jobs that wait are either
+ * `due`, or `unreached` records without a delay.
+ */
+export const sections = ["running", "backing-off", "delayed", "due", "unreached"] as const;
 export type Section = typeof sections[number];
 
 /** Orders the jobs of a section. */

@@ -67,7 +67,6 @@ test("jobs are listed as columns, as a table and as JSON, and users' text stays 
   const time = expect.stringMatching(/^\d{4}-.*Z$/);
   expect(rowsOf(await typed("queue jobs jobs mailer"))).toEqual([
     [keys.running, "mailer", "running", "", "1", "running", "", "running"],
-    [keys.waiting, "mailer", "waiting", time, "0", "waiting", "", `${"x".repeat(199)}…`],
     [
       keys["backing-off"],
       "mailer",
@@ -79,6 +78,7 @@ test("jobs are listed as columns, as a table and as JSON, and users' text stays 
       "backing-off",
     ],
     [keys.delayed, "mailer", "delayed", time, "0", "delayed", "", "a b⏎\\u009b\\u202e"],
+    [keys.waiting, "mailer", "waiting", time, "0", "waiting", "", `${"x".repeat(199)}…`],
     [keys.dead, "mailer", "dead", "", "1", "dead", "no⏎  at send", "dead"],
   ]);
   const table = await typed(nextOf(await typed("queue ls jobs", true)), true);

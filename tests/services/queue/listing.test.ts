@@ -59,15 +59,15 @@ test.each(fronts)("a listing shows each state with its facts: %s at %s", async (
   const jobs = await all(log, { limit: 2 });
   expect(jobs.map((job) => [job.text(), job.state, job.tries, job.lastError, job.appendedId])).toEqual([
     ["running", "running", 1, undefined, "é running"],
-    ["waiting", "waiting", 0, undefined, undefined],
     ["backing-off", "backing-off", 1, "try later", "é backing-off"],
     ["delayed", "delayed", 0, undefined, "ada"],
+    ["waiting", "waiting", 0, undefined, undefined],
     ["dead", "dead", 1, "no such address", "é dead"],
   ]);
-  expect([jobs[0]!.key, jobs[2]!.key, jobs[4]!.key]).toEqual([running!.key!, retried!.key!, dead!.key!]);
+  expect([jobs[0]!.key, jobs[1]!.key, jobs[4]!.key]).toEqual([running!.key!, retried!.key!, dead!.key!]);
   expect(running!.appendedId).toBe("é running");
   expect(Math.abs(jobs[0]!.startedAtMs! - takenAt)).toBeLessThan(1_000);
-  expect([jobs[1]!.dueAtMs, jobs[3]!.dueAtMs]).toEqual([jobs[1]!.appendedAtMs!, dueAt]);
+  expect([jobs[3]!.dueAtMs, jobs[2]!.dueAtMs]).toEqual([jobs[3]!.appendedAtMs!, dueAt]);
   for (const { key, state, appendedId: id } of jobs) {
     for (const wanted of [{ key }, { state }, ...id === undefined ? [] : [{ id }]]) {
       expect(await all(log, wanted)).toMatchObject([{ key, state, log: "jobs", consumer: "w" }]);
@@ -84,7 +84,7 @@ test.each(fronts)("a listing shows each state with its facts: %s at %s", async (
       `${changed} ${state}`
     );
   expect(await changes("runJob")).toEqual(
-    ["false running", "false waiting", "true backing-off", "true delayed", "false dead"],
+    ["false running", "true backing-off", "true delayed", "false waiting", "false dead"],
   );
   expect(await changes("replayJob")).toEqual(
     ["false running", "false waiting", "false waiting", "false waiting", "true dead"],
@@ -136,7 +136,10 @@ test("jobs keep their keys when retention passes them, and through a move", asyn
   await until("retention has passed the job", async () => (await log.info()).first === 2);
   await log.appendAll(["skipped", "next"]);
   await log.append("hastened", { delayMs: dayMs });
-  const [skipped, , , hastened] = await all(log);
+  const listed = await all(log);
+  const [hastened, skipped] = ["hastened", "skipped"].map((text) =>
+    listed.find((job) => job.text() === text)
+  );
   await log.cancelJob(skipped!.key);
   await log.runJob(hastened!.key);
   await moveLog(cluster, "jobs", "us");
@@ -153,7 +156,7 @@ test.each(["embedded", "client"] as const)("mistakes are refused with their caus
   await log.append("job");
   const [job] = await take();
   const cases = [
-    [() => log.jobs({ state: "failed" as never }), "bad-request", "use one of running, waiting"],
+    [() => log.jobs({ state: "failed" as never }), "bad-request", "use one of running, backing-off"],
     [() => log.jobs({ cursor: "7" }), "bad-request", "not from a listing of jobs"],
     [() => log.jobs({ key: job!.key, id: "a" }), "bad-request", "either a key or an id"],
     [() => log.jobs({ id: null as never }), "bad-request", "it must be text"],
@@ -174,10 +177,19 @@ test("a job that becomes due between two pages is listed", async () => {
   await consumer.settle({ retry: [(await take({ leaseMs: 5_000 }))[1]!.id], afterMs: 5_000 });
   await log.append("delayed", { delayMs: 5_000 });
   await log.appendAll(["a", "b"]);
-  const { cursor } = await log.jobs({ limit: 2 });
+  const { cursor } = await log.jobs({ limit: 1 });
   await cluster.sleep(6_000);
+  // This drops the delay that has ended.
+  await log.append("later", { delayMs: dayMs });
   expect((await log.jobs({ cursor })).jobs.map((job) => `${job.text()} ${job.state}`))
-    .toEqual(["b waiting", "retried waiting", "delayed waiting"]);
+    .toEqual([
+      "later delayed",
+      "running waiting",
+      "retried waiting",
+      "delayed waiting",
+      "a waiting",
+      "b waiting",
+    ]);
 });
 
 test("a job that was run now is listed although a take passes it between two pages", async () => {
@@ -256,6 +268,25 @@ test.each(["fail", "retry"] as const)(
     expect(await all(restarted)).toMatchObject([{ lastError: "refused" }]);
   },
 );
+
+test("a listing of dead jobs ends although those that are replayed meanwhile fail again", async () => {
+  await using queue = await startQueue("embedded", "eu1");
+  const { log, consumer, take } = queue;
+  await log.appendAll(["a", "b", "c"]);
+  await consumer.settle({ fail: ids(await take()) });
+  const listed: string[] = [];
+  let cursor: string | undefined;
+  do {
+    const page = await log.jobs({ state: "dead", limit: 1, cursor });
+    for (const job of page.jobs) {
+      listed.push(job.text());
+      await log.replayJob(job.key);
+      await consumer.settle({ fail: ids(await take()) });
+    }
+    ({ cursor } = page);
+  } while (cursor !== undefined && listed.length < 5);
+  expect(listed).toEqual(["a", "b", "c"]);
+});
 
 test("a page ends after about a mebibyte", async () => {
   await using queue = await startQueue("client", "us1");

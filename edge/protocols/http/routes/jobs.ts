@@ -26,7 +26,7 @@ export const jobRoutes: Routes = {
       key: parameter.text("Only the job with this key.", exampleKey),
       id: parameter.text("Only the newest job that was appended with this id.", "order-7"),
       limit: parameter.number("The maximum number of jobs; 100 by default.", 100, 1, 1_000),
-      cursor: parameter.text("The `cursor` of the previous page.", "bWFpbGVyIDAgMCAwIDAg"),
+      cursor: parameter.text("The `cursor` of the previous page.", "bWFpbGVyIDAgMCAwIA"),
     },
     answers: {
       200: {
