@@ -24,12 +24,12 @@ export interface Queue extends JobLog {
 /** The job of a handler. */
 export interface WorkerJob extends RunningJob {
   readonly key: string;
-  /** Redelivers the job after `afterMs`, without counting this attempt, as after a 429. With nodes before 0.5.0, it counts. */
+  /** Redelivers the job after `afterMs`, without counting this attempt, as after a 429. With nodes before 0.5.0, it counts. `NaN` means `backoff.firstMs`. */
   postpone(afterMs: number): Promise<void>;
 }
 
 /** `waiting`: a worker could take it now. `delayed`: it is not due yet. `backing-off`: an attempt has failed, and the next is not due. */
-export type JobState = "running" | "waiting" | "backing-off" | "delayed" | "dead";
+export type JobState = "running" | "backing-off" | "delayed" | "waiting" | "dead";
 
 export interface JobsOptions extends ReadOptions {
   /** Default: all consumers, by name. */

@@ -300,7 +300,8 @@ class JobWorker {
       done: () => this.#settle(attempt, "done", ""),
       retry: async (afterMs?: number, reason?: string) =>
         await this.#settle(attempt, ...this.#ownRetry(job, parseDelay(afterMs), reason)),
-      postpone: async (afterMs: number) => await this.#settle(attempt, "postpone", parseDelay(afterMs)),
+      postpone: async (afterMs: number) =>
+        await this.#settle(attempt, "postpone", this.#postponement(afterMs)),
       release: () => this.#settle(attempt, "release", ""),
       fail: (reason: string) => this.#settle(attempt, "fail", reason),
     });
@@ -313,6 +314,12 @@ class JobWorker {
     this.#held.add(attempt);
     this.#checkLater();
     return attempt;
+  }
+
+  /** Handlers compute it from a Retry-After header, which may be absent or in the past. A refusal would cost the attempt. */
+  #postponement(afterMs: number): number {
+    const ms = Number(afterMs ?? NaN);
+    return Number.isNaN(ms) ? this.#settings.backoff.firstMs : parseDelay(Math.max(0, ms));
   }
 
   /** A take that counts crashes leaves the last attempt to the worker. The reason is that of the other takes. */

@@ -265,3 +265,18 @@ test("a worker with one attempt does not repeat a job that was given back", asyn
   await q.finished(2);
   expect([ran, await q.dead()]).toEqual([["released"], ["retried"]]);
 });
+
+test("a postponement by a time that is past or missing uses no attempt", async () => {
+  await using q = await queues();
+  const [log] = q.logs as [Queue];
+  await log.append("throttled");
+  const [delays, runs] = [[-5, NaN, undefined], [] as string[]];
+  let lastAt = Date.now();
+  q.start(q.newLife(), log, (job) => {
+    runs.push(`attempt ${job.tries} after ${Math.round((Date.now() - lastAt) / 1_000)} s`);
+    lastAt = Date.now();
+    return delays.length > 0 && job.postpone(delays.shift()!);
+  }, { maxTries: 2, backoff: { firstMs: 2_000 } });
+  await q.finished(1);
+  expect(runs).toEqual([0, 0, 2, 2].map((seconds) => `attempt 1 after ${seconds} s`));
+});
