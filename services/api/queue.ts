@@ -38,7 +38,7 @@ export interface TakeOptions extends HandingOut, CallOptions {
    * ignored until all nodes run 0.5.0.
    */
   readonly countCrashes?: boolean;
-  /** The `generation` from an earlier take. Throws `not-found` if the log has been recreated since. */
+  /** The `generation` from an earlier take. Throws `not-found` if the log has been recreated since, or the consumer forgotten. */
   readonly generation?: number;
 }
 

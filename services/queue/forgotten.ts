@@ -10,7 +10,8 @@ export function noConsumer({ log, consumer }: ConsumerRef): CarillonError {
     "not-found",
     `Cannot take records of log "${log}": consumer "${consumer}" was forgotten, or has never existed. ` +
       "Stop this worker, or give it the name of a current consumer. " +
-      `To list those, run: carillon queue ls ${asOperands(log)}`,
+      "To start this one over, create it again. " +
+      `To list the consumers, run: carillon queue ls ${asOperands(log)}`,
     { facts: { log, consumer } },
   );
 }

@@ -3,7 +3,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { Job, JobNames } from "../api.ts";
 import { OneRecord } from "../log/record.ts";
 import type { StoredRecord } from "../machines/log/tail_run.ts";
-import type { Jobs } from "../machines/queue/jobs.ts";
+import type { StoredNames } from "../machines/queue/jobs.ts";
 import { binaryBytes } from "../memory/bytes.ts";
 import type { Content } from "../memory/content.ts";
 import { toBase64, utf8OrNull } from "../memory/text.ts";
@@ -34,9 +34,8 @@ export class OneJob extends OneRecord implements Job {
   }
 }
 
-/** The id and the schedule of an unfinished job. Undefined if it has neither. */
-export function namesOf(jobs: Jobs, offset: number): Omit<JobNames, "key"> | undefined {
-  const names = jobs.namesOf(offset);
+/** The id or the schedule of a job, as users see it. */
+export function namesOf(names: StoredNames | undefined): Omit<JobNames, "key"> | undefined {
   if (names === undefined) return undefined;
   const text = utf8OrNull(binaryBytes(names.id ?? names.schedule!)) ?? "";
   return names.id === undefined ? { schedule: text } : { appendedId: text };

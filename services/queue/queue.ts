@@ -44,6 +44,7 @@ import {
   opSeekV3,
   takeCountsCrashes,
   takeMustExist,
+  takeMustNotRevive,
 } from "../machines/queue/command.ts";
 import { delayedMax, openMax } from "../machines/queue/consumer.ts";
 import { findWithConsumer, isKnownHere, noConsumer } from "./forgotten.ts";
@@ -237,9 +238,9 @@ export class OneConsumer implements Consumer {
       if (signal?.aborted) throw new CarillonError("cancelled", `Cannot ${what()}: it was cancelled`);
     };
     const hasFlags = context.upgraded.reached(6) || taking.countsCrashes && await hasLevel6(context, options);
-    const flags = !hasFlags
-      ? 0
-      : (taking.mustExist ? takeMustExist : 0) | (taking.countsCrashes ? takeCountsCrashes : 0);
+    // Workers of earlier releases lack `mustExist`, but send the generation from their second take on.
+    const existence = taking.mustExist ? takeMustExist : generation === undefined ? 0 : takeMustNotRevive;
+    const flags = !hasFlags ? 0 : existence | (taking.countsCrashes ? takeCountsCrashes : 0);
     if (taking.mustExist && !hasFlags && !isKnownHere(this.#ref)) {
       await findWithConsumer(this.#ref, { ...options, ...generation !== undefined && { generation } }, what);
     }
@@ -358,17 +359,15 @@ export class OneConsumer implements Consumer {
         : offset >= next
         ? []
         : await log.machine.read(log.name, offset, count, left);
-      const queues = context.replicas.queues.get(log.home)?.machine;
-      const named = queues?.rows.hasJobs(log.name) ? queues.jobs(log.name) : undefined;
       for (const record of read) {
-        const { tries, crashes } = records[at + record.offset - offset]!;
+        const { tries, crashes, names } = records[at + record.offset - offset]!;
         const job = new OneJob(
           dated(record, context.times()),
           { lease, tries, key: keyOf(record) },
           context.cbor,
         );
         if (crashes !== undefined) Object.assign(job, { crashes });
-        jobs.push(named === undefined ? job : Object.assign(job, namesOf(named, record.offset)));
+        jobs.push(names === undefined ? job : Object.assign(job, namesOf(names)));
         left -= record.bytes.byteLength;
       }
       at += Math.max(read.length, 1);

@@ -313,7 +313,7 @@ async function failedJobOf(
 ): Promise<FailedJob> {
   // Before the read, during which the log may move.
   const jobs = context.replicas.queues.get(log.home)?.machine.jobs(log.name);
-  const names = jobs && namesOf(jobs, offset);
+  const names = namesOf(jobs?.namesOf(offset));
   const record = await contentOf(context, log, offset);
   if (record === null) return { content: null, identity: { ...names } };
   const { type, bytes, appendedAtMs } = record;

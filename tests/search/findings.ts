@@ -30,27 +30,6 @@ const seeds: readonly Finding[] = [{
       ],
     },
   },
-}, {
-  name: "taken-job-lacks-id",
-  summary:
-    "A take reads a job's id and schedule only after its record. If the job is redelivered and finished meanwhile, the first delivery lacks them. A move of the log in that time may have the same effect.",
-  harm: "wrong answer",
-  evidence: {
-    kind: "seed",
-    message: /and the id null in a take/,
-    counted: ["features: job-listings"],
-    oracle: "job-listing",
-    seen: {
-      commit: "318725fb",
-      target: {
-        simulator: "world",
-        only: ["hosts", "shards", "upgrade", "job-listings", "job-restores", "crash"],
-      },
-      seed: 3,
-      message: 'job 19 has the text "job 19" and the id null in a take',
-      plan: ["features: hosts,routed,job-listings,job-restores,shards,upgrade,crash"],
-    },
-  },
 }];
 
 /** Calls, storage, recoveries and changes of the cluster. */

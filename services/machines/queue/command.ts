@@ -97,6 +97,8 @@ export const opForgetV2 = 34;
 export const takeMustExist = 1;
 /** See crashes.ts. */
 export const takeCountsCrashes = 2;
+/** As `takeMustExist`, but only for a name that the log remembers as forgotten. */
+export const takeMustNotRevive = 4;
 /** See one_job.ts. */
 export const opChangeJob = 32;
 

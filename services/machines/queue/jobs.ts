@@ -38,6 +38,12 @@ const trimmedKinds: readonly TableKind[] = [
 ];
 const exceptions = ["skipped", "hastened"] as const;
 
+/** The id or the schedule of a job, as a binary string. */
+export interface StoredNames {
+  readonly id?: string;
+  readonly schedule?: string;
+}
+
 export class Jobs {
   readonly #state: QueueState;
   readonly #rows: QueueRows;
@@ -133,8 +139,7 @@ export class Jobs {
     this.#rows.set(this.#table("ids"), orderedKey(offset), [], text);
   }
 
-  /** Binary strings, as they are stored. */
-  namesOf(offset: number): { readonly id?: string; readonly schedule?: string } | undefined {
+  namesOf(offset: number): StoredNames | undefined {
     const text = this.#get("ids", offset)?.text;
     if (text === undefined) return undefined;
     return text.startsWith(scheduledMark) ? { schedule: text.slice(1) } : { id: text };

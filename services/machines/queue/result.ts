@@ -4,7 +4,7 @@ import type { Position } from "../../../core/position.ts";
 import type { LogMachine } from "../log/machine.ts";
 import type { LogResult, Refusal } from "../log/outcome.ts";
 import type { BadRequest } from "../machine.ts";
-import type { Jobs } from "./jobs.ts";
+import type { Jobs, StoredNames } from "./jobs.ts";
 import type { QueueState } from "./state.ts";
 
 /** One log, during one command. */
@@ -23,6 +23,8 @@ export interface LeasedRecord {
   readonly tries: number;
   /** See `Open`. Only a take that counts them reports them. */
   readonly crashes?: number;
+  /** As of the take, since the job may end or lose its id while its record is read. */
+  readonly names?: StoredNames;
 }
 
 /** A lease or delay that has not ended. `begun` is 0 for the delay of a record that was never delivered. */

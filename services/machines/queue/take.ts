@@ -4,7 +4,7 @@ import type { Reader } from "../../memory/bytes.ts";
 import { generationOf } from "../log/command.ts";
 import { badRequest } from "../machine.ts";
 import { delaysAfter } from "./bounded_delays.ts";
-import { takeCountsCrashes, takeMustExist } from "./command.ts";
+import { takeCountsCrashes, takeMustExist, takeMustNotRevive } from "./command.ts";
 import { Consumer, type Open, openMax } from "./consumer.ts";
 import { redeliveryOf, suspectCrashes } from "./crashes.ts";
 import { forgottenAt } from "./forgotten.ts";
@@ -27,13 +27,14 @@ export function take(target: Target, reader: Reader, name: string, isV2: boolean
   const leaseMicros = reader.u53();
   const triesMax = reader.u16();
   if (!reader.done || limit === 0 || leaseMicros === 0) return badRequest;
-  if (flags > (takeMustExist | takeCountsCrashes)) return badRequest;
+  if (flags > (takeMustExist | takeCountsCrashes | takeMustNotRevive)) return badRequest;
   if (logs.isDeleted(log)) return { kind: "gone" };
   const { first, next } = logs.extent(log);
   let consumer = state.consumers.edit(consumerKey(log, name));
   const revived = consumer === undefined ? forgottenAt(target, name) : undefined;
   if (consumer === undefined) {
     if ((flags & takeMustExist) !== 0) return { kind: "no-consumer" };
+    if ((flags & takeMustNotRevive) !== 0 && revived !== undefined) return { kind: "no-consumer" };
     consumer = ensureConsumer(target, name, isV2 ? now : 0);
   }
   const lease = state.lastLease = now;
@@ -47,7 +48,9 @@ export function take(target: Target, reader: Reader, name: string, isV2: boolean
     // A released record does not count as tried.
     if (tries > 1) consumer.retried++;
     const open = { lease, due: now + leaseMicros, tries, isBack: false };
-    records.push(crashes === 0 ? { offset, tries } : { offset, tries, crashes });
+    const record = crashes === 0 ? { offset, tries } : { offset, tries, crashes };
+    const names = hasRows ? jobs.namesOf(offset) : undefined;
+    records.push(names === undefined ? record : { ...record, names });
     if (crashes === 0) consumer.set(offset, open);
     else consumer.set(offset, { ...open, crashes, ...crashes >= suspectCrashes && { isUnstarted: true } });
   };

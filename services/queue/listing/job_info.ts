@@ -78,7 +78,7 @@ export class QueueReader {
   /** Null if its record has been trimmed meanwhile. */
   async describe(consumer: string, { offset, state, tries, lease, due }: LiveJob): Promise<JobInfo | null> {
     const { found: { name }, queues } = this;
-    const names = namesOf(queues.jobs(name), offset);
+    const names = namesOf(queues.jobs(name).namesOf(offset));
     const [lastError, record] = await Promise.all([
       queues.lastError(name, consumer, offset),
       this.#record(offset),

@@ -35,6 +35,15 @@ test("a change leaves a job that has been taken meanwhile", () => {
   expect(take()).toMatchObject({ records: [] });
 });
 
+test("a take reports the ids that its jobs have when it is applied", () => {
+  const { apply, take } = start();
+  const append = encodeAppend([{ name: "l", home: 1 }], [{ type: "", bytes: Uint8Array.of(1) }], null);
+  apply(command.encodeAppendJobs("l", { micros: 0, due: 0, id: "ada" }, append));
+  expect(take()).toMatchObject({
+    records: [{ offset: 0 }, { offset: 1 }, { offset: 3, names: { id: "ada" } }],
+  });
+});
+
 test("the commands and rows of 0.5.0 keep their bytes, and the rows end when their records are reached", async () => {
   const { queues, apply, take } = start();
   const commands = [encodeChangeJob("l", "w", 0, "cancel"), encodeChangeJob("l", "w", 2, "run")];

@@ -34,6 +34,16 @@ describe.each([["embedded", "eu1"], ["embedded", "us1"], ["client", "eu1"]] as c
       expect(await log.consumers()).toEqual([]);
     });
 
+    test("a worker of 0.4.0, whose takes have only the generation, does not revive its consumer", async () => {
+      await using queue = await startQueue(front, node);
+      const { log, consumer, take } = queue;
+      await log.append("a");
+      const { generation } = await consumer.take();
+      await consumer.forget();
+      expect(await failure(take({ generation: generation! }))).toMatchObject(refusal);
+      expect((await log.consumer("new").take({ generation: generation! })).jobs).toHaveLength(1);
+    });
+
     test.each([false, true])(
       "forget ends a long poll of an empty log; with a signal: %p",
       async (hasSignal) => {
