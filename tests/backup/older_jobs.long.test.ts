@@ -17,6 +17,8 @@ needsRelease(v3, v4)("both save all jobs, 0.4.0 restores them, and 0.3.0 says th
   await using client = await open(served.url);
   const [log, many] = [client.log("jobs"), client.log("many")];
   await fill(log, false);
+  // If retention runs between its restores, 0.4.0 takes the cancelled record for a missing job.
+  await log.retain(null);
   await many.create({ consumers: ["w"] });
   for (let left = 21; left > 0; left--) await many.appendAll(Array(1_000).fill(""), { delayMs: yearMs });
   const before = await jobsOf(log);
