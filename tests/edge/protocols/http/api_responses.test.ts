@@ -59,6 +59,7 @@ test("what works, and what a request can do wrong", async () => {
   const { node } = cluster;
   for (const what of described) await ask(node, what);
   await askAll(node, described, { query: { limt: "1" } });
+  await askAll(node, called("getBackup"), { query: { log: "absent" } });
   await askAll(node, writes, { headers: { "content-encoding": "gzip" } });
   await askAll(node, writes, { body: "x".repeat(3 << 20) });
   // Each body never ends.
