@@ -4,7 +4,6 @@
  * migrated agree. Values and records are not read: the hash uses the item checksums of the data files.
  */
 import type { Position } from "../../core/position.ts";
-import { revisionsKind } from "../machines/kv/etcd_revisions.ts";
 import { KvMachine } from "../machines/kv/machine.ts";
 import { LogMachine } from "../machines/log/machine.ts";
 import type { LogsView, LogView } from "../machines/log/view.ts";
@@ -14,7 +13,14 @@ import { QueueMachine } from "../machines/queue/machine.ts";
 import type { RowsView } from "../machines/queue/rows.ts";
 import { positionBytes } from "../memory/bytes.ts";
 import { Hash } from "../memory/hash.ts";
-import { adoptedKind, evictionsKind, machineKind, resentKind, type Section } from "../machines/checkpoint.ts";
+import {
+  adoptedKind,
+  evictionsKind,
+  machineKind,
+  resentKind,
+  revisionsKind,
+  type Section,
+} from "../machines/checkpoint.ts";
 import type { Replica } from "../replica/replica.ts";
 import { AdoptedRecords } from "../machines/idempotency/adopted.ts";
 import type { CapturedKeys } from "../machines/idempotency/store.ts";

@@ -31,6 +31,7 @@ import {
   ownerOf,
   positionsKind,
   type ReplicaRestore,
+  revisionsKind,
   type Section,
 } from "../machines/checkpoint.ts";
 import {
@@ -47,7 +48,6 @@ import {
   txnService,
   type Visit,
 } from "../machines/command.ts";
-import { revisionsKind } from "../machines/kv/etcd_revisions.ts";
 import { PositionHooks } from "./position_hooks.ts";
 import { BorrowedPositions } from "./borrowed.ts";
 import { Marks } from "./marks.ts";
@@ -210,6 +210,12 @@ export class Replica {
         hasState(machine) ? [{ kind: machineKind, number, state: machine }] : []
       ),
     ];
+    // A checkpoint omits blank sections, so it could not tell two with the same head apart.
+    const heads = new Set(this.sections.map(({ kind, number }) => `${kind} ${number}`));
+    assert(
+      heads.size === this.sections.length,
+      "Cannot create a replica: two of its sections have the same kind and number",
+    );
   }
 
   /** Subscribes to the commands after those that the replica holds. */

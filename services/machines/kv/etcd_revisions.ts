@@ -27,9 +27,6 @@ import {
   storedKeys,
 } from "./etcd_layout.ts";
 
-/** The kind of its checkpoint section. */
-export const revisionsKind = 9;
-
 const sectionBytes = counterBytes + 7;
 const counterClaim = keyClaim(counterKey, true);
 const counterRange: KeyRange = { from: counterKey, to: `${counterKey}\0` };
