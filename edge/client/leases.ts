@@ -1,6 +1,6 @@
 /** The takes and settlements of a consumer over HTTP. */
 import type { CarillonError } from "../../core/errors.ts";
-import type { Job, JobNames, Settled, Settlement, Taken, TakeOptions } from "../../services/api.ts";
+import type { Job, Settled, Settlement, Taken, TakeOptions } from "../../services/api.ts";
 import { consumerOperations } from "../../services/operations/log.ts";
 import { needsLevel6, olderSettlement } from "../../services/queue/older_settlement.ts";
 import { takeRemotely, withRevival } from "../../services/queue/remote_take.ts";
@@ -111,24 +111,17 @@ export class RemoteLeases {
   }
 }
 
+/** It assigns single fields, since merging objects is a measurable part of a job's CPU time. */
 function jobOf(document: Document, log: string, consumer: string): Job {
-  return Object.assign(
-    recordOf(document),
-    {
-      log,
-      consumer,
-      id: textOf(document, "id"),
-      tries: numberOf(document, "tries"),
-    },
-    namesIn(document),
-    maybeNumber(document, "crashes"),
-  );
-}
-
-function namesIn({ key, appendedId, schedule }: Document): JobNames {
-  return {
-    ...typeof key === "string" && { key },
-    ...typeof appendedId === "string" && { appendedId },
-    ...typeof schedule === "string" && { schedule },
-  };
+  const job = recordOf(document) as { -readonly [Field in keyof Job]: Job[Field] };
+  const { key, appendedId, schedule, crashes } = document;
+  job.log = log;
+  job.consumer = consumer;
+  job.id = textOf(document, "id");
+  job.tries = numberOf(document, "tries");
+  if (typeof key === "string") job.key = key;
+  if (typeof appendedId === "string") job.appendedId = appendedId;
+  if (typeof schedule === "string") job.schedule = schedule;
+  if (typeof crashes === "number") job.crashes = crashes;
+  return job;
 }

@@ -103,16 +103,17 @@ export function recordData(format: Format, record: LogRecord): Record<string, un
 }
 
 export function jobData(format: Format, job: Job): Record<string, unknown> {
-  const { id, tries, key, appendedId, schedule, crashes } = job;
-  return {
-    id,
-    tries,
-    ...key !== undefined && { key },
-    ...appendedId !== undefined && { appendedId },
-    ...schedule !== undefined && { schedule },
-    ...crashes !== undefined && { crashes },
-    ...recordData(format, job),
-  };
+  const { id, tries, key, appendedId, schedule, crashes, offset, position, appendedAtMs, type } = job;
+  const data: Record<string, unknown> = { id, tries };
+  if (key !== undefined) data["key"] = key;
+  if (appendedId !== undefined) data["appendedId"] = appendedId;
+  if (schedule !== undefined) data["schedule"] = schedule;
+  if (crashes !== undefined) data["crashes"] = crashes;
+  data["offset"] = offset;
+  data["position"] = position;
+  if (appendedAtMs !== undefined) data["appendedAtMs"] = appendedAtMs;
+  data["type"] = type;
+  return withPayload(format, job.bytes(), data);
 }
 
 export function jobInfoData(format: Format, job: JobInfo): Record<string, unknown> {

@@ -42,6 +42,16 @@ interface Attempt {
   settling: Promise<void> | null;
 }
 
+const attemptOf = Symbol("attempt");
+/** All jobs share the getter. One for each would give each job a hidden class of its own. */
+const signalProperty = {
+  get(this: { readonly [attemptOf]: Attempt }): AbortSignal {
+    const attempt = this[attemptOf];
+    attempt.isWatching = true;
+    return (attempt.abort ??= new AbortController()).signal;
+  },
+};
+
 /** Throws `bad-request` or `too-large`. */
 export function work(
   consumer: WorkerCalls,
@@ -305,12 +315,8 @@ class JobWorker {
       release: () => this.#settle(attempt, "release", ""),
       fail: (reason: string) => this.#settle(attempt, "fail", reason),
     });
-    Object.defineProperty(job, "signal", {
-      get() {
-        attempt.isWatching = true;
-        return (attempt.abort ??= new AbortController()).signal;
-      },
-    });
+    Object.defineProperty(job, attemptOf, { value: attempt });
+    Object.defineProperty(job, "signal", signalProperty);
     this.#held.add(attempt);
     this.#checkLater();
     return attempt;
