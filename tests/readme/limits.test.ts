@@ -139,7 +139,7 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Unread stream data": () =>
     ["queuedBytesMax", "burstFactor", "readingMs"].map((name) => constant("edge/access", name)),
   "Undecided commands": () => [core.pendingCommands, core.pendingBytes],
-  "Concurrent backups": () => [constant("edge/", "backupsMax")],
+  "Concurrent backups": () => [constant("edge/", "backupsMax"), constant("edge/access", "logBackupsMax")],
   "Backups read from one replica": () => [constant("services/backup", "sourcesMax")],
   "Clients following events": () => [constant("edge/", "followersMax")],
   "Value cache": () => [field("edge/", "defaultCheckpointLimits", "cacheBytes")],
