@@ -65,8 +65,9 @@ slow.test("replace undoes cancellations of records that the log still has", asyn
   await log.append("hastened", { delayMs: yearMs });
   await log.cancel("b");
   const { jobs } = await log.jobs();
-  await log.cancelJob(jobs[1]!.key);
-  await log.runJob(jobs[3]!.key);
+  const keyOf = (text: string): string => jobs.find((job) => job.text() === text)!.key;
+  await log.cancelJob(keyOf("c"));
+  await log.runJob(keyOf("hastened"));
   const file = await saved(cluster);
   for (const hasLater of [false, true]) {
     await log.cancel("a");

@@ -56,7 +56,7 @@ describe.each(["embedded", "client"])("%s", (through) => {
     await using q = await queue(through, 1);
     const [began, tries] = [Date.now(), [] as number[]];
     await q.log.work("c", async (job) => {
-      expect(await failure(job.postpone(-1))).toMatchObject({ code: "bad-request" });
+      expect(await failure(job.postpone(Infinity))).toMatchObject({ code: "bad-request" });
       if (tries.push(job.tries) < 3) await job.postpone(60_000);
     }, { maxTries: 1, limit: 3 }).stopped;
     expect([tries, (await q.info()).done]).toEqual([[1, 1, 1], 1]);

@@ -173,7 +173,15 @@ slow.test("a backup at any step has each log once, with its queue", async () => 
       const backup = await moving.within(moving.a.backup());
       const saved: unknown[] = [];
       for await (const { records, group: _, ...log } of backup.logs) {
-        saved.push(log, (await Array.fromAsync(records())).flat().map((one) => [one.position, one.text()]));
+        // A cursor of dead letters ends with the timestamp of its backup, in 7 bytes.
+        const consumers = log.consumers.map((one) => ({
+          ...one,
+          letters: one.letters && Buffer.from(one.letters, "base64").subarray(0, -7).toString("hex"),
+        }));
+        saved.push(
+          { ...log, consumers },
+          (await Array.fromAsync(records())).flat().map((one) => [one.position, one.text()]),
+        );
       }
       backup.close();
       return saved;
