@@ -99,10 +99,8 @@ export class OneConsumer implements Consumer {
     try {
       if (options.waitOnly) {
         const { mustExist } = taking;
-        const log = await (mustExist
-          ? findWithConsumer(this.#ref, options, what)
-          : findToRead(context, name, options, what));
-        return await wait.only(log, { ...waiter, mustExist });
+        const found = mustExist ? await findWithConsumer(this.#ref, options, what) : undefined;
+        return await wait.only(name, { ...waiter, mustExist }, options, found);
       }
       // This node may not know of the newest records yet, so the first attempt always orders a command.
       let once = await this.#takeOnce(taking, options.generation, options, what);

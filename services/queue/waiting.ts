@@ -5,9 +5,9 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { Micros, Millis } from "../../core/ids.ts";
 import { formatPosition } from "../../core/position.ts";
-import type { Taken } from "../api.ts";
+import type { Taken, TakeOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
-import type { Found } from "../log/find.ts";
+import { findToRead, type Found } from "../log/find.ts";
 import { generationOf, type Homed } from "../machines/log/command.ts";
 import type { QueueMachine } from "../machines/queue/machine.ts";
 
@@ -187,8 +187,9 @@ export class Wait {
     });
   }
 
-  /** Serves `waitOnly`. */
-  async only(log: Found, wanted: Wanted): Promise<Taken> {
+  /** Serves `waitOnly`. `found`: the log, if the caller has just read it. */
+  async only(name: string, wanted: Wanted, options: TakeOptions, found?: Found): Promise<Taken> {
+    const log = found ?? await findToRead(this.#context, name, options, this.#what);
     if (!this.isOver) await this.enqueue(log, wanted, null);
     return { jobs: [], generation: generationOf(log.name), position: formatPosition(log.replica.applied) };
   }

@@ -5,7 +5,6 @@ import { parseTopology } from "../../core/topology.ts";
 import { RemoteConsumer } from "../../edge/client/queue.ts";
 import { withMeta } from "../../edge/cluster/document/document.ts";
 import { type CarillonError, type JobLog, open, type RunningJob } from "../../mod.ts";
-import { findToRead } from "../../services/log/find.ts";
 import { Wait } from "../../services/queue/waiting.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { failure } from "../harness/failure.ts";
@@ -248,8 +247,7 @@ test("a wait ends without an error, although a busy node runs its timer late", a
     250,
     () => "take",
   );
-  const log = await findToRead(context, "jobs", {}, () => "take");
-  expect((await wait.only(log, { consumer: "c", limit: 1, mustExist: false, signal: undefined })).jobs)
+  expect((await wait.only("jobs", { consumer: "c", limit: 1, mustExist: false, signal: undefined }, {})).jobs)
     .toEqual([]);
   wait.end();
 });

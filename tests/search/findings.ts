@@ -467,6 +467,12 @@ const jobs: readonly Finding[] = [{
   harm: "lost data",
   evidence: { kind: "test", file: "tests/upgrade/sustained_programs.long.test.ts" },
 }, {
+  name: "old-backup-restore-fails",
+  summary:
+    "`backup restore` of 0.3.0 cannot send the jobs that retention has passed at upgraded nodes. It restores the rest of its own backup, and fails.",
+  harm: "broken program",
+  evidence: { kind: "test", file: "tests/upgrade/sustained_programs.long.test.ts" },
+}, {
   name: "replaced-job-is-retried",
   summary:
     "A job that is replaced while it runs, and then fails, is retried after its replacement. So the old value wins, and `work` only warns. Reproduced.",

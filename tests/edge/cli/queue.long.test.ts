@@ -146,6 +146,8 @@ describe("the program", () => {
     });
     const [failed] = JSON.parse((await carillon("log", "read", "jobs-failed", "--json")).stdout);
     expect(JSON.parse(failed.text)).toEqual({
+      key: expect.stringMatching(/^1-[0-9a-f]{24}$/),
+      appendedAtMs: expect.any(Number),
       log: "jobs",
       offset: 1,
       consumer: "mailer",
