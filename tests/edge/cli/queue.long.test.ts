@@ -215,12 +215,14 @@ describe("the program", () => {
     const [code] = blocksOf(page, "ts");
     const library = JSON.stringify(join(import.meta.dir, "../../../mod.ts"));
     await Bun.write(program, code!.replace('"@carillon/carillon"', library).replace("localhost:4100", url));
+    await carillon("log", "create", "mails");
+    await carillon("log", "append", "mails", "ada");
     await using child = Bun.spawn([process.execPath, program], { stderr: "pipe" });
     const { value } = await child.stdout.getReader().read();
     child.kill("SIGTERM");
     expect([new TextDecoder().decode(value), await child.exited, await new Response(child.stderr).text()])
       .toEqual([
-        "sent to ada\n",
+        expect.stringMatching(/^sent to ada 0-[0-9a-f]{24}\n$/),
         0,
         "",
       ]);
