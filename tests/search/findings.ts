@@ -34,6 +34,12 @@ const seeds: readonly Finding[] = [{
 
 /** Calls, storage, recoveries and changes of the cluster. */
 const cluster: readonly Finding[] = [{
+  name: "change-leaves-no-spare-vote",
+  summary:
+    "During repairs and a change of the number of shards, one version of the configuration left the configuration group without a spare vote. Seen once, and not traced: at 2c53d85a, with `npm run world -- --with restore --seed 900382813`.",
+  harm: "lasting",
+  evidence: { kind: "code", file: "tests/world/check/shards.ts", quote: "without a spare vote`" },
+}, {
   name: "former-replica-stores-new-values",
   summary:
     "A node that has lost its replica of a group still stores new writes for about two seconds after the change has ended. `rollout restore --region` can thus write restored values to the journals of the region that stood in. Those nodes erase them after they have left the group. The replica lingers for calls in flight, and nothing reports that as pending. The life test can fail on it.",
