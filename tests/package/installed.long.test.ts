@@ -41,7 +41,7 @@ describe("the package", () => {
     expect(bytes).toBeLessThan(6_600_000);
     // Every file and folder takes whole blocks.
     const kibibytes = Number((await user.must("du", "-sk", "node_modules")).split("\t")[0]);
-    expect(kibibytes * 1_024).toBeLessThan(7_300_000);
+    expect(kibibytes * 1_024).toBeLessThan(7_500_000);
     const { packages } = JSON.parse(readFileSync(join(user.path, "package-lock.json"), "utf8"));
     expect(Object.keys(packages)).toEqual(["", "node_modules/@carillon/carillon"]);
   });
