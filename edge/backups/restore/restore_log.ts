@@ -6,7 +6,15 @@
  * records between an interrupted restore and the next one. From command level 6, `QueueRestore` places the jobs. Below, seeks do.
  */
 import { CarillonError } from "../../../core/errors.ts";
-import type { ConsumerInfo, Log, LogInfo, LogSettings, Queue, Retention } from "../../../services/api.ts";
+import type {
+  ConsumerInfo,
+  JobInfo,
+  Log,
+  LogInfo,
+  LogSettings,
+  Queue,
+  Retention,
+} from "../../../services/api.ts";
 import { restoreConsumer } from "../../../services/machines/log/names.ts";
 import { sameRetention } from "../../../services/machines/log/retention.ts";
 import { timeOfMajor } from "../../../services/machines/log/time.ts";
@@ -148,10 +156,15 @@ export class LogRestore {
   async #checkTrimmed(first: number): Promise<void> {
     const { savedAt, call, withRetries } = this.#options;
     this.#uncompared = first;
-    const page = await withRetries(() => this.#log.jobs(call).catch(ifOlder));
-    const other = page?.jobs.find(({ offset, state, appendedAtMs = 0 }) =>
-      offset < first && state !== "dead" && appendedAtMs > timeOfMajor(savedAt)
-    );
+    let other: JobInfo | undefined;
+    let cursor: string | undefined;
+    do {
+      const page = await withRetries(() => this.#log.jobs({ ...call, limit: 1_000, cursor }).catch(ifOlder));
+      other = page?.jobs.find(({ offset, state, appendedAtMs = 0 }) =>
+        offset < first && state !== "dead" && appendedAtMs > timeOfMajor(savedAt)
+      );
+      cursor = page?.cursor;
+    } while (other === undefined && cursor !== undefined);
     if (other === undefined) return;
     throw new CarillonError(
       "exists-differently",
@@ -357,9 +370,12 @@ function hasWorked(consumer: ConsumerInfo | undefined): boolean {
   return consumer !== undefined && consumer.done + consumer.failed > 0;
 }
 
-/** Nodes before 0.5.0 list no jobs. */
+/** Nodes before 0.5.0 list no jobs. The client reports their refusal as the cause of `joining`. */
 function ifOlder(error: unknown): null {
-  if (error instanceof CarillonError && error.code === "bad-request") return null;
+  const cause = error instanceof CarillonError && error.code === "joining" ? error.cause : undefined;
+  if (cause instanceof CarillonError && (cause.code === "bad-request" || cause.code === "not-found")) {
+    return null;
+  }
   return ifAbsent(error);
 }
 
