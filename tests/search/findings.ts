@@ -479,6 +479,16 @@ const jobs: readonly Finding[] = [{
   harm: "broken program",
   evidence: { kind: "test", file: "tests/upgrade/sustained_programs.long.test.ts" },
 }, {
+  name: "held-restore-lacks-dead-jobs",
+  summary:
+    "Below level 6, a deleted queue that is restored beside its surviving dead-letter log does not list or replay its dead jobs. The letters stay in that log. The workload `job-restores` deletes both logs at that level, so it does not meet this.",
+  harm: "usability",
+  evidence: {
+    kind: "code",
+    file: "services/queue/letter_backup.ts",
+    quote: "!await context.upgraded.supports(6, options)",
+  },
+}, {
   name: "replaced-job-is-retried",
   summary:
     "A job that is replaced while it runs, and then fails, is retried after its replacement. So the old value wins, and `work` only warns. Reproduced.",
