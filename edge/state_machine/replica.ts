@@ -9,6 +9,7 @@ import { hasCode } from "../util/errors.ts";
 import { type Acquirable, acquire, type Acquired, storeFailure } from "./acquire.ts";
 import type { Machine, Replica } from "./api.ts";
 import { appendNote, type Context, persistently, postNotice } from "./context.ts";
+import { ensureLogs } from "./create_logs.ts";
 import { Execution } from "./execution.ts";
 import { Interruption, isMachineFailure, type Obstacle, reasonOf } from "./failures.ts";
 import { isDisputed, leaveSnapshot } from "./final_snapshot.ts";
@@ -16,7 +17,7 @@ import { lastCompleted } from "./outcomes.ts";
 import { parseObject } from "./records.ts";
 import { readLatest } from "./snapshots.ts";
 import { Standby } from "./standby.ts";
-import { type Cursor, ensureLogs, type Origin, parseCursor, start } from "./start.ts";
+import { type Cursor, type Origin, parseCursor, start } from "./start.ts";
 
 export interface ReplicaOptions {
   readonly snapshotEvery: number | undefined;

@@ -1,7 +1,7 @@
 /** Finds the point from which a replica applies commands: its own cursor, the newest snapshot, or the initial state. */
 import { CarillonError } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
-import type { Log, LogInfo, LogSettings } from "../../services/api.ts";
+import type { LogInfo } from "../../services/api.ts";
 import { hasCode } from "../util/errors.ts";
 import { warnOnce } from "../util/warnings.ts";
 import type { Machine } from "./api.ts";
@@ -53,27 +53,6 @@ export interface Start {
 
 const restartsPerReport = 3;
 const beginning: Progress = { next: 0, bytes: 0, last: "" };
-
-/** An existing partition needs only its own region. Callers can append once the last log exists. */
-export async function ensureLogs({ logs, partition, signal }: Context): Promise<void> {
-  const ensure = (log: Log, settings: LogSettings): Promise<LogInfo> =>
-    log.info({ signal }).catch((error: unknown) =>
-      hasCode(error, "not-found") ? log.create({ ...settings, signal }) : Promise.reject(error)
-    );
-  const [snapshots] = await Promise.all([
-    ensure(logs.snapshots, {}),
-    ensure(logs.results, { retention: { bytes: 64 << 20 } }),
-    ensure(logs.notices, { retention: { records: 100 } }),
-  ]);
-  for (const { name, retention } of [snapshots, await ensure(logs.commands, {})]) {
-    if (retention === undefined) continue;
-    throw new CarillonError(
-      "exists-differently",
-      `Cannot serve "${partition}": log "${name}" has a retention policy, which would delete what replicas need; ` +
-        `remove it: carillon log retain ${name} --everything`,
-    );
-  }
-}
 
 export function formatCursor(partition: string, cursor: Cursor): string {
   return JSON.stringify({ v: cursor.version || cursor.rules ? 2 : 1, partition, ...cursor });

@@ -12,6 +12,7 @@ import {
   unplacedNotes,
   withReplicas,
 } from "./kubernetes_regions.ts";
+import { kustomization } from "./kustomization.ts";
 import {
   type Endpoint,
   etcdPortOf,
@@ -76,21 +77,6 @@ function buildImage({ image }: Plan, directory: string): string[] {
     "# now make the image available to Kubernetes: push it to a registry and name it in kustomization.yaml,",
     `# or on one machine: kind load docker-image ${ownImage}`,
   ];
-}
-
-export function kustomization({ label, image }: Plan): string {
-  const [, name, mark, version] = /^(.+?)(?:([:@])([^/]+))?$/.exec(image ?? ownImage)!;
-  const which = `${mark === "@" ? "digest" : "newTag"}: ${JSON.stringify(version ?? "latest")}`;
-  return `# Apply it with: sh up.sh
-resources: [nodes.yaml]
-# The node image. up.sh restarts the pods after a change of its name or tag, so give each build a new tag.
-images:
-  - { name: carillon, newName: ${name}, ${which} }
-# The ConfigMap's name includes a hash of the file, so up.sh notices a configuration change too.
-configMapGenerator:
-  - name: ${label}-config
-    files: [${configFile}]
-`;
 }
 
 const tls = tlsFilesIn(tlsDirectory);

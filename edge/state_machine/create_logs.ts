@@ -1,0 +1,26 @@
+/** Creates the logs of a partition for its first replica. */
+import { CarillonError } from "../../core/errors.ts";
+import type { Log, LogInfo, LogSettings } from "../../services/api.ts";
+import { hasCode } from "../util/errors.ts";
+import type { Context } from "./context.ts";
+
+/** An existing partition needs only its own region. Callers can append once the last log exists. */
+export async function ensureLogs({ logs, partition, signal }: Context): Promise<void> {
+  const ensure = (log: Log, settings: LogSettings): Promise<LogInfo> =>
+    log.info({ signal }).catch((error: unknown) =>
+      hasCode(error, "not-found") ? log.create({ ...settings, signal }) : Promise.reject(error)
+    );
+  const [snapshots] = await Promise.all([
+    ensure(logs.snapshots, {}),
+    ensure(logs.results, { retention: { bytes: 64 << 20 } }),
+    ensure(logs.notices, { retention: { records: 100 } }),
+  ]);
+  for (const { name, retention } of [snapshots, await ensure(logs.commands, {})]) {
+    if (retention === undefined) continue;
+    throw new CarillonError(
+      "exists-differently",
+      `Cannot serve "${partition}": log "${name}" has a retention policy, which would delete what replicas need; ` +
+        `remove it: carillon log retain ${name} --everything`,
+    );
+  }
+}
