@@ -69,10 +69,21 @@ export interface Machine<Command = unknown, Result = unknown, Item = unknown> {
    */
   readonly readableFrom?: number | undefined;
   /**
+   * Names the program's build, such as a commit, in at most 64 characters. A replica warns if it replays commands that another
+   * build has completed under the same version, and nothing has checked their effects.
+   */
+  readonly build?: string | undefined;
+  /**
    * Changes the state, and returns the caller's result. It must be deterministic: no clock, randomness or outside data.
    * Return a refusal as a result. If it throws, the replica stops, and the command is applied again at its next start.
    */
   apply(command: Command, context: CommandContext): Result | Promise<Result>;
+  /**
+   * Called once after each `apply`. Returns a digest of what that command has changed, or undefined if it cannot tell. A replica
+   * stops if its replay has other effects than are recorded. A digest has at most 32 characters of `A-Za-z0-9_-`. The first
+   * names the method, and only digests of one method are compared.
+   */
+  effects?(): string | undefined;
   /**
    * Lists the whole state as items, each a JSON value or a `Uint8Array`. They are streamed, and commands wait meanwhile. With a
    * version, equal states must give equal items, in any order.
@@ -90,6 +101,11 @@ export interface Machine<Command = unknown, Result = unknown, Item = unknown> {
    * Nothing else may save those changes. It is called about once a second while the state changes.
    */
   commit?(cursor: string): void | Promise<void>;
+  /**
+   * For a durable store: saves a copy of its last committed state, and returns where. It is called before `restore` replaces a
+   * state that may disagree with the partition's records. If it throws, nothing is restored.
+   */
+  setAside?(): string | undefined | Promise<string | undefined>;
 }
 
 export type Items<Item> = Iterable<Item> | AsyncIterable<Item>;
