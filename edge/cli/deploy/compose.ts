@@ -7,7 +7,6 @@ import {
   type Endpoint,
   etcdPortOf,
   indexOf,
-  openFiles,
   type Plan,
   type Platform,
   portOf,
@@ -115,9 +114,6 @@ x-node: &node
   env_file: secrets/token.env
   # A stopping node transfers its leadership first. By default, Docker would kill it after 10 seconds.
   stop_grace_period: ${stopSeconds}s
-  # Each connection uses a file descriptor.
-  ulimits:
-    nofile: ${openFiles}
 ${memory}  read_only: true
   tmpfs: [/tmp]
   cap_drop: [ALL]

@@ -125,7 +125,7 @@ export function etcdPortOf({ etcd }: Pick<Plan, "etcd">): number | null {
   return etcd === undefined || isLoopback(etcd.host) ? null : etcd.port;
 }
 
-/** Each connection uses a file descriptor. */
+/** Each connection uses a file descriptor. Containers inherit their engine's limit, because it cannot start one that asks for more. */
 export const openFiles = 65_536;
 
 /** A stopping node transfers its leadership and finishes requests in flight, which takes up to ten seconds. */

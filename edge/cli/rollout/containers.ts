@@ -9,7 +9,6 @@ import {
   type DeployNode,
   inUrl,
   machineOf,
-  openFiles,
   portOf,
   schemeOf,
   stopSeconds,
@@ -260,7 +259,7 @@ export class DockerDriver extends ContainerDriver {
       ...["--network", "host", ...this.#settingsOf(node)],
       ...["--read-only", "--tmpfs", "/tmp", "--cap-drop", "ALL", "--security-opt", "no-new-privileges"],
       ...memoryMb === undefined ? [] : ["--memory", `${memoryMb}m`],
-      ...["--ulimit", `nofile=${openFiles}`, "--stop-timeout", String(stopSeconds), image],
+      ...["--stop-timeout", String(stopSeconds), image],
     ]);
   }
 
