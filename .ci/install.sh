@@ -1,22 +1,21 @@
 #!/bin/sh
 # Installs the programs that the long tests need: from Debian's packages, and Kubernetes, MinIO, actionlint and
 # PowerShell from conda-forge into .programs. Without them those tests are skipped, and in CI they fail.
+# With arguments, it installs only those from Debian.
 set -u
 cd "$(dirname "$0")/.." || exit
 PATH=$PATH:/usr/sbin
 
+# from_debian ENTRY…, each of which is a package, program:package or path:package.
 from_debian() (
   missing=""
-  # Each entry is a package, or program:package.
-  for entry in age busybox chromium curl dash etcd:etcd-server etcdctl:etcd-client faketime fish gcc git ip:iproute2 \
-    kubectl:kubernetes-client mount nats-server nginx:nginx-light nghttp:nghttp2-client openssl patroni promtool:prometheus \
-    ps:procps python3 shellcheck spin ssh:openssh-client sshd:openssh-server strace systemd-analyze:systemd unshare:util-linux unzip \
-    wget zsh; do
-    command -v "${entry%:*}" >/dev/null 2>&1 || missing="$missing ${entry#*:}"
+  for entry; do
+    case $entry in
+      # A pattern of paths has to be expanded.
+      /*) eval "ls ${entry%:*}" ;;
+      *) command -v "${entry%:*}" ;;
+    esac >/dev/null 2>&1 || missing="$missing ${entry#*:}"
   done
-  ls /usr/lib/postgresql/*/bin/postgres >/dev/null 2>&1 || missing="$missing postgresql"
-  [ -d /usr/lib/python3/dist-packages/etcd ] || missing="$missing python3-etcd"
-  [ -e /usr/include/stdio.h ] || missing="$missing libc6-dev"
   [ -z "$missing" ] && exit 0
   if [ "$(id -u)" -ne 0 ] || ! command -v apt-get >/dev/null 2>&1; then
     echo "Cannot install$missing: that needs root and apt-get" >&2
@@ -56,8 +55,17 @@ from_conda_forge() (
   fi
 )
 
+if [ $# -gt 0 ]; then
+  from_debian "$@"
+  exit
+fi
+
 code=0
-from_debian || code=1
+from_debian age busybox chromium curl dash etcd:etcd-server etcdctl:etcd-client faketime fish gcc git ip:iproute2 \
+  kubectl:kubernetes-client mount nats-server nginx:nginx-light nghttp:nghttp2-client openssl patroni promtool:prometheus \
+  ps:procps python3 shellcheck spin ssh:openssh-client sshd:openssh-server strace systemd-analyze:systemd unshare:util-linux unzip \
+  wget zsh '/usr/lib/postgresql/*/bin/postgres:postgresql' /usr/lib/python3/dist-packages/etcd:python3-etcd \
+  /usr/include/stdio.h:libc6-dev || code=1
 from_conda_forge kube-apiserver kubernetes-server=1.34.3 || code=1
 from_conda_forge kube-controller-manager kubernetes-server=1.34.3 || code=1
 from_conda_forge minio minio-server=2025.01.20.14.49.07 || code=1

@@ -49,7 +49,7 @@ export function eachSource(
   return violations;
 }
 
-const ignored = new Set(["node_modules", "dist", ".git"]);
+const ignored = new Set(["node_modules", "dist", ".git", ".programs"]);
 
 /** Reads the checkout from disk. */
 export function readTree(root: string): Tree {

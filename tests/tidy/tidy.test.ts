@@ -19,7 +19,13 @@ describe("tidy", () => {
   }
 
   test("some command runs every file in tests/", () => {
-    const files = ["package.json", ".ci/run", "tests/release/command/steps.ts", "tools/test.ts"];
+    const files = [
+      "package.json",
+      ".ci/run",
+      "tests/release/command/steps.ts",
+      "tools/test.ts",
+      "tests/containers/engine/services.sh",
+    ];
     expect(neverRun(tree, files.map((path) => readFileSync(`${root}/${path}`, "utf8")).join())).toEqual([]);
     expect(neverRun(tree, "")).toContain("tests/chaos/flips.ts");
   });

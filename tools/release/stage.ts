@@ -24,7 +24,7 @@ export interface StageOptions {
   readonly buildArchives: (folder: string) => Promise<void>;
 }
 
-interface Release {
+export interface Release {
   readonly version: string;
   /** The URL of its page. */
   readonly repository: string;
@@ -91,7 +91,7 @@ function changesOf(changelog: string, { version, repository }: Release): string 
 }
 
 /** The image that `deploy --image` expects. Its build context is an unpacked archive. */
-function dockerfileOf({ version, repository }: Release): string {
+export function dockerfileOf({ version, repository }: Release): string {
   return dockerfile({ image: null, isTls: false }, [
     "",
     "COPY LICENSE THIRD_PARTY_NOTICES.md BUN_NOTICES.md /usr/share/doc/carillon/",

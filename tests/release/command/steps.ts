@@ -81,6 +81,7 @@ const releaseTests: Division = {
   },
   "serial.release": {
     "tests-life": /^tests\/operations\//,
+    "tests-containers": /^tests\/containers\//,
     "tests-bench-serial": /^tests\/bench\//,
     "tests-serial": /^/,
   },
