@@ -116,6 +116,7 @@ notes() {
 | Linux, macOS | \`curl -fsSLO $address/install.sh && sh install.sh\` |
 | Windows | \`curl.exe -fsSLO $address/install.ps1; powershell -ExecutionPolicy Bypass -File install.ps1\` |
 | Node, Bun, Deno | \`npm install $from_npm\` |
+| Docker | \`docker run -p 127.0.0.1:4100:4100 $image:$version dev\` |
 | Containers | \`carillon deploy kubernetes --image $image:$version\` |
 
 END

@@ -121,6 +121,9 @@ export const nodeCommands: readonly Command[] = [
       "dev --data ./data --port 4200",
       "dev --listen.origins https://app.example",
     ],
+    notes: [
+      "In the container image, it listens on all interfaces, and prints a new token unless you give one.",
+    ],
     run: async (call) => (await import("../node/dev.ts")).dev(call),
   },
   {

@@ -1,9 +1,9 @@
 /** The container image of a node, which runs as an unprivileged user on a read-only root file system. */
+import { readyFileVariable, volume } from "../node/in_image.ts";
 import { configFile } from "./files.ts";
 import { type Plan, ports, schemeOf } from "./platform.ts";
 
-/** Where the volume of a node is mounted. It has the node's key, and the data below `data`. */
-export const volume = "/var/lib/carillon";
+export { volume };
 export const configDirectory = "/etc/carillon";
 /** Certificates are not part of the image, which every node shares and a registry may store. */
 export const tlsInVolume: string = `${volume}/tls`;
@@ -18,11 +18,9 @@ export function dockerfile(plan: Pick<Plan, "image" | "isTls">, extra: readonly 
     "# For commands that run in the container.",
     `ENV CARILLON_URL=${schemeOf(plan)}://localhost:${ports.http}`,
     "",
-    `# Healthy means ready for clients. The image has no curl, so ${
-      plan.isTls ? "carillon" : "bash"
-    } makes the request.`,
+    "# Healthy means ready for clients. The node keeps the time at which it last was in a file; an earlier release is asked.",
     "HEALTHCHECK --interval=10s --timeout=5s --start-period=24h \\",
-    `  CMD ${JSON.stringify(["bash", "-c", plan.isTls ? readyOverTls : ready])}`,
+    `  CMD ${JSON.stringify(["bash", "-c", healthCheck(plan.isTls)])}`,
     ...extra,
     "",
   ].join("\n");
@@ -57,11 +55,22 @@ export const withSecrets: readonly string[] = [
   `ENV CARILLON_CONFIG=/usr/local/etc/${configFile}`,
 ];
 
-const ready =
-  "exec 3<>/dev/tcp/127.0.0.1/${CARILLON_URL##*:} && printf 'GET /readyz HTTP/1.0\\r\\n\\r\\n' >&3 && grep -q '^HTTP/1.1 200' <&3";
+/**
+ * Docker kills only the shell of a check that times out. Its children would become zombies, since the node is process 1
+ * and reaps none. So a check uses builtins, or ends its child in time.
+ */
+function healthCheck(isTls: boolean): string {
+  const file = `"$${readyFileVariable}"`;
+  const fresh = `read -r at <${file} && (( EPOCHSECONDS - at < 10 ))`;
+  return `if [ -e ${file} ]; then ${fresh}; else ${isTls ? readyByCommand : readyByRequest}; fi`;
+}
+
+const readyByRequest =
+  "exec 3<>/dev/tcp/127.0.0.1/${CARILLON_URL##*:} && printf 'GET /readyz HTTP/1.0\\r\\n\\r\\n' >&3 && read -r _ code _ <&3 && [ $code = 200 ]";
 
 /** The exit code of `status` would also fail while another node is down. */
-const readyOverTls = "[[ $(carillon status --timeout 4s --ndjson) == *'\"notReady\":[]'* ]]";
+const readyByCommand =
+  "[[ $(timeout --foreground --signal=KILL 4 carillon status --ndjson) == *'\"notReady\":[]'* ]]";
 
 const fromExecutable = [
   "FROM debian:13-slim",
@@ -81,6 +90,9 @@ const fromExecutable = [
   "",
   "# Containers are restarted regardless of exit code, so a node that was removed from the cluster idles instead.",
   "ENV CARILLON_NODE_WHEN_REMOVED=wait",
+  "",
+  '# For the health check. It also tells "carillon dev" to listen on all interfaces, with a token.',
+  `ENV ${readyFileVariable}=/dev/shm/carillon-ready`,
   "",
   `USER ${user}:${user}`,
   'ENTRYPOINT ["carillon"]',

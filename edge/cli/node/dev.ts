@@ -9,18 +9,28 @@ import { openNode } from "../../node/open.ts";
 import type { LocalCarillon } from "../../node/options.ts";
 import { keepFreedMemory } from "../../runtime/freed_memory.ts";
 import { sinceStartMs } from "../../runtime/system.ts";
+import { randomId } from "../../util/timer.ts";
 import { version } from "../../version.ts";
 import type { Call } from "../command.ts";
+import { isInImage, reportHealth, volume } from "./in_image.ts";
 import { ignoreLostOutput, nodeHooks, serveUntilStopped } from "./serve.ts";
 import { flagSources, standaloneOptions } from "./settings.ts";
+
+/** They are for `start`, and not the user's. */
+const setByImage: readonly string[] = [
+  "CARILLON_CONFIG",
+  ...["node.data", "node.key", "node.whenRemoved"].map(variableOf),
+];
 
 export async function dev(call: Call): Promise<number> {
   keepFreedMemory();
   ignoreLostOutput(call);
   const port = call.number("port", { max: 65_535 }) ?? 4_100;
   const etcdPort = call.number("etcd-port", { max: 65_535 }) ?? (call.on("etcd") ? 2_379 : undefined);
-  const host = call.text("host") ?? "127.0.0.1";
-  const config = await configOf(call);
+  // A published port does not reach the loopback address of a container.
+  const host = call.text("host") ?? (isInImage(call) ? "0.0.0.0" : "127.0.0.1");
+  const generated = needsOwnToken(call, host) ? randomId(call.runtime) : undefined;
+  const config = await configOf(call, generated);
   const options = standaloneOptions(config);
   if (!isLoopback(host) && config.tokens.length === 0 && !call.on("insecure")) {
     throw new CarillonError(
@@ -29,7 +39,7 @@ export async function dev(call: Call): Promise<number> {
     );
   }
   const ignored = ["CARILLON_CONFIG", ...settings.map(({ key }) => variableOf(key))].filter((name) =>
-    call.environment[name]
+    call.environment[name] && !(isInImage(call) && setByImage.includes(name))
   );
   if (ignored.length > 0) {
     await call.output.note(
@@ -48,12 +58,21 @@ export async function dev(call: Call): Promise<number> {
   }, call.runtime);
   // Install the signal handlers before printing, so that a signal after the first line always stops the node cleanly.
   const stopped = serveUntilStopped(node, call, { ...hooks, withInput: false, reloads: false });
-  await banner(call, node, options.data, config.tokens.length > 0);
-  return await stopped;
+  const stopReporting = reportHealth(call, () => node);
+  await banner(call, node, { data: options.data, hasToken: config.tokens.length > 0, generated });
+  return await stopped.finally(stopReporting);
+}
+
+/** Only `--insecure` with an explicit `--host` opens a container without a token. */
+function needsOwnToken(call: Call, host: string): boolean {
+  if (!isInImage(call) || isLoopback(host) || call.on("insecure") && call.text("host") !== undefined) {
+    return false;
+  }
+  return call.text("token") === undefined && call.text("listen.token") === undefined;
 }
 
 /** From the flags alone: a file or variables in this directory or shell are meant for another node. */
-async function configOf(call: Call): Promise<Config> {
+async function configOf(call: Call, generated: string | undefined): Promise<Config> {
   const sources = await flagSources(call);
   const flags = new Map(sources.flags);
   const token = call.text("token");
@@ -67,6 +86,7 @@ async function configOf(call: Call): Promise<Config> {
     if (flags.has(key)) call.fail(`--${short} and --${key} are the same setting; give one`);
     flags.set(key, value);
   }
+  if (generated !== undefined) flags.set("listen.token", generated);
   if (!flags.has("node.data") && !flags.has("durability.ack")) flags.set("durability.ack", "memory");
   const secrets = Object.entries(call.environment).filter(([name]) =>
     [...flags.values()].includes(`env:${name}`)
@@ -77,19 +97,30 @@ async function configOf(call: Call): Promise<Config> {
 async function banner(
   call: Call,
   node: LocalCarillon,
-  data: string | undefined,
-  hasToken: boolean,
+  { data, hasToken, generated }: {
+    readonly data: string | undefined;
+    readonly hasToken: boolean;
+    readonly generated: string | undefined;
+  },
 ): Promise<void> {
   const { output } = call;
-  const url = node.url!;
+  const reachable = (url: string): string =>
+    isInImage(call) ? url.replace("//0.0.0.0:", "//127.0.0.1:") : url;
+  const url = reachable(node.url!);
+  const etcdUrl = node.etcdUrl && reachable(node.etcdUrl);
+  const token = generated ?? "$CARILLON_TOKEN";
+  const toKeep = isInImage(call)
+    ? `docker run -v carillon:${volume} … dev --data ${volume}/data`
+    : "--data ./data";
   const short = url.replace("http://", "");
   const kept = data === undefined
-    ? `in memory: data is lost when it stops (to keep it, use --data ./data)`
+    ? `in memory: data is lost when it stops (to keep it, use ${toKeep})`
     : `with its data in ${data}`;
   if (output.format !== "text") {
     await output.json({
       url,
-      ...node.etcdUrl !== null && { etcd: node.etcdUrl },
+      ...etcdUrl !== null && { etcd: etcdUrl },
+      ...generated !== undefined && { token: generated },
       data: data ?? null,
       version,
       readyMs: Math.round(sinceStartMs()),
@@ -112,19 +143,35 @@ async function banner(
     `  curl -X POST ${short}/v1/logs/audit/records -d 'first record'`,
     `  curl '${short}/v1/logs/audit/records?from=0'`,
     `  curl -N '${short}/v1/watch?prefix='   # streams changes until Ctrl-C`,
-    ...node.etcdUrl === null ? [] : [
-      `  etcdctl --endpoints ${new URL(node.etcdUrl).host}${
-        hasToken ? ' --user "root:$CARILLON_TOKEN"' : ""
+    ...etcdUrl === null ? [] : [
+      `  etcdctl --endpoints ${new URL(etcdUrl).host}${
+        hasToken ? ` --user "root:${token}"` : ""
       } put hello world`,
     ],
     "",
     `Deno KV: await Deno.openKv("${url}/v1/deno/app")   // with DENO_KV_ACCESS_TOKEN=${
-      hasToken ? "$CARILLON_TOKEN" : "none"
+      hasToken ? token : "none"
     }`,
     "",
     `ready in ${Math.round(sinceStartMs())} ms`,
   ];
-  const curl = hasToken ? 'curl -H "Authorization: Bearer $CARILLON_TOKEN"' : "curl";
-  if (hasToken) lines.splice(5, 0, "With the value of --token in CARILLON_TOKEN:");
+  const curl = hasToken ? `curl -H "Authorization: Bearer ${token}"` : "curl";
+  if (generated !== undefined) {
+    lines.splice(
+      5,
+      0,
+      "The token is new at each start; --token sets your own.",
+      `  export CARILLON_TOKEN=${generated}`,
+      "",
+    );
+  } else if (hasToken) lines.splice(5, 0, "With the value of --token in CARILLON_TOKEN:");
+  if (isInImage(call)) {
+    const { port } = new URL(url);
+    lines.splice(
+      4,
+      0,
+      `These addresses assume -p 127.0.0.1:${port}:${port}. If you published another port, use that one.`,
+    );
+  }
   await output.line(lines.map((line) => line.replace(/^ {2}curl/, () => `  ${curl}`)).join("\n"));
 }

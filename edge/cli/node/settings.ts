@@ -1,5 +1,6 @@
 /** Loads a node's configuration for a command: from the file it names, its flags and the environment. */
 import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import type { ClusterNode } from "../../cluster/document/document.ts";
 import { type Invitation, isInvitation, parseInvitation } from "../../cluster/document/invitation.ts";
 import { isInvited } from "../../cluster/document/refusals.ts";
@@ -12,6 +13,7 @@ import { removed } from "../../node/resolve.ts";
 import { describeSystemError } from "../../runtime/system_errors.ts";
 import { hostName, isDirectory, readTextIfThere, readTextNow } from "../../runtime/system.ts";
 import type { Call } from "../command.ts";
+import { isInImage, tryImage } from "./in_image.ts";
 
 const usualFile = "carillon.toml";
 
@@ -84,7 +86,15 @@ export async function sourcesOf(call: Call): Promise<ConfigSources> {
     );
   });
   if (text === null && named !== undefined) {
-    throw new CarillonError("config", `Cannot read the configuration ${path}: there is no such file`);
+    throw errorFrom("config", {
+      action: `read the configuration ${path}`,
+      text: "there is no such file",
+      ...isInImage(call) && call.text("config") === undefined && {
+        remark:
+          '. Mount one, or let "carillon deploy" set up a cluster. A single node for development needs none',
+        next: tryImage,
+      },
+    });
   }
   return { ...await flagSources(call), ...text !== null && { file: { path, text } } };
 }

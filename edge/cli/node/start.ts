@@ -11,6 +11,7 @@ import { canListen } from "../../runtime/interfaces.ts";
 import { sinceStartMs } from "../../runtime/system.ts";
 import { version } from "../../version.ts";
 import type { Call } from "../command.ts";
+import { reportHealth } from "./in_image.ts";
 import { ignoreLostOutput, nodeHooks, serveUntilStopped } from "./serve.ts";
 import { followConfig } from "./reload.ts";
 import { afterRemoval } from "./removed.ts";
@@ -19,16 +20,21 @@ import { checkNotRemoved, configOf, invitationIn, ownIn, standaloneOptions } fro
 export async function start(call: Call): Promise<number> {
   keepFreedMemory();
   ignoreLostOutput(call);
+  let running: LocalCarillon | null = null;
+  const stopReporting = reportHealth(call, () => running);
   try {
-    return await run(call);
+    return await run(call, (node) => running = node);
   } catch (error) {
+    running = null;
     if (!isRemoval(error)) throw error;
     return await afterRemoval(call, error);
+  } finally {
+    stopReporting();
   }
 }
 
 /** If the cluster removes the node, this closes it and throws that error. */
-async function run(call: Call): Promise<number> {
+async function run(call: Call, onOpen: (node: LocalCarillon) => void): Promise<number> {
   const { output, runtime } = call;
   const invited = call.text("join") ?? (call.environment[invitationVariable] || undefined);
   const invitation = invited === undefined ? await invitationIn(call) : parseInvitation(invited);
@@ -72,6 +78,7 @@ async function run(call: Call): Promise<number> {
   const node = invitation === null
     ? await openNode(options, runtime)
     : await unlessRemoved(join(options, invitation, runtime));
+  onOpen(node);
   const { node: name, cluster } = await node.status();
   const facts = {
     node: name,

@@ -154,6 +154,7 @@ function processOf(
     linkSync(file, join(layer, basename(file)));
     mounts.push(`mount --bind ${layer} ${dirname(file)} && `);
   }
+  mounts.push("mkdir -p /dev/shm && mount -t tmpfs shm /dev/shm && ");
   const rights = uid === "0"
     ? ""
     : `setpriv --reuid ${uid} --regid ${gid} --clear-groups --no-new-privs --inh-caps=-all --bounding-set=-all`;

@@ -1,0 +1,33 @@
+/** What `start` and `dev` do only in the container image. */
+import type { LocalCarillon } from "../../node/options.ts";
+import { replacePrivateText } from "../../runtime/system.ts";
+import { every } from "../../util/timer.ts";
+import type { Call } from "../command.ts";
+
+/** The image sets it. Earlier releases would warn of a name that begins with `CARILLON_`. */
+export const readyFileVariable = "IMAGE_READY_FILE";
+/** Where the volume of a node is mounted. It has the node's key, and the data below `data`. */
+export const volume = "/var/lib/carillon";
+export const tryImage = "docker run -p 127.0.0.1:4100:4100 IMAGE dev";
+const reportMs = 2_000;
+
+export function isInImage({ environment }: Pick<Call, "environment">): boolean {
+  return Boolean(environment[readyFileVariable]);
+}
+
+/**
+ * Keeps a file for the image's health check, which has no TLS client. It holds the Unix time at which the node was last
+ * found ready, or 0 while it is not. `current` returns null while the node starts.
+ */
+export function reportHealth(call: Call, current: () => LocalCarillon | null): () => void {
+  const path = call.environment[readyFileVariable];
+  if (!path) return () => {};
+  const report = async (): Promise<void> => {
+    const found = await current()?.admin.readiness().catch(() => null);
+    const seconds = found?.ready ? Math.floor(call.clock.unixMs() / 1_000) : 0;
+    // Without the file, the health check asks the node itself.
+    await replacePrivateText(path, `${seconds}\n`).catch(() => {});
+  };
+  void report();
+  return every(call.clock, reportMs, () => void report());
+}
