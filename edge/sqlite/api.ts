@@ -19,6 +19,8 @@ export interface SqliteRules<Command = unknown, Result = unknown> {
   readonly earlierVersions?: readonly number[];
   /** See `Machine.readableFrom`. */
   readonly readableFrom?: number;
+  /** See `Machine.build`. */
+  readonly build?: string | undefined;
   /** See `Machine.apply`. It runs inside a transaction, which it must not end. It may use savepoints. */
   apply(command: Command, context: CommandContext): Result | Promise<Result>;
   /**

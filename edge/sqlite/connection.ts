@@ -3,12 +3,23 @@ import { CarillonError } from "../../core/errors.ts";
 import { sleep, type Timers } from "../util/timer.ts";
 import { warnOnce } from "../util/warnings.ts";
 import type { SqliteDatabase } from "./api.ts";
+import { unobserved } from "./observer.ts";
 
 interface Statement {
   run(...values: unknown[]): unknown;
   all(...values: unknown[]): unknown[];
   iterate<Value>(): IterableIterator<Record<string, Value>>;
   finalize?(): void;
+}
+
+/** How drivers differ. Each is found by a trial, since releases of one driver differ too. */
+export interface Driver {
+  /** `exec` continues after a statement has failed, and does not throw. */
+  readonly hidesFailures: boolean;
+  /** `changes` in the result of `run` includes the writes of triggers. */
+  readonly countsTriggers: boolean;
+  /** The number 42 is bound as 42.0. */
+  readonly bindsReals: boolean;
 }
 
 /** The drivers' codes differ, and the last two cases have none. In those, the program is using the same handle. */
@@ -27,6 +38,7 @@ export class Connection {
   readonly #clock: Timers;
   readonly #statements = new Map<string, Statement>();
   readonly #waiting: Set<() => void>;
+  #driver: Driver | undefined;
 
   constructor(db: SqliteDatabase, clock: Timers) {
     if (typeof db?.exec !== "function" || typeof db.prepare !== "function") {
@@ -40,23 +52,27 @@ export class Connection {
     }
   }
 
+  get driver(): Driver {
+    return this.#driver ??= this.#probe();
+  }
+
   exec(...statements: string[]): void {
-    for (const sql of statements) this.db.exec(sql);
+    for (const sql of statements) this.#own.exec(sql);
   }
 
   /** The statement stays prepared until the transaction ends. */
   run(sql: string, ...values: unknown[]): void {
-    let statement = this.#statements.get(sql);
-    if (statement === undefined) {
-      if (this.#statements.size >= statementsMax) this.#finalize();
-      this.#statements.set(sql, statement = this.db.prepare(sql) as Statement);
-    }
-    statement.run(...values);
+    this.#prepared(sql).run(...values);
+  }
+
+  /** Like `all`, and the statement stays prepared until the transaction ends. */
+  rows<Row extends unknown[]>(sql: string, ...values: unknown[]): Row[] {
+    return this.#prepared(sql).all(...values).map((row) => Object.values(row as object) as Row);
   }
 
   /** The rows as arrays. The handle's settings decide whether an integer is a number or a bigint. */
   all<Row extends unknown[]>(sql: string, ...values: unknown[]): Row[] {
-    const statement = this.db.prepare(sql) as Statement;
+    const statement = this.#own.prepare(sql) as Statement;
     try {
       return statement.all?.(...values).map?.((row) => Object.values(row as object) as Row);
     } finally {
@@ -64,12 +80,17 @@ export class Connection {
     }
   }
 
+  /** Throws if the statement is invalid, and does not run it. */
+  compile(sql: string): void {
+    (this.#own.prepare(sql) as Statement).finalize?.();
+  }
+
   column(sql: string, ...values: unknown[]): string[] {
     return this.all(sql, ...values).map(([first]) => String(first));
   }
 
   *iterate<Value>(sql: string): Generator<Record<string, Value>> {
-    const statement = this.db.prepare(sql) as Statement;
+    const statement = this.#own.prepare(sql) as Statement;
     try {
       yield* statement.iterate<Value>();
     } finally {
@@ -155,6 +176,69 @@ export class Connection {
     await sleep(this.#clock, 0);
   }
 
+  /** Returns a function that restores the setting. */
+  ignoreChecks(): () => void {
+    const [was] = this.column("PRAGMA ignore_check_constraints");
+    this.exec("PRAGMA ignore_check_constraints = ON");
+    return () => this.exec(`PRAGMA ignore_check_constraints = ${was}`);
+  }
+
+  /** Sets `last_insert_rowid()`. */
+  setLastRowid(rowid: string): void {
+    this.exec("CREATE TEMP TABLE IF NOT EXISTS carillon_rowid (a)", "DELETE FROM carillon_rowid");
+    this.run("INSERT INTO carillon_rowid (rowid) VALUES (CAST(? AS INTEGER))", rowid);
+  }
+
+  /** Gives `steps` an empty database in memory. Undefined if the handle's class cannot open one. */
+  withScratch<T>(steps: (scratch: Connection) => T): T | undefined {
+    let scratch: Connection;
+    try {
+      const db = new (this.db.constructor as new (path: string) => SqliteDatabase)(":memory:");
+      scratch = new Connection(db, this.#clock);
+      // A subclass may ignore the path.
+      if (scratch.column("SELECT file FROM pragma_database_list")[0] !== "") return undefined;
+      if (scratch.all("SELECT 1 FROM sqlite_master").length > 0) return undefined;
+    } catch {
+      return undefined;
+    }
+    try {
+      return steps(scratch);
+    } finally {
+      scratch.#finalize();
+      (scratch.db as { close?(): void }).close?.();
+    }
+  }
+
+  get #own(): SqliteDatabase {
+    return unobserved(this.db);
+  }
+
+  #probe(): Driver {
+    let hidesFailures = true;
+    try {
+      this.exec("SELECT abs(-9223372036854775808); SELECT 1");
+    } catch {
+      hidesFailures = false;
+    }
+    // It is kept, since a table cannot be dropped while the program iterates over a query.
+    this.exec(
+      "CREATE TEMP TABLE IF NOT EXISTS carillon_probe (a PRIMARY KEY) WITHOUT ROWID",
+      "CREATE TEMP TRIGGER IF NOT EXISTS carillon_probe AFTER INSERT ON carillon_probe BEGIN DELETE FROM carillon_probe; END",
+    );
+    const result = this.#prepared("INSERT INTO carillon_probe VALUES (1)").run() as { changes?: unknown };
+    const bindsReals = this.column("SELECT typeof(?)", 42)[0] === "real";
+    return { hidesFailures, countsTriggers: Number(result?.changes) > 1, bindsReals };
+  }
+
+  #prepared(sql: string): Statement {
+    let statement = this.#statements.get(sql);
+    if (statement === undefined) {
+      if (this.#statements.size >= statementsMax) this.#finalize();
+      this.#statements.set(sql, statement = this.#own.prepare(sql) as Statement);
+    }
+    return statement;
+  }
+
   #finalize(): void {
     for (const statement of this.#statements.values()) statement.finalize?.();
     this.#statements.clear();
@@ -163,6 +247,10 @@ export class Connection {
 
 export function quoted(name: string): string {
   return `"${name.replaceAll('"', '""')}"`;
+}
+
+export function literal(text: string): string {
+  return `'${text.replaceAll("'", "''")}'`;
 }
 
 export function unusable(why: string, cause?: unknown): CarillonError {

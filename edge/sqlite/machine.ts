@@ -3,6 +3,7 @@ import type { CommandContext, Machine } from "../state_machine/api.ts";
 import { type Acquirable, acquire, type Acquired, type Acquirer } from "../state_machine/acquire.ts";
 import { checkOptions, warnOnce } from "../util/warnings.ts";
 import type { SqliteRules } from "./api.ts";
+import { saveCopy } from "./aside.ts";
 import { type Connection, unusable } from "./connection.ts";
 import { parseHeader } from "./snapshot.ts";
 import { Store } from "./store.ts";
@@ -16,7 +17,7 @@ export function storedMachine<Command, Result>(
   rules: SqliteRules<Command, Result>,
 ): Machine<Command, Result> & Acquirable {
   checkRules(rules);
-  const { rulesVersion: version, earlierVersions, readableFrom } = rules;
+  const { rulesVersion: version, earlierVersions, readableFrom, build } = rules;
   const store = new Store(sql, rules);
   const file = sql.all<[number, string, string]>("PRAGMA database_list")[0]![2] || sql.db;
   // The program may go on to prepare its statements.
@@ -28,7 +29,7 @@ export function storedMachine<Command, Result>(
       return result;
     };
     const fail = (error: unknown): never => {
-      store.checkTransaction(error);
+      store.failCommand(error);
       throw error;
     };
     const exchange: CommandContext["exchange"] = (value) => {
@@ -38,7 +39,7 @@ export function storedMachine<Command, Result>(
       exchanged.catch(() => {});
       return exchanged;
     };
-    store.attribute("program");
+    store.beginCommand();
     let result: Result | Promise<Result>;
     try {
       result = rules.apply(command, { ...context, exchange });
@@ -53,12 +54,19 @@ export function storedMachine<Command, Result>(
     rulesVersion: version,
     earlierVersions,
     readableFrom,
+    build,
     cursor: opened?.value ?? null,
     [acquire]: (replica) => takeOver(file, replica, sql, store),
     apply: (command, context) =>
       store.isReadyFor(context.version ?? version)
         ? run(command, context)
         : store.prepareFor(context.version ?? version).then(() => run(command, context)),
+    effects: () => store.effects(),
+    async setAside() {
+      if (typeof file !== "string") return undefined;
+      store.rollBack();
+      return await sql.whenUnlocked(() => saveCopy(sql, file));
+    },
     async commit(cursor) {
       await store.commit(cursor);
       await sql.giveWay();
@@ -80,7 +88,7 @@ export function storedMachine<Command, Result>(
         yield* rest;
       }
       await store.replace([], async () => {
-        await rules.restoreOther!(all(), writtenBy);
+        await store.strictly(() => rules.restoreOther!(all(), writtenBy));
         store.attribute("machine");
       });
     },
@@ -97,7 +105,7 @@ async function takeOver(file: unknown, replica: Acquirer, sql: Connection, store
   const holder: Holder = { ...replica, released: new Promise((done) => resolve = done) };
   holders().set(file, holder);
   const release = (): void => {
-    store.rollBack();
+    store.close();
     if (holders().get(file) === holder) holders().delete(file);
     resolve();
   };
@@ -132,6 +140,7 @@ function checkRules(rules: SqliteRules<never>): void {
     rulesVersion: true,
     earlierVersions: true,
     readableFrom: true,
+    build: true,
     apply: true,
     migrations: true,
     local: true,

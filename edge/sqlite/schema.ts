@@ -28,7 +28,7 @@ export function affectsState({ type, sql }: SchemaObject): boolean {
 }
 
 /** The module of a virtual table. */
-export function moduleOf({ sql }: SchemaObject): string | undefined {
+export function moduleOf({ sql }: Pick<SchemaObject, "sql">): string | undefined {
   return /^CREATE VIRTUAL TABLE .*?\bUSING\s+["'`[]?(\w+)/is.exec(sql)?.[1]?.toLowerCase();
 }
 

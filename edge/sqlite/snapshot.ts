@@ -32,14 +32,19 @@ const parameters: Readonly<Record<string, string>> = {
   b: "substr(?, 2)",
 };
 
+export function headerOf(sql: Connection, schema: readonly SchemaObject[], migrated: number): Header {
+  const objects = schema.map((object): Described => object.type === "table" ? describe(sql, object) : object);
+  return { carillonSqlite: 1, migrated, objects };
+}
+
 export function* itemsOf(
   sql: Connection,
   schema: readonly SchemaObject[],
   migrated: number,
 ): Generator<Header | Uint8Array> {
-  const objects = schema.map((object): Described => object.type === "table" ? describe(sql, object) : object);
-  yield { carillonSqlite: 1, migrated, objects };
-  for (const [index, { name, columns = [] }] of objects.entries()) {
+  const header = headerOf(sql, schema, migrated);
+  yield header;
+  for (const [index, { name, columns = [] }] of header.objects.entries()) {
     if (columns.length === 0) continue;
     const aliases = columns.map((_, at) => `c${at}`);
     const values = columns.map(quoted).map((column, at) =>
@@ -59,19 +64,59 @@ export function parseHeader(item: unknown): Header | null {
   throw unusable("a newer release has written the snapshot; upgrade this program's package");
 }
 
-/** None of the objects may exist. Triggers are created last, because the rows already have their effects. */
+/** None of the objects may exist. `order`: see `createTables`. */
 export async function load(
   sql: Connection,
-  { objects }: Header,
+  header: Header,
   rows: AsyncIterable<unknown>,
+  order: readonly string[],
 ): Promise<void> {
-  for (const object of objects) if (object.type === "table") sql.run(object.sql);
-  const inserters = objects.map((object) => inserter(sql, object));
-  for await (const row of rows as AsyncIterable<Uint8Array>) {
-    const view = new DataView(row.buffer, row.byteOffset, row.byteLength);
-    inserters[view.getUint32(0)]!(row, view);
+  createTables(sql, header, order);
+  const inserters = header.objects.map((object) => inserter(sql, object));
+  // A row may be older than its table's constraints.
+  const enforce = sql.ignoreChecks();
+  try {
+    for await (const row of rows as AsyncIterable<Uint8Array>) {
+      const view = new DataView(row.buffer, row.byteOffset, row.byteLength);
+      inserters[view.getUint32(0)]!(row, view);
+    }
+  } finally {
+    enforce();
   }
-  for (const object of objects) if (object.type !== "table") sql.run(object.sql);
+  finishLoad(sql, header);
+}
+
+/**
+ * Creates the tables and views. Foreign keys cascade in an order that depends on that of the tables. The header lacks it, so
+ * `order` names the tables as the database had them before.
+ */
+export function createTables(sql: Connection, { objects }: Header, order: readonly string[]): void {
+  const ranks = new Map(order.map((name, rank) => [name, rank]));
+  const rankOf = ({ name }: SchemaObject): number => ranks.get(name) ?? order.length;
+  let waiting = objects.filter(({ type }) => type === "table" || type === "view").sort((a, b) =>
+    rankOf(a) - rankOf(b)
+  );
+  // A virtual table may take its columns from any other table or view.
+  while (waiting.length > 0) {
+    let failure: unknown;
+    const failed = waiting.filter((object) => {
+      try {
+        sql.run(object.sql);
+        return false;
+      } catch (error) {
+        if (!/no such (table|view)|vtable constructor/.test(String(error))) throw error;
+        failure = error;
+        return true;
+      }
+    });
+    if (failed.length === waiting.length) throw failure;
+    waiting = failed;
+  }
+}
+
+/** Triggers are created after the rows, because those already have their effects. */
+export function finishLoad(sql: Connection, { objects }: Header): void {
+  for (const object of objects) if (object.type === "index" || object.type === "trigger") sql.run(object.sql);
   const hasSequences = sql.has("sqlite_sequence");
   for (const object of objects.filter(({ type }) => type === "table")) {
     const { name, sequence, options = [] } = object;
@@ -80,8 +125,10 @@ export async function load(
     if (sequence !== undefined) {
       sql.run("INSERT INTO sqlite_sequence VALUES (?, CAST(? AS INTEGER))", name, sequence);
     }
-    for (const option of options) sql.run(`INSERT INTO ${table} (${table}, rank) VALUES (?, ?)`, ...option);
-    if (hasExternalContent(object)) sql.run(`INSERT INTO ${table} (${table}) VALUES ('rebuild')`);
+    for (const option of options) {
+      sql.run(`INSERT INTO main.${table} (${table}, rank) VALUES (?, ?)`, ...option);
+    }
+    if (hasExternalContent(object)) sql.run(`INSERT INTO main.${table} (${table}) VALUES ('rebuild')`);
   }
 }
 

@@ -7,7 +7,9 @@ import { digestOf } from "../state_machine/records.ts";
 import { warnOnce } from "../util/warnings.ts";
 import type { SqliteRules } from "./api.ts";
 import { type Connection, quoted, unusable } from "./connection.ts";
-import { affectsState, checkReadable, readSchema, type SchemaObject } from "./schema.ts";
+import { Effects } from "./effects.ts";
+import { affectsState, checkReadable, moduleOf, readSchema, type SchemaObject } from "./schema.ts";
+import { checkMigrated, checkTemporary, whyNotRestorable } from "./schema_checks.ts";
 import { type Header, itemsOf, load } from "./snapshot.ts";
 
 /** The one row of `carillon_machine`, as JSON. */
@@ -24,13 +26,19 @@ interface Saved {
   readonly owned: readonly string[];
   /** The digests of the migrations up to a version, as the code had them when this database passed that version. */
   readonly passed?: { readonly version: number; readonly digests: Readonly<Record<string, string>> };
+  /** `last_insert_rowid()`, which a command sees after a skipped insert. Since 0.5.0. */
+  readonly lastRowid?: string;
 }
+
+/** The numbers in the file's header, which a snapshot cannot have without becoming unreadable for 0.4.0. */
+const headerFields = ["user_version", "application_id"];
 
 const unused: Saved = { v: 1, revision: 0, cursor: null, isPartial: false, migrated: 0, owned: [] };
 
 export class Store {
   readonly #sql: Connection;
   readonly #rules: Omit<SqliteRules, "apply">;
+  readonly #effects: Effects;
   #saved = unused;
   #migrated = 0;
   #needsRestore = false;
@@ -42,10 +50,17 @@ export class Store {
   #seen = { version: "", ids: new Set<string>() };
   /** The tables whose foreign keys SQLite would check only at the commit, when their commands are acknowledged. */
   #deferred: string[] = [];
+  /** The state is the one that the program has created, so a snapshot of it begins a new partition. */
+  #isInitial = false;
+  /** The schema that was last checked to be restorable. */
+  #checked = "";
+  /** The values of `headerFields` when the transaction began. */
+  #fields: string[] = [];
 
   constructor(sql: Connection, rules: Omit<SqliteRules, "apply">) {
     this.#sql = sql;
     this.#rules = rules;
+    this.#effects = new Effects(sql, () => this.#owned());
   }
 
   /** Gives a new database its schema. Returns the cursor. */
@@ -58,6 +73,7 @@ export class Store {
         "CREATE TABLE IF NOT EXISTS carillon_machine (id INTEGER PRIMARY KEY, state TEXT NOT NULL) WITHOUT ROWID",
       );
       this.#saved = this.#read();
+      if (this.#saved.lastRowid !== undefined) sql.setLastRowid(this.#saved.lastRowid);
     });
     const { cursor, isPartial, migrated, owned } = this.#saved;
     [this.#migrated, this.#needsRestore] = [migrated, isPartial];
@@ -76,6 +92,11 @@ export class Store {
     if (unknown.length > 0 && !adopts) throw undeclared(unknown[0]!);
     unknown.forEach(checkReadable);
     this.#adopted = unknown.map(idOf);
+    this.#isInitial = cursor === null && !isPartial;
+    if (cursor !== null) {
+      this.#checkRestorable();
+      if (migrated > (passed?.version ?? 0)) this.#checkMigrated();
+    }
     if (cursor !== null || isPartial || migrated >= version) return cursor;
     const enforce = this.#suspendForeignKeys();
     try {
@@ -100,6 +121,7 @@ export class Store {
   /** Opens the transaction for a command of this version. */
   async prepareFor(version: number): Promise<void> {
     this.#checkWhole();
+    this.#isInitial = false;
     await this.#ensureOpen();
     if (this.#migrationsUpTo(version).length === 0 || !this.#hasForeignKeys([])) {
       return this.#migrate(version);
@@ -113,7 +135,7 @@ export class Store {
   /** Says who has created the objects that are new since the last call. The program may use the handle between two commands. */
   attribute(to: "machine" | "program"): void {
     if (this.#others === null) return;
-    const [version = ""] = this.#sql.column("PRAGMA schema_version");
+    const version = String(this.#sql.rows("PRAGMA schema_version")[0]![0]);
     if (version === this.#seen.version) return;
     const [schema, isLocal] = [readSchema(this.#sql), this.#localTest()];
     for (const object of schema.filter((object) => !this.#seen.ids.has(idOf(object)))) {
@@ -127,8 +149,29 @@ export class Store {
     this.#findDeferred();
   }
 
+  beginCommand(): void {
+    this.attribute("program");
+    this.#tracking(() => this.#effects.begin(this.#seen.version));
+  }
+
+  /** Call it after `checkCommand`. */
+  effects(): string | undefined {
+    return this.#tracking(() => this.#effects.digest(this.#seen.version));
+  }
+
+  failCommand(error: unknown): void {
+    this.#effects.stopObserving();
+    this.checkTransaction(error);
+  }
+
+  /** See `Effects.strictly`. */
+  strictly<T>(steps: () => T): T {
+    return this.#effects.strictly(steps);
+  }
+
   /** Call it after `apply`. */
   checkCommand(): void {
+    this.#tracking(() => this.#effects.end());
     this.checkTransaction();
     this.attribute("machine");
     this.#checkForeignKeys(this.#deferred);
@@ -156,6 +199,7 @@ export class Store {
   /** Without a cursor, a restart before the next commit restores a snapshot. */
   async commit(cursor: string | null): Promise<void> {
     if (cursor !== null) this.#checkWhole();
+    this.#isInitial = false;
     await this.#ensureOpen();
     await this.#sql.whenUnlocked(() =>
       this.#save({ cursor, isPartial: cursor === null, owned: this.#owned().map(idOf) })
@@ -166,6 +210,18 @@ export class Store {
   rollBack(): void {
     if (this.#others !== null) this.#sql.rollBack();
     [this.#others, this.#migrated] = [null, this.#saved.migrated];
+    this.#effects.onRollBack();
+  }
+
+  /** Leaves the handle as the program has given it. */
+  close(): void {
+    this.rollBack();
+    this.#effects.stopObserving();
+    try {
+      this.#sql.attempt(() => this.#effects.suspend());
+    } catch {
+      // The handle is closed.
+    }
   }
 
   async *snapshot(): AsyncGenerator<unknown> {
@@ -175,6 +231,7 @@ export class Store {
     if (!isOpen) await sql.whenUnlocked(() => this.#enter("BEGIN", () => {}));
     try {
       if (isOpen) this.checkTransaction();
+      this.#checkRestorable();
       yield* itemsOf(sql, this.#owned(), this.#migrated);
       if (isOpen) this.checkTransaction();
     } finally {
@@ -200,18 +257,28 @@ export class Store {
           `the ${clash.type} "${clash.name}" is local here, but part of the partition's snapshot; give yours another name`,
         );
       }
-      for (const { type, name } of before.filter(isReplaced).reverse()) {
+      const order = sql.column("SELECT name FROM sqlite_master WHERE type = 'table' ORDER BY rowid");
+      const replaced = before.filter(isReplaced).reverse();
+      // A virtual table may need its content table even to be dropped. Once it is loaded, it does not.
+      for (const { name } of replaced.filter(moduleOf)) {
+        sql.all("SELECT 1 FROM pragma_table_info(?, 'main')", name);
+      }
+      for (const { type, name } of [...replaced.filter(moduleOf), ...replaced]) {
         sql.exec(`DROP ${type} IF EXISTS main.${quoted(name)}`);
       }
-      await load(sql, header, rows);
+      await load(sql, header, rows, order);
       for (const id of incoming) {
         this.#others!.delete(id);
         this.#seen.ids.add(id);
       }
       this.attribute("program");
       this.#migrated = header.migrated;
-      // What has run here before is no part of the restored state.
-      this.#saved = { ...this.#saved, passed: { version: 0, digests: {} } };
+      // A migration that has run only on an empty database, or that the snapshot lacks, may still be corrected.
+      const { version = 0, digests = {} } = this.#saved.cursor !== null && this.#saved.passed || {};
+      const kept = Object.entries(digests).filter(([at]) => +at <= header.migrated);
+      const passed = { version: Math.min(version, header.migrated), digests: Object.fromEntries(kept) };
+      this.#saved = { ...this.#saved, passed };
+      this.#checkMigrated();
       this.#recreate(before.filter((object) => !isReplaced(object)));
     });
   }
@@ -219,7 +286,7 @@ export class Store {
   /** Discards the uncommitted commands, and lets `fill` replace the state. `objects`: what it will create. */
   async replace(objects: readonly SchemaObject[], fill: () => void | Promise<void>): Promise<void> {
     this.rollBack();
-    this.#needsRestore = true;
+    [this.#needsRestore, this.#isInitial] = [true, false];
     try {
       await this.#ensureOpen();
       if (this.#hasForeignKeys(objects)) {
@@ -248,6 +315,58 @@ export class Store {
     this.attribute("program");
   }
 
+  /** A command that has worked without a digest must not fail because of one. */
+  #tracking<T>(step: () => T): T | undefined {
+    try {
+      return step();
+    } catch (error) {
+      this.checkTransaction(error);
+      this.#effects.disable(`its changes cannot be read (${error})`);
+    }
+  }
+
+  /** An existing partition has no other way forward than to start, and to change its schema. */
+  #checkRestorable(): void {
+    const schema = this.#sql.column("SELECT sql FROM sqlite_master").join();
+    if (schema === this.#checked) return;
+    const why = whyNotRestorable(this.#sql, this.#owned());
+    if (why !== undefined && this.#isInitial) {
+      throw unusable(
+        `no snapshot of it could be restored: ${why}; correct the schema, and start on a new file`,
+      );
+    }
+    this.#checked = schema;
+    if (why === undefined) return;
+    warnOnce(
+      `no snapshot of a SQLite database can be restored: ${why}. Keep its file, and correct the schema in a new migration`,
+    );
+  }
+
+  #checkMigrated(): void {
+    // A higher version may have changed anything.
+    if (this.#migrated > this.#rules.rulesVersion) return;
+    checkMigrated(
+      this.#sql,
+      Object.entries(this.#rules.migrations ?? {}).filter(([at]) => +at <= this.#migrated),
+    );
+  }
+
+  #readFields(): string[] {
+    return headerFields.map((field) => this.#sql.column(`PRAGMA ${field}`)[0]!);
+  }
+
+  #warnOfOmitted(): void {
+    for (const [at, value] of this.#readFields().entries()) {
+      if (value === this.#fields[at]) continue;
+      warnOnce(
+        `PRAGMA ${
+          headerFields[at]
+        } is in no snapshot, so a restored replica may have another value; keep what \`apply\` needs in a table`,
+      );
+    }
+    checkTemporary(this.#sql, this.#rules.local ?? []);
+  }
+
   #checkWhole(): void {
     if (this.#needsRestore) {
       throw unusable("its state is incomplete, and no snapshot has replaced it; start on a new database");
@@ -263,6 +382,8 @@ export class Store {
       const owned = new Set(this.#owned().map(idOf));
       this.#write({ ...this.#saved, cursor: null, isPartial: true });
       this.#sql.run("SAVEPOINT carillon");
+      this.#effects.onTransaction();
+      this.#fields = this.#readFields();
       this.#findDeferred();
       const ids = readSchema(this.#sql).map(idOf);
       this.#seen = { version: this.#sql.column("PRAGMA schema_version")[0]!, ids: new Set(ids) };
@@ -286,6 +407,7 @@ export class Store {
   /** If a reader prevents the commit, the transaction stays open. */
   #save(fields: Pick<Saved, "cursor" | "isPartial" | "owned">): void {
     this.checkTransaction();
+    this.#warnOfOmitted();
     const { version: before = 0, digests = {} } = this.#saved.passed ?? {};
     const version = Math.max(before, Math.min(this.#migrated, this.#rules.rulesVersion));
     const passed = {
@@ -297,6 +419,7 @@ export class Store {
       revision: this.#saved.revision + 1,
       migrated: this.#migrated,
       passed,
+      lastRowid: this.#sql.column("SELECT last_insert_rowid() || ''")[0]!,
       ...fields,
     };
     this.#write(saved);
@@ -341,7 +464,9 @@ export class Store {
       }
       this.attribute("program");
       try {
-        const returned: unknown = typeof migration === "string" ? this.#sql.exec(migration) : migration();
+        const returned: unknown = this.strictly(() =>
+          typeof migration === "string" ? this.#sql.db.exec(migration) : migration()
+        );
         if (returned instanceof Promise) {
           throw new Error("it has returned a promise, and must be synchronous");
         }
@@ -350,6 +475,7 @@ export class Store {
         this.#recreate(local);
         const tables = this.#owned().filter(({ type }) => type === "table");
         tables.forEach(checkReadable);
+        if (!this.#isInitial) this.#checkRestorable();
         if (checksForeignKeys) this.#checkForeignKeys(tables.map(({ name }) => name));
       } catch (error) {
         const why = error instanceof Error ? error.message : error;

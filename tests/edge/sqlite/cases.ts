@@ -9,12 +9,14 @@ import { sqliteMachine, type SqliteRules, sqliteSink } from "../../../sqlite.ts"
 import type { CommandContext } from "../../../state-machine.ts";
 import fixture from "../../data/sqlite_adapter_1.json" with { type: "json" };
 
-interface Db {
+export interface Db {
   exec(sql: string): unknown;
-  prepare(sql: string): { all(): unknown[] };
+  prepare(
+    sql: string,
+  ): { all(): unknown[]; run(...values: (string | number)[]): { changes: number | bigint } };
   close(): unknown;
 }
-type Case = (open: (file?: string) => Db) => Promise<void> | void;
+export type Case = (open: (file?: string) => Db) => Promise<void> | void;
 
 export async function runCase(Driver: new (path: string) => Db, body: Case): Promise<void> {
   const folder = mkdtempSync(join(tmpdir(), "carillon-sqlite-"));
@@ -62,6 +64,11 @@ export function machineOn(db: Db, rules: Partial<SqliteRules<string, void>> = {}
     commit: async (cursor: string) => await machine.commit!(cursor),
     run: async (sql: string, version = machine.rulesVersion) =>
       await machine.apply(sql, { version } as CommandContext),
+    async effectsOf(sql: string) {
+      await machine.apply(sql, { version: machine.rulesVersion } as CommandContext);
+      return machine.effects!();
+    },
+    setAside: async () => await machine.setAside!(),
     async items() {
       const items: unknown[] = [];
       for await (const item of await machine.snapshot({ resume() {} })) {

@@ -3,8 +3,10 @@ import { Database } from "bun:sqlite";
 import { expect, test } from "bun:test";
 import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
+import { splitStatements } from "../../../edge/sqlite/statements.ts";
 import { slow } from "../../harness/slow.ts";
-import { cases, runCase } from "./cases.ts";
+import { allCases } from "./all_cases.ts";
+import { runCase } from "./cases.ts";
 
 class WithBigints extends Database {
   constructor(path: string) {
@@ -12,9 +14,52 @@ class WithBigints extends Database {
   }
 }
 
-for (const Driver of [Database, WithBigints, DatabaseSync]) {
-  for (const [name, body] of Object.entries(cases)) {
-    test(`${Driver.name}: ${name}`, () => runCase(Driver, body));
+/** As in Bun 1.4.2, `changes` includes the writes of triggers, and `exec` hides the failure of all statements but the last. */
+class LikeOlderBun {
+  readonly #db: Database;
+
+  constructor(path: string) {
+    this.#db = new Database(path);
+  }
+
+  exec(sql: string) {
+    const statements = splitStatements(sql);
+    return this.#counted(() => {
+      for (const [at, one] of statements.entries()) {
+        using statement = this.#db.prepare(one);
+        try {
+          statement.run();
+        } catch (error) {
+          if (at === statements.length - 1 && !/;\s+$/.test(sql)) throw error;
+        }
+      }
+    });
+  }
+
+  prepare(sql: string) {
+    const statement = this.#db.prepare(sql);
+    const run = statement.run.bind(statement);
+    return Object.assign(statement, { run: (...values: never[]) => this.#counted(() => run(...values)) });
+  }
+
+  close() {
+    this.#db.close();
+  }
+
+  #counted(steps: () => unknown) {
+    const read = () =>
+      this.#db.query("SELECT total_changes(), last_insert_rowid()").values()[0] as [number, number];
+    const [before] = read();
+    steps();
+    const [after, lastInsertRowid] = read();
+    return { changes: after - before, lastInsertRowid };
+  }
+}
+
+for (const Driver of [Database, WithBigints, LikeOlderBun, DatabaseSync]) {
+  for (const [name, body] of Object.entries(allCases)) {
+    const isSlow = /generated|different changes|observes/.test(name);
+    (isSlow ? slow.test : test)(`${Driver.name}: ${name}`, () => runCase(Driver, body));
   }
 }
 

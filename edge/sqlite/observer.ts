@@ -1,0 +1,106 @@
+/**
+ * Lets the adapter see the SQL that a command or a migration runs (docs/design/sqlite.md#observing-the-handle). It wraps the
+ * methods of the user's handle, once. While there is no observer, they behave as the driver's do.
+ */
+import type { SqliteDatabase } from "./api.ts";
+
+/** What the text of a statement, or of a script, shows. */
+export interface Traits {
+  readonly sql: string;
+  readonly mayWrite: boolean;
+  /** Triggers would change its result. SQLite copies a whole table with its rowids only if the target has none. */
+  readonly seesTriggers: boolean;
+  readonly dropsColumn: boolean;
+  readonly isVolatile: boolean;
+  /** It may succeed without inserting its row. */
+  readonly skipsInsert: boolean;
+}
+
+/** It must call `execute`, and return its result. `script` is set for `exec`, and runs other SQL in the same way. */
+export type Observer = (traits: Traits, execute: () => unknown, script?: (sql: string) => unknown) => unknown;
+
+export interface Slot {
+  observer: Observer | null;
+  /** The observer needs every statement that may write, and not only the unusual ones. */
+  wrapsWrites: boolean;
+  readonly original: SqliteDatabase;
+}
+type Methods = Record<string | symbol, ((...values: unknown[]) => unknown) | undefined>;
+
+/** A hot reload may evaluate this module again. */
+const mark: unique symbol = Symbol.for("carillon.sqlite.observed");
+
+export const seesTriggers = /total_changes|\bINTO\b[^(;]*\bSELECT\s*\*\s*FROM\b(?![^;]*\bWHERE\b)/i;
+export const volatile =
+  /\bcurrent_(time|date|timestamp)\b|\brandom(blob)?\s*\(|(date|time|julianday|unixepoch)\s*\((\s*\)|[^()]*'now')/i;
+
+const traitsBySql = new Map<string, Traits>();
+const cachedMax = 500;
+const cachedLengthMax = 2_000;
+
+/** The methods that the handle had before it was wrapped. */
+export function unobserved(db: SqliteDatabase): SqliteDatabase {
+  return (db as { [mark]?: Slot })[mark]?.original ?? db;
+}
+
+export function observe(db: SqliteDatabase): Slot {
+  const handle = db as unknown as Methods & { [mark]?: Slot };
+  if (handle[mark] !== undefined) return handle[mark];
+  const slot: Slot = {
+    observer: null,
+    wrapsWrites: true,
+    original: { exec: db.exec.bind(db), prepare: db.prepare.bind(db) },
+  };
+  const wrapped = new WeakSet<object>();
+  Object.defineProperty(handle, mark, { value: slot });
+  wrap(handle, ["exec", "run"], (call, [sql, ...values]) => {
+    if (slot.observer === null || typeof sql !== "string") return call(sql, ...values);
+    return slot.observer(
+      traitsOf(sql),
+      () => call(sql, ...values),
+      (part) => call(part, ...values.splice(0)),
+    );
+  });
+  wrap(handle, ["prepare", "query"], (call, values) => {
+    const statement = call(...values) as Methods;
+    const traits = traitsOf(String(values[0]));
+    const isUnusual = traits.seesTriggers || traits.dropsColumn || traits.isVolatile || traits.skipsInsert;
+    if (!(isUnusual || slot.wrapsWrites && traits.mayWrite) || wrapped.has(statement)) return statement;
+    // Only `query` returns a statement again.
+    if (handle["query"] !== undefined) wrapped.add(statement);
+    wrap(
+      statement,
+      ["run", "get", "all", "values", "iterate"],
+      (call, values) =>
+        slot.observer === null ? call(...values) : slot.observer(traits, () => call(...values)),
+    );
+    return statement;
+  });
+  return slot;
+}
+
+function wrap(
+  target: Methods,
+  names: readonly string[],
+  around: (call: (...values: unknown[]) => unknown, values: unknown[]) => unknown,
+): void {
+  for (const name of names) {
+    const method = target[name];
+    if (typeof method !== "function") continue;
+    target[name] = (...values) => around((...passed) => method.apply(target, passed), values);
+  }
+}
+
+function traitsOf(sql: string): Traits {
+  const traits = traitsBySql.get(sql) ?? {
+    sql,
+    mayWrite: !/^\s*(SELECT|PRAGMA)\b[^;]*(;\s*)?$/i.test(sql),
+    seesTriggers: seesTriggers.test(sql),
+    dropsColumn: /\bALTER\s[^;]*\bDROP\b/i.test(sql),
+    isVolatile: volatile.test(sql),
+    skipsInsert: /\bOR\s+IGNORE\b|\bON\s+CONFLICT\b/i.test(sql),
+  };
+  if (traitsBySql.size >= cachedMax) traitsBySql.clear();
+  if (sql.length <= cachedLengthMax) traitsBySql.set(sql, traits);
+  return traits;
+}

@@ -1,0 +1,305 @@
+/** The digest of a command's changes, with every driver. */
+import { deepStrictEqual as equal, match, notEqual, ok, rejects } from "node:assert";
+import { sqliteMachine } from "../../../sqlite.ts";
+import type { CommandContext } from "../../../state-machine.ts";
+import { type Case, type Db, machineOn, rows } from "./cases.ts";
+
+const tables = `
+  CREATE TABLE p (id INTEGER PRIMARY KEY, u UNIQUE, v);
+  CREATE TABLE c (p REFERENCES p ON DELETE CASCADE, n TEXT, PRIMARY KEY (p, n COLLATE NOCASE)) WITHOUT ROWID;
+  CREATE TABLE bag (a, b REAL);
+  CREATE TABLE audit (id INTEGER PRIMARY KEY, what);
+  CREATE TRIGGER audited AFTER UPDATE OF u ON p BEGIN INSERT INTO audit (what) VALUES (old.u); END;
+  
+  CREATE VIRTUAL TABLE r USING rtree(id, low, high);
+  INSERT INTO p VALUES (1, 'a', 0), (2, 'b', 0), (3, 'c', 0);
+  INSERT INTO c VALUES (1, 'x'), (1, 'y');
+  INSERT INTO bag VALUES (0, 0), (1, 1), (2, 2);
+  DELETE FROM bag WHERE a = 0`;
+const rules = { migrations: { 1: tables }, local: ["cache"] };
+const withFullText = `${tables}; CREATE VIRTUAL TABLE f USING fts5(body)`;
+
+async function effectsOf(db: Db, sql: string) {
+  const machine = machineOn(db, rules);
+  db.exec("CREATE TABLE cache (a)");
+  return await machine.effectsOf(sql);
+}
+
+/** Its commands are functions. */
+function calling(db: Db, migration?: string) {
+  const machine = sqliteMachine<() => unknown>(db, {
+    rulesVersion: 1,
+    ...migration && { migrations: { 1: migration } },
+    apply: (command) => command(),
+  });
+  return {
+    machine,
+    call: async (
+      command: () => unknown,
+    ) => [await machine.apply(command, {} as CommandContext), machine.effects!()],
+  };
+}
+
+export const effectsCases: Record<string, Case> = {
+  async "different changes have different digests"(open) {
+    const commands = [
+      "SELECT 1",
+      "INSERT INTO p VALUES (4, 'd', 1)",
+      "INSERT INTO p VALUES (4, 'd', '1')",
+      "INSERT INTO p VALUES (4, 'd', 1.5)",
+      "INSERT INTO p VALUES (4, 'd', x'01')",
+      "INSERT INTO p VALUES (4, 'd', 9007199254740993)",
+      "INSERT INTO p VALUES (4, 'd', 9007199254740992)",
+      "INSERT INTO p VALUES (4, 'd', zeroblob(9000))",
+      "INSERT INTO p VALUES (4, 'd', zeroblob(9001))",
+      "REPLACE INTO p VALUES (4, 'b', 1)",
+      "REPLACE INTO p VALUES (4, 'a', 1)",
+      "UPDATE p SET v = 1 WHERE id = 2",
+      "UPDATE p SET id = 9, u = u WHERE id = 2",
+      "UPDATE p SET u = 'z' WHERE id = 2",
+      "UPDATE p SET u = 'z' WHERE id = 2; DELETE FROM audit",
+      "DELETE FROM p WHERE id = 1",
+      "DELETE FROM p WHERE id = 2",
+      "DELETE FROM p",
+      "DELETE FROM c",
+      "UPDATE c SET n = 'X' WHERE n = 'x'",
+      "INSERT INTO bag VALUES (1, 1)",
+      "INSERT INTO bag VALUES (1, 1), (1, 1)",
+      "DELETE FROM bag WHERE a = 1",
+      "DELETE FROM bag WHERE a = 2",
+
+      "INSERT INTO r VALUES (1, 2, 3)",
+      "CREATE INDEX i ON p (v)",
+      "CREATE TABLE n (a); INSERT INTO n VALUES (1)",
+      "CREATE TABLE n (a); INSERT INTO n VALUES (2)",
+      "DROP TABLE bag",
+      "DROP TABLE bag; CREATE TABLE bag (a, b REAL)",
+      "ALTER TABLE bag RENAME TO sack",
+      "ALTER TABLE bag RENAME a TO z",
+      "ALTER TABLE bag ADD z DEFAULT 1",
+      ...[0, 1].map((last) =>
+        `WITH RECURSIVE n(i) AS (VALUES (10) UNION SELECT i + 1 FROM n WHERE i < 2500) INSERT INTO audit SELECT i, i = 2500 AND ${last} FROM n`
+      ),
+    ];
+    const seen = new Map<string | undefined, string>();
+    for (const sql of commands) {
+      const digest = await effectsOf(open(), sql);
+      match(digest ?? sql, /^a[0-9a-f]{16}$/);
+      equal(seen.get(digest), undefined, `${sql} has the digest of ${seen.get(digest)}`);
+      seen.set(digest, sql);
+    }
+  },
+
+  async "a full-text table counts by its last row, unless the driver counts the writes of triggers"(open) {
+    const digests = [];
+    for (const word of ["one", "one", "two"]) {
+      digests.push(
+        await machineOn(open(), { migrations: { 1: withFullText } }).effectsOf(
+          `INSERT INTO f VALUES ('${word}')`,
+        ),
+      );
+    }
+    const plain = open();
+    plain.exec(tables);
+    const countsTriggers = plain.prepare("UPDATE p SET u = 'z' WHERE id = 1").run().changes > 1;
+    equal(
+      digests.map((digest) => digest && digest === digests[0]),
+      countsTriggers ? [undefined, undefined, undefined] : [true, true, false],
+    );
+  },
+
+  async "equal changes have equal digests"(open) {
+    const groups = [[
+      "SELECT 1",
+      "INSERT INTO cache VALUES (1)",
+      "INSERT OR IGNORE INTO p VALUES (1, 'a', 5)",
+      "SAVEPOINT s; DELETE FROM p; INSERT INTO r VALUES (1, 2, 3); DROP TABLE bag; ROLLBACK TO s; RELEASE s",
+      "ANALYZE",
+    ], [
+      "UPDATE p SET v = 2 WHERE id > 1",
+      "UPDATE p SET v = 2.0 WHERE id = 3; UPDATE p SET v = 1 WHERE id = 2; UPDATE p SET v = 2 WHERE id = 2",
+      "REPLACE INTO p VALUES (2, 'b', 2), (3, 'c', 2)",
+    ], [
+      "INSERT INTO bag (rowid, a, b) VALUES (7, 1, 0.3)",
+      "INSERT INTO bag (rowid, a, b) VALUES (8, 1, 0.1 + 0.2)",
+    ], ["INSERT INTO r VALUES (1, 0.1, 1)", "INSERT INTO r VALUES (1, 0.09999998, 1)"]];
+    for (const [first, ...others] of groups) {
+      const expected = await effectsOf(open(), first!);
+      ok(expected);
+      for (const sql of others) equal(await effectsOf(open(), sql), expected, sql);
+    }
+  },
+
+  async "every driver has the digest of method a, however it binds a number"(open) {
+    const db = open();
+    const { call } = calling(
+      db,
+      "CREATE TABLE t (k TEXT PRIMARY KEY, a, b TEXT, c REAL, d); CREATE TABLE bag (a)",
+    );
+    const [, digest] = await call(() => {
+      db.prepare("INSERT INTO t VALUES (?, ?, json_array(?, 'é'), ?, CAST(x'ff41' AS TEXT))").run(
+        42,
+        42,
+        42,
+        1 / 3,
+      );
+      db.prepare("INSERT INTO t VALUES ('long', ? || hex(zeroblob(5000)), 9e999, -0.0, x'00')").run(42);
+      db.prepare("INSERT INTO bag VALUES (?), (?)").run(1, 2);
+      db.prepare("DELETE FROM bag WHERE a = ?").run(1);
+    });
+    equal(digest, "a8acf74519b45f559");
+  },
+
+  async "a command observes what it would without the adapter"(open) {
+    const statements = [
+      "INSERT INTO p VALUES (4, 'd', 0), (5, 'e', 0)",
+      "UPDATE p SET u = u || '!'",
+      "INSERT INTO audit (what) VALUES (changes() || ' ' || last_insert_rowid())",
+      "UPDATE p SET v = 1 WHERE id = 99",
+      "INSERT OR IGNORE INTO p VALUES (4, 'd', 0)",
+      "INSERT OR FAIL INTO p VALUES (6, 'f', 0), (6, 'g', 0)",
+      "INSERT OR REPLACE INTO p VALUES (1, 'b!', 0)",
+      "INSERT INTO p VALUES (1, 'a', 0) ON CONFLICT DO UPDATE SET v = 7 RETURNING *",
+      "INSERT INTO f VALUES ('one')",
+      "UPDATE p SET id = 44 WHERE id = 4",
+      "DELETE FROM c",
+      "CREATE TABLE copy (a, b REAL); CREATE INDEX by_a ON copy (a)",
+      "ALTER TABLE p DROP COLUMN v",
+      "INSERT INTO copy SELECT * FROM bag",
+      "ALTER TABLE bag DROP COLUMN b",
+      "ALTER TABLE bag RENAME TO sack",
+      "DELETE FROM sack",
+    ];
+    const observe = (db: Db, sql: string, how: string) => {
+      try {
+        const result = how === "exec" || sql.includes(";") ? db.exec(sql) : db.prepare(sql).run();
+        return [
+          Number((result as { changes?: number })?.changes),
+          rows(db, "SELECT changes() AS a, last_insert_rowid() AS b"),
+        ];
+      } catch (error) {
+        return String(error);
+      }
+    };
+    const ways = [["run", true, withFullText], ["run", true, tables], ["run", false, tables], [
+      "exec",
+      false,
+      tables,
+    ]] as const;
+    for (const [how, isOneCommand, schema] of ways) {
+      const [plain, db] = [open(), open()];
+      plain.exec(`${schema}; BEGIN`);
+      const { call, machine } = calling(db, schema);
+      const commands = isOneCommand
+        ? [statements]
+        : statements.flatMap((sql, at) => at === 2 ? [] : [at === 1 ? [sql, statements[2]!] : [sql]]);
+      for (const command of commands) {
+        // Earlier commands leave other counts, as they always have.
+        const all = (one: Db) =>
+          ["UPDATE p SET u = u WHERE 0", ...command].map((sql) => observe(one, sql, how));
+        equal((await call(() => all(db)))[0], all(plain), command.join());
+        plain.exec("COMMIT; BEGIN");
+        await machine.commit!("next");
+      }
+      for (const table of ["p", "audit", "copy"]) {
+        equal(
+          ...[db, plain].map((one) => rows(one, `SELECT rowid AS r, * FROM ${table}`)) as [
+            string[],
+            string[],
+          ],
+        );
+      }
+    }
+  },
+
+  async "an invalid foreign key does not fail an insert into its parent"(open) {
+    const machine = machineOn(open(), {
+      migrations: { 1: "CREATE TABLE p (a); CREATE TABLE c (a REFERENCES p (a))" },
+    });
+    equal(await machine.effectsOf("INSERT INTO p VALUES (1)"), undefined);
+  },
+
+  async "total_changes() and statements that were prepared first keep their counts"(open) {
+    const db = open();
+    db.exec("CREATE TABLE t (a PRIMARY KEY)");
+    const early = db.prepare("INSERT INTO t VALUES (?)");
+    const { call } = calling(db);
+    const [changes, digest] = await call(() => Number(early.run("a").changes));
+    const other = open();
+    other.exec("CREATE TABLE t (a PRIMARY KEY)");
+    const [, expected] = await calling(other).call(() => other.exec("INSERT INTO t VALUES ('a')"));
+    equal([changes, digest ?? expected], [1, expected]);
+    const total = db.prepare("SELECT total_changes()");
+    const read = () => Number(Object.values(total.all()[0]!)[0]);
+    for (let at = 0; at < 5; at++) {
+      equal(await call(() => -read() + Number(early.run(`b${at}`).changes) * 0 + read()), [1, undefined]);
+    }
+  },
+
+  async "the digest is the same after a restart, a failed command, a migration and the loss of temporary tables"(
+    open,
+  ) {
+    const command = "UPDATE p SET v = 5; DELETE FROM bag WHERE a = 2";
+    const expected = await effectsOf(open(), command);
+    const first = machineOn(open("a.db"), rules);
+    await first.run("SELECT 1");
+    await first.commit("first");
+    first.db.exec("PRAGMA temp_store = MEMORY");
+    equal(await first.effectsOf(command), expected);
+    await rejects(first.run("DELETE FROM p; SELECT missing"));
+    first.db.exec("ROLLBACK");
+    const reloaded = machineOn(first.db, rules);
+    equal(await reloaded.effectsOf(command), expected);
+    first.db.exec("ROLLBACK");
+    const restarted = open("a.db");
+    restarted.exec("VACUUM");
+    const migrations = { ...rules.migrations, 2: "ALTER TABLE audit DROP what; DELETE FROM c" };
+    const next = machineOn(restarted, {
+      rulesVersion: 2,
+      migrations: { ...migrations, 2: `DROP TRIGGER audited; ${migrations[2]}` },
+    });
+    await next.run("SELECT 1", 1);
+    equal(await next.effectsOf(command), expected);
+  },
+
+  async "a column whose default is the time is left out"(open) {
+    const migrations = {
+      1: "CREATE TABLE t (id DEFAULT (random()) PRIMARY KEY, a, at DEFAULT CURRENT_TIMESTAMP)",
+    };
+    const digests = [];
+    for (const a of [1, 1, 2]) {
+      digests.push(await machineOn(open(), { migrations }).effectsOf(`INSERT INTO t (a) VALUES (${a})`));
+    }
+    equal(digests[0], digests[1]);
+    notEqual(digests[0], digests[2]);
+  },
+
+  async "last_insert_rowid() survives a restart"(open) {
+    const first = machineOn(open("a.db"), rules);
+    await first.run("INSERT INTO p (id) VALUES (9007199254740993)");
+    await first.commit("first");
+    const next = machineOn(open("a.db"), rules);
+    await next.run("INSERT OR IGNORE INTO p (id) VALUES (1)");
+    equal(rows(next.db, "SELECT last_insert_rowid() || ''"), ["9007199254740993"]);
+  },
+
+  async "setAside saves the committed rows with their rowids, and overwrites nothing"(open) {
+    equal(await machineOn(open(), rules).setAside(), undefined);
+    const machine = machineOn(open("a.db"), rules);
+    machine.db.exec("PRAGMA journal_mode = WAL");
+    open("a.db.aside-1").exec("CREATE TABLE mine (a)");
+    const items = await machine.items();
+    await machine.commit("first");
+    await machine.run("DELETE FROM bag");
+    match((await machine.setAside())!, /a\.db\.aside-2$/);
+    await machine.restore(await machineOn(open()).items());
+    await machine.commit("second");
+    match((await machine.setAside())!, /a\.db\.aside-3$/);
+    const copy = machineOn(open("a.db.aside-2"), rules);
+    equal([copy.cursor, await copy.items(), rows(open("a.db.aside-1"), "SELECT * FROM mine")], [
+      "first",
+      items,
+      [],
+    ]);
+  },
+};
