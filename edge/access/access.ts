@@ -35,6 +35,7 @@ import { byGrants, type Policy } from "./policy.ts";
 import { type Check, liveness, type Readiness, readiness } from "./probes.ts";
 import { Quotas } from "./quotas.ts";
 import { Session } from "./session.ts";
+import { rootHolder } from "./share.ts";
 import { stallCheck } from "./stall_check.ts";
 import type { NodeFigures, Telemetry } from "./telemetry.ts";
 import { Tokens } from "./tokens.ts";
@@ -107,7 +108,15 @@ export class Access {
   /** For shedding load before authentication. Requests are admitted through their session. */
   readonly admission: Pick<
     Admission,
-    "callsPerBatch" | "full" | "isFull" | "count" | "readers" | "refusal" | "refuse" | "room"
+    | "callsPerBatch"
+    | "full"
+    | "hasReserveFor"
+    | "isFull"
+    | "count"
+    | "readers"
+    | "refusal"
+    | "refuse"
+    | "room"
   >;
   readonly position: () => Version;
   readonly now: () => Now;
@@ -225,6 +234,12 @@ export class Access {
     return restoreGate?.isActive === true || context?.quotas.isActive === true;
   }
 
+  /** Whether a full node still admits the bearer of this token. It verifies no token that it has not seen. */
+  hasReserveFor(token: string | null): boolean {
+    const caller = this.#stages.authenticator.peek(token);
+    return caller !== null && this.admission.hasReserveFor(caller.holder ?? rootHolder);
+  }
+
   get requiresToken(): boolean {
     return this.#stages.authenticator.requiresToken;
   }
@@ -302,6 +317,7 @@ function backends(
     ...{ nodeName, version, runtime, view, now, names, metrics, health },
     invited: cluster?.invited ?? [],
     admission: admission.stats(),
+    shares: admission.shares(),
     credentials: quotas.usage,
     eventCounts: events.counts,
     latency: [...latency.series],

@@ -4,11 +4,13 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import { Effects } from "../../services/call/effects.ts";
+import type { Holder } from "../../services/call/peers/trail.ts";
 import type { Load } from "../../services/call/peers/transport.ts";
 import type { Connection } from "../runtime.ts";
 import type { Timers } from "../util/timer.ts";
 import { OpenStreams, type StreamKind, type StreamLimits } from "./open_streams.ts";
 import { queuedBytesMax, Readers } from "./readers.ts";
+import { reserveOf, rootHolder, Share, type ShareStats } from "./share.ts";
 
 export interface AdmissionLimits extends StreamLimits {
   /** Maximum requests in flight while the node keeps up. */
@@ -39,7 +41,7 @@ export const defaultAdmissionLimits: AdmissionLimits = {
   connectionsMax: Infinity,
 };
 
-/** The connections of streams get at most half of the files that a process may open. */
+/** The connections of streams get half of the files that a process may open, and five eighths with the reserve. */
 export function limitsWithin(openFiles: number, limits?: AdmissionLimits): Partial<AdmissionLimits> {
   return { ...limits, connectionsMax: Math.ceil(openFiles / 2) };
 }
@@ -92,8 +94,8 @@ export class Admission {
   readonly #usual: AdmissionLimits;
   #limits: AdmissionLimits;
   #room: number;
-  #requests = 0;
-  #bytes = 0;
+  readonly #requests = new Share();
+  readonly #bytes = new Share();
   readonly #open: OpenStreams;
   #refused = 0;
   /** Requests whose body is arriving, oldest first. */
@@ -132,9 +134,14 @@ export class Admission {
     this.#room = Math.min(this.#room, this.#limits.requestsMax);
   }
 
-  /** True while no further request can be admitted. */
+  /** True while further requests can be admitted only from the reserve. */
   get full(): boolean {
-    return this.#requests >= this.#room && this.#slowest() === null;
+    return this.#requests.used >= this.#room && this.#slowest() === null;
+  }
+
+  /** Whether a request of this holder would be admitted even if the node were full. */
+  hasReserveFor(holder: Holder): boolean {
+    return this.#requests.hasReserveFor(holder, this.#room);
   }
 
   /** The current limit of requests in flight. */
@@ -162,23 +169,28 @@ export class Admission {
    * the newest request is refused, because the others are partly done. Only a request whose body arrives slowly is
    * evicted. A lock or lease is lost if its renewals are refused, so they have room beyond all that others can hold.
    */
-  enter(bytes: number, timeoutMs: number = Infinity, isRenewal = false): Admitted {
+  enter(
+    bytes: number,
+    timeoutMs: number = Infinity,
+    isRenewal = false,
+    holder: Holder = rootHolder,
+  ): Admitted {
     isRenewal &&= bytes <= renewalBytesMax;
-    const room = isRenewal ? this.#usual.requestsMax + this.#usual.renewalsMax : this.#room;
-    while (this.#requests >= room) {
+    const { requestsMax, renewalsMax } = this.#usual;
+    const room = isRenewal ? withBorrowed(this.#requests, requestsMax) + renewalsMax : this.#room;
+    while (!this.#requests.admits(holder, room)) {
       if (!this.#makeRoom()) throw this.#counted(this.refusal());
     }
-    this.hold(bytes, isRenewal);
-    this.#requests++;
-    return new Admitted(this, bytes, timeoutMs, isRenewal);
+    this.hold(bytes, isRenewal, holder);
+    this.#requests.add(holder, room);
+    return new Admitted(this, bytes, timeoutMs, isRenewal, holder);
   }
 
   /** Counts a watch until the returned function is called, once. Throws `overloaded`. */
-  watch(): () => void {
-    const refusal = this.#open.watchRefusal();
+  watch(holder: Holder = rootHolder): () => void {
+    const refusal = this.#open.watchRefusal(holder);
     if (refusal !== null) throw this.refuse(refusal);
-    this.#open.watches++;
-    return () => void this.#open.watches--;
+    return this.#open.addWatch(holder);
   }
 
   /** Whether the connection has as many streams as leave it room for requests. */
@@ -188,28 +200,36 @@ export class Admission {
 
   stats(): AdmissionStats {
     return {
-      requests: this.#requests,
+      requests: this.#requests.used,
       room: this.#room,
-      bytes: this.#bytes,
+      bytes: this.#bytes.used,
       streams: this.#open.streams,
       watches: this.#open.watches,
       refused: this.#refused,
     };
   }
 
+  shares(): ShareStats[] {
+    return [
+      this.#requests.stats("requests", this.#room),
+      this.#bytes.stats("request-bytes", this.#limits.requestBytesMax),
+      ...this.#open.shares,
+    ];
+  }
+
   // ── Called by `Admitted` ─────────────────────────────────────────────────────────────────────────────────
 
   /** Counts bytes of a body. Throws `overloaded` if there is no room for them. */
-  hold(bytes: number, isRenewal = false): void {
+  hold(bytes: number, isRenewal = false, holder: Holder = rootHolder): void {
     const bytesMax = isRenewal
-      ? this.#usual.requestBytesMax + renewalsBytesMax
+      ? withBorrowed(this.#bytes, this.#usual.requestBytesMax) + renewalsBytesMax
       : this.#limits.requestBytesMax;
-    while (this.#bytes + bytes > bytesMax) {
+    while (!this.#bytes.admits(holder, bytesMax, bytes)) {
       if (!this.#makeRoom()) {
-        throw this.#counted(overloaded(`this node holds ${this.#bytes} bytes of other requests`));
+        throw this.#counted(overloaded(`this node holds ${this.#bytes.used} bytes of other requests`));
       }
     }
-    this.#bytes += bytes;
+    this.#bytes.add(holder, bytesMax, bytes);
   }
 
   /** One timer serves all bodies, so a quick one needs no timer of its own. */
@@ -225,17 +245,16 @@ export class Admission {
   }
 
   /** Counts a request as a stream instead, until the returned function is called. Throws `overloaded`. */
-  linger(kind: StreamKind, connection: Connection | null): () => void {
-    const refusal = this.#open.refusal(kind, connection);
+  linger(kind: StreamKind, connection: Connection | null, holder: Holder): () => void {
+    const refusal = this.#open.refusal(kind, connection, holder);
     if (refusal !== null) throw this.refuse(refusal);
-    this.#open.count(kind, connection, 1);
-    this.#requests--;
-    return () => this.#open.count(kind, connection, -1);
+    this.#requests.remove(holder);
+    return this.#open.add(kind, connection, holder);
   }
 
-  leave(bytes: number, lingering: boolean): void {
-    this.#bytes -= bytes;
-    if (!lingering) this.#requests--;
+  leave(bytes: number, lingering: boolean, holder: Holder): void {
+    this.#bytes.remove(holder, bytes);
+    if (!lingering) this.#requests.remove(holder);
   }
 
   /** Counts a request that was refused with `refusal`. */
@@ -281,9 +300,9 @@ export class Admission {
 }
 
 /** See `PeerTransport.admit`. The clients of other nodes share the limits of this node's own. */
-export function admitPeer(admission: Admission, load: Load, bytes: number): () => void {
+export function admitPeer(admission: Admission, load: Load, bytes: number, holder?: Holder): () => void {
   if (load === "exempt") return () => {};
-  const admitted = admission.enter(bytes);
+  const admitted = admission.enter(bytes, Infinity, false, holder);
   try {
     if (load !== "working") admitted.linger(load === "streaming" ? "watches" : "stream");
   } catch (error) {
@@ -291,6 +310,11 @@ export function admitPeer(admission: Admission, load: Load, bytes: number): () =
     throw error;
   }
   return () => admitted.leave();
+}
+
+/** What other requests have taken from the reserve must not reduce the room of renewals. */
+function withBorrowed({ borrowed }: Share, limit: number): number {
+  return limit + Math.min(borrowed, reserveOf(limit));
 }
 
 function overloaded(state: string): CarillonError {
@@ -337,6 +361,7 @@ export class Admitted {
   arrival: Arrival | null = null;
   readonly #admission: Admission;
   readonly #isRenewal: boolean;
+  readonly #holder: Holder;
   #onLeave: (() => void)[] | null = null;
   #timeoutMs: number;
   #hasDeadline = false;
@@ -348,7 +373,8 @@ export class Admitted {
   #left = false;
   #refuseBody: ((reason: AbandonedBody) => void) | null = null;
 
-  constructor(admission: Admission, bytes: number, timeoutMs: number, isRenewal: boolean) {
+  constructor(admission: Admission, bytes: number, timeoutMs: number, isRenewal: boolean, holder: Holder) {
+    this.#holder = holder;
     this.#isRenewal = isRenewal;
     this.since = this.#progressAtMs = admission.clock.mono();
     this.#admission = admission;
@@ -432,10 +458,10 @@ export class Admitted {
     if (this.#left) throw ended();
     this.#advance();
     if (bytes === 0) return;
-    this.#admission.hold(bytes, this.#isRenewal && this.#bytes + bytes <= renewalBytesMax);
+    this.#admission.hold(bytes, this.#isRenewal && this.#bytes + bytes <= renewalBytesMax, this.#holder);
     // Making room may have ended this very request.
     if (this.#left) {
-      this.#admission.hold(-bytes, true);
+      this.#admission.leave(bytes, true, this.#holder);
       throw ended();
     }
     this.#bytes += bytes;
@@ -445,7 +471,7 @@ export class Admitted {
   linger(kind: StreamKind = this.arrival?.streamKind ?? "stream"): void {
     if (this.#left || this.#lingering) return;
     this.beforeLinger?.();
-    this.onLeave(this.#admission.linger(kind, this.arrival?.connection() ?? null));
+    this.onLeave(this.#admission.linger(kind, this.arrival?.connection() ?? null, this.#holder));
     this.#lingering = true;
   }
 
@@ -453,7 +479,7 @@ export class Admitted {
   leave(): void {
     if (this.#left) return;
     this.#left = true;
-    this.#admission.leave(this.#bytes, this.#lingering);
+    this.#admission.leave(this.#bytes, this.#lingering, this.#holder);
     if (this.#onLeave !== null) { for (const release of this.#onLeave) release(); }
   }
 

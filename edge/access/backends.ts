@@ -20,6 +20,7 @@ import {
 } from "./filters.ts";
 import type { Policy } from "./policy.ts";
 import type { Backend } from "./service.ts";
+import type { ShareStats } from "./share.ts";
 
 /** Returns a function that caches the backend of each caller. */
 export function callerBackends(
@@ -58,6 +59,10 @@ export function callerBackends(
       },
       ...!isAdmin && {
         logs: (options) => visibleLogs(allows, data.logs, options),
+        async telemetry() {
+          const telemetry = await data.telemetry();
+          return { ...telemetry, shares: telemetry.shares?.map(withoutSubject) ?? [] };
+        },
         async status() {
           const status = await data.status();
           return {
@@ -73,6 +78,12 @@ export function callerBackends(
     if (backend === undefined) backends.set(caller, backend = backendOf(caller));
     return backend;
   };
+}
+
+/** As in the audit trail, only administrators see subjects. */
+function withoutSubject(stats: ShareStats): ShareStats {
+  const { largest } = stats;
+  return { ...stats, largest: largest && { ...largest, holder: { ...largest.holder, subject: undefined } } };
 }
 
 function filtered(admin: AdminService, allows: Allows): AdminService {

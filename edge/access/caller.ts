@@ -1,5 +1,6 @@
 /** An authenticated caller. Making one compiles its grants, so it is cached for as long as its token is valid. */
 import type { CarillonError } from "../../core/errors.ts";
+import type { Holder } from "../../services/call/peers/trail.ts";
 import { tenantLength } from "../../services/machines/idempotency/tenant.ts";
 import { toBase64Url } from "../../services/memory/text.ts";
 import {
@@ -28,6 +29,8 @@ export interface Caller {
   readonly scope: string;
   /** Identifies the values of the placeholders besides `{sub}` in idempotency keys, if its issuer has any. */
   readonly tenant?: string | undefined;
+  /** Its token, or else the tenant of its JWT, or else the subject. Absent if there is no credential. */
+  readonly holder?: Holder;
 }
 
 /** What a verified JWT says. */
@@ -63,6 +66,9 @@ export function callerOf(token: string, credential: Credential, claims: Claims |
     rights: new Rights((claims ?? credential).grants),
     scope,
     tenant,
+    holder: claims === null
+      ? { id: name, credential: name }
+      : { id: `${name}/${tenant ?? scope}`, credential: name, subject: claims.subject },
   };
 }
 

@@ -1,6 +1,6 @@
 /** Builds a caller's `Service`, whose calls pass its pipeline. Its objects hold no reference that an adapter could reach. */
 import type { Consumer, Entry, Key, Kv, KvReadOptions, PurgingKv } from "../../services/api.ts";
-import { withTrail } from "../../services/call/peers/trail.ts";
+import { trailOf, withTrail } from "../../services/call/peers/trail.ts";
 import { headOf } from "../../services/dispatch/inventory/matches.ts";
 import { getMany } from "../../services/kv/get_many.ts";
 import { parseConsumer, parseLogName } from "../../services/log/names.ts";
@@ -72,6 +72,11 @@ class Guard implements Invoker {
       args[operation.parameters.length] = withTrail({ ...optionsIn<object>(operation, args) }, {
         isExempt: true,
       });
+    } else if (operation.isStream && pipeline.holder !== undefined) {
+      // An adapter that passes no trail may still open a stream at another node.
+      const options = { ...optionsIn<object>(operation, args) };
+      const trail = Object.assign(trailOf(options), { holder: pipeline.holder });
+      args[operation.parameters.length] = withTrail(options, trail);
     }
     const intent = (): Intent => intentOf(operation, args, this.#log);
     const run = (backend: Backend, args: readonly unknown[]): never =>

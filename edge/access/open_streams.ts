@@ -2,7 +2,9 @@
  * Counts what stays open: streams, long polls and watches. They need memory and files, but hardly any CPU time. Watches
  * have their own limits, so that they leave room for the rest (docs/design/calls.md).
  */
+import type { Holder } from "../../services/call/peers/trail.ts";
 import type { Connection } from "../runtime.ts";
+import { Share, type ShareStats } from "./share.ts";
 
 export interface StreamLimits {
   /** Streams and long polls, except those of watches. */
@@ -21,12 +23,13 @@ export type StreamKind = "stream" | "watch" | "watches";
 export const requestsPerConnection = 32;
 
 export class OpenStreams {
-  watches = 0;
   readonly #limits: StreamLimits;
-  #streams = 0;
-  #watchStreams = 0;
-  /** The number of streams, by the id of their connection. */
-  readonly #connections = new Map<Connection["id"], number>();
+  readonly #streams = new Share();
+  readonly #watchStreams = new Share();
+  readonly #watches = new Share();
+  readonly #files = new Share();
+  /** By id. A connection counts for the holder of its first stream. */
+  readonly #connections = new Map<Connection["id"], { readonly holder: Holder; streams: number }>();
 
   constructor(limits: StreamLimits) {
     this.#limits = limits;
@@ -34,50 +37,100 @@ export class OpenStreams {
 
   /** Of all kinds. */
   get streams(): number {
-    return this.#streams + this.#watchStreams;
+    return this.#streams.used + this.#watchStreams.used;
+  }
+
+  get watches(): number {
+    return this.#watches.used;
+  }
+
+  get shares(): ShareStats[] {
+    const { streamsMax, watchStreamsMax, watchesMax, connectionsMax } = this.#limits;
+    return [
+      this.#streams.stats("streams", streamsMax),
+      this.#watchStreams.stats("watch-streams", watchStreamsMax),
+      this.#watches.stats("watches", watchesMax),
+      this.#files.stats("connections", connectionsMax),
+    ];
   }
 
   /** Why there is no room for another watch; null if there is. */
-  watchRefusal(): string | null {
+  watchRefusal(holder: Holder): string | null {
     const { watchesMax } = this.#limits;
-    return this.watches < watchesMax
-      ? null
-      : `this node has its limit of ${watchesMax} watches (node.watches)`;
+    if (this.#watches.admits(holder, watchesMax)) return null;
+    return explained(
+      `this node has its limit of ${watchesMax} watches (node.watches)`,
+      this.#watches,
+      holder,
+    );
   }
 
   /** Why there is no room for this stream; null if there is. */
-  refusal(kind: StreamKind, connection: Connection | null): string | null {
+  refusal(kind: StreamKind, connection: Connection | null, holder: Holder): string | null {
     const { streamsMax, watchStreamsMax, connectionsMax } = this.#limits;
+    const known = connection && this.#connections.get(connection.id);
     if (connection !== null && this.isFull(connection)) {
-      return `this HTTP/2 connection has ${
-        this.#connections.get(connection.id)
-      } streams open; use another one`;
+      return `this HTTP/2 connection has ${known?.streams} streams open; use another one`;
     }
-    if (
-      connection !== null && this.#connections.size >= connectionsMax && !this.#connections.has(connection.id)
-    ) {
-      return `streams hold ${connectionsMax} connections, half of the files that this node may open`;
+    if (known === undefined && !this.#files.admits(holder, connectionsMax)) {
+      const state = `streams hold ${connectionsMax} connections, half of the files that this node may open`;
+      return explained(state, this.#files, holder);
     }
     if (kind === "stream") {
-      return this.#streams < streamsMax ? null : `this node has ${this.#streams} streams and long polls open`;
+      if (this.#streams.admits(holder, streamsMax)) return null;
+      return explained(
+        `this node has ${this.#streams.used} streams and long polls open`,
+        this.#streams,
+        holder,
+      );
     }
-    if (this.#watchStreams >= watchStreamsMax) {
-      return `this node has its limit of ${watchStreamsMax} streams for watches (node.watches)`;
+    if (!this.#watchStreams.admits(holder, watchStreamsMax)) {
+      const state = `this node has its limit of ${watchStreamsMax} streams for watches (node.watches)`;
+      return explained(state, this.#watchStreams, holder);
     }
-    return kind === "watch" ? this.watchRefusal() : null;
+    return kind === "watch" ? this.watchRefusal(holder) : null;
   }
 
   isFull({ id, streamsMax }: Connection): boolean {
-    return (this.#connections.get(id) ?? 0) >= streamsMax - requestsPerConnection;
+    return (this.#connections.get(id)?.streams ?? 0) >= streamsMax - requestsPerConnection;
   }
 
-  count(kind: StreamKind, connection: Connection | null, change: 1 | -1): void {
-    if (kind === "stream") this.#streams += change;
-    else this.#watchStreams += change;
-    if (kind === "watch") this.watches += change;
-    if (connection === null) return;
-    const open = (this.#connections.get(connection.id) ?? 0) + change;
-    if (open === 0) this.#connections.delete(connection.id);
-    else this.#connections.set(connection.id, open);
+  /** Counts a watch until the returned function is called, once. */
+  addWatch(holder: Holder): () => void {
+    this.#watches.add(holder, this.#limits.watchesMax);
+    return () => this.#watches.remove(holder);
   }
+
+  /** The same for a stream. */
+  add(kind: StreamKind, connection: Connection | null, holder: Holder): () => void {
+    const { streamsMax, watchStreamsMax } = this.#limits;
+    const share = kind === "stream" ? this.#streams : this.#watchStreams;
+    share.add(holder, kind === "stream" ? streamsMax : watchStreamsMax);
+    const removeWatch = kind === "watch" ? this.addWatch(holder) : null;
+    const disconnect = connection && this.#connect(connection.id, holder);
+    return () => {
+      share.remove(holder);
+      removeWatch?.();
+      disconnect?.();
+    };
+  }
+
+  #connect(id: Connection["id"], holder: Holder): () => void {
+    const open = this.#connections.get(id) ?? { holder, streams: 0 };
+    if (open.streams++ === 0) {
+      this.#connections.set(id, open);
+      this.#files.add(holder, this.#limits.connectionsMax);
+    }
+    return () => {
+      if (--open.streams > 0) return;
+      this.#connections.delete(id);
+      this.#files.remove(open.holder);
+    };
+  }
+}
+
+function explained(state: string, share: Share, holder: Holder): string {
+  // Without credentials, there are no holders to tell apart.
+  if (holder.id === "" && share.heldBy(holder) === share.used) return state;
+  return `${state}; ${share.describe(holder)}. Close those that are not needed, or use another node`;
 }

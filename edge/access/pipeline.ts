@@ -78,6 +78,10 @@ export class Pipeline {
     return this.#stages.limits;
   }
 
+  get holder(): Caller["holder"] {
+    return this.#caller.holder;
+  }
+
   get samples(): KeySamples | null {
     return this.isSampled ? this.#stages.samples : null;
   }
@@ -111,7 +115,7 @@ export class Pipeline {
     const close = this.#caller.credential === null ? undefined : quotas.open(this.#caller);
     let leave: (() => void) | undefined;
     try {
-      leave = admission.watch();
+      leave = admission.watch(this.#caller.holder);
     } catch (error) {
       close?.();
       throw error;
@@ -272,7 +276,7 @@ export class Pipeline {
         remark: "; nothing was written, so send it to another node",
       }, { retryable: true, retryAfterMs: drainedMs });
     }
-    const admitted = admission.enter(bytes, limits.timeoutMs, isRenewal);
+    const admitted = admission.enter(bytes, limits.timeoutMs, isRenewal, this.#caller.holder);
     if (this.#caller.credential !== null) {
       admitted.beforeLinger = () => admitted.onLeave(quotas.open(this.#caller));
     }

@@ -1,6 +1,6 @@
 /** What an adapter holds for an authenticated caller. */
 import type { CarillonError } from "../../core/errors.ts";
-import type { Trail } from "../../services/call/peers/trail.ts";
+import type { Holder, Trail } from "../../services/call/peers/trail.ts";
 import type { PhaseTimer } from "../../services/phases.ts";
 import type { Timers } from "../util/timer.ts";
 import type { Admitted } from "./admission.ts";
@@ -9,6 +9,7 @@ import { GuardedService } from "./guarded.ts";
 import type { Need } from "./needs.ts";
 import { Pipeline, type Stages } from "./pipeline.ts";
 import type { Service } from "./service.ts";
+import { rootHolder } from "./share.ts";
 
 /**
  * Most adapters only need `service`, and may keep it for a whole connection: each call is then a request of its own, and
@@ -17,7 +18,7 @@ import type { Service } from "./service.ts";
 export class Session {
   readonly service: Service;
   /** For the options of the request's calls. */
-  readonly trail: Trail = {};
+  readonly trail: Trail;
   readonly #pipeline: Pipeline;
   readonly #stages: Stages;
   readonly #caller: Caller;
@@ -28,8 +29,13 @@ export class Session {
     this.#pipeline = new Pipeline(stages, caller);
     this.#stages = stages;
     this.#caller = caller;
+    this.trail = { holder: caller.holder };
     this.#changes = stages.authenticator.changes;
     this.service = new GuardedService(this.#pipeline);
+  }
+
+  get holder(): Holder {
+    return this.#caller.holder ?? rootHolder;
   }
 
   get clock(): Timers {

@@ -9,6 +9,7 @@ import type { HistogramView } from "../util/histogram.ts";
 import type { AdmissionStats } from "./admission.ts";
 import type { LatencySeries } from "./latency.ts";
 import type { CredentialUsage } from "./quotas.ts";
+import type { ShareStats } from "./share.ts";
 
 /** What the node provides. */
 export interface NodeFigures {
@@ -28,6 +29,7 @@ export interface Telemetry extends NodeFigures {
   /** Nodes that have been invited and have not joined yet. */
   readonly invited: readonly NodeId[];
   readonly admission: AdmissionStats;
+  readonly shares?: readonly ShareStats[];
   /** By the name of a credential. */
   readonly credentials: ReadonlyMap<string, Readonly<CredentialUsage>>;
   /** By kind, since the process started. */

@@ -31,6 +31,7 @@ import { restoringFindings } from "./doctor/restoring.ts";
 import { certificateExpiryIn, isDiskFullIn, syncsIn, timeIn } from "./doctor/samples.ts";
 import { deploymentOf, setupIn } from "./doctor/setup.ts";
 import { shardFindings } from "./doctor/shards.ts";
+import { leaseFindings, shareFindings, sharesIn } from "./doctor/shares.ts";
 import { statesIn } from "./doctor/states.ts";
 import { tenantFindings } from "./doctor/tenants.ts";
 import { timeFindings } from "./doctor/time.ts";
@@ -89,6 +90,8 @@ export async function doctor(call: Call): Promise<number> {
       call,
       (carillon) => tenantFindings(carillon, reports, urlFlag, () => call.clock.mono()),
     ),
+    ...shareFindings(reports, urlFlag),
+    ...await withNode(call, (carillon) => leaseFindings(carillon, reports, urlFlag)),
     ...queues,
     ...historyFindings(reports),
     ...exposureFindings(reports),
@@ -212,6 +215,7 @@ async function ask(call: Call, carillon: CarillonWithAdmin, name: string, url: s
     ...history && { history },
     setup: setupIn(metrics),
     states: statesIn(metrics),
+    shares: sharesIn(metrics),
     writes: await writesOf(admin, timeLeft()),
     refusalsHaveStopped: await haveRefusalsStopped(call, admin, links.counts?.handshakesRefused ?? 0),
   };

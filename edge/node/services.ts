@@ -49,7 +49,7 @@ export function servicesOf(
     levelHold: node.levelHold,
     peers: {
       ...node.peers,
-      admit: (load, bytes) => admitPeer(admission, load, bytes),
+      admit: (load, bytes, holder) => admitPeer(admission, load, bytes, holder),
       checkToken: (token) => checkPassedToken(tokens, token),
     },
     warn: warnOnce,

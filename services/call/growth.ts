@@ -6,7 +6,13 @@ import type { Growth } from "../../core/advisory.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { kvService, logService, multicastService, queueService, txnService } from "../machines/command.ts";
 import * as kv from "../machines/kv/command.ts";
-import { attachedPrefixOf, isHousekeeping, keysPrefix } from "../machines/kv/etcd_layout.ts";
+import {
+  attachedPrefixOf,
+  grantedPrefix,
+  isHousekeeping,
+  keysPrefix,
+  usesLeaseReserve,
+} from "../machines/kv/etcd_layout.ts";
 import type { KvMachine } from "../machines/kv/machine.ts";
 import * as log from "../machines/log/command.ts";
 import { keyClaim } from "../machines/parking/claims.ts";
@@ -47,7 +53,10 @@ export function growthOf(
       return ofKv(store, reader);
     case txnService: {
       const own = readTxn(reader)?.filter((one) => one.group === group) ?? [];
-      const growths = own.flatMap((one) => ofOperation(store, one));
+      const usesReserve = usesLeaseReserve(own);
+      const growths = own.flatMap((one) =>
+        usesReserve && isOfLease(one) ? ofAppend : ofOperation(store, one)
+      );
       if (isKeyed) growths.push(...ofRecord(store, own, growths.length > 0));
       // Deletions and checks store nothing, but their claims take memory while they wait.
       if (own.length > fewClaims) growths.push("parked");
@@ -75,6 +84,13 @@ function ofRecord(store: Store, operations: readonly Operation[], writes: boolea
     "to" in one ? store.machine.keys({ from: one.key, to: one.to }, 1).length === 0 : !exists(store, one.key);
   const idle = deletions.filter(isIdle);
   return 2 * idle.length > deletions.length && isLarge(idle) ? ["records", "values"] : ["records"];
+}
+
+/** For a smaller holder of leases, these take the same reserve as appends. */
+function isOfLease(operation: Operation): boolean {
+  return operation.kind === "etcd"
+    ? operation.action.name === "put" && !!operation.action.lease
+    : operation.kind === "put" && operation.key.startsWith(grantedPrefix);
 }
 
 function ofKv(store: Store, reader: Reader): Growths {

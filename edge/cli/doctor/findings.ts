@@ -13,6 +13,7 @@ import { startCommand } from "./deployed.ts";
 import { causeAndSteps } from "./older_releases.ts";
 import type { Quantiles } from "./samples.ts";
 import { deploymentOf, type Setup } from "./setup.ts";
+import type { SharedResource } from "./shares.ts";
 import { ofStates, type States } from "./states.ts";
 
 export interface Report {
@@ -45,6 +46,7 @@ export interface Report {
   readonly backups?: BackupStatus | null;
   readonly setup?: Setup;
   readonly states?: States;
+  readonly shares?: readonly SharedResource[];
   /** Absent for an older release. */
   readonly memory?: MemoryStatus;
   readonly history?: readonly HistoryStatus[];

@@ -17,7 +17,7 @@ import { operations } from "./routes.ts";
 import { addConsoleRoutes } from "./routes/console.ts";
 import { addDenoRoutes, withDenoStatus } from "./routes/deno.ts";
 import { addEmptyKeyRoutes } from "./routes/kv.ts";
-import { loadShedder } from "./shedding.ts";
+import { loadShedder, mustShed } from "./shedding.ts";
 
 export interface App {
   /** Never rejects. */
@@ -48,7 +48,7 @@ export function createApp(access: Access, options: HttpOptions = {}): App {
 
 /** Every request passes all of these, in this order. */
 function useMiddleware(server: ServerContext): void {
-  const { hono, access: { admission }, options: { origins = [] } } = server;
+  const { hono, access, options: { origins = [] } } = server;
   const shed = loadShedder(server);
   // Public, because it reveals only which routes exist.
   const noRoute: Route = {
@@ -66,7 +66,7 @@ function useMiddleware(server: ServerContext): void {
     const mayShed = route === noRoute
       ? c.req.path.startsWith("/v1/")
       : route.exempt !== true && !route.runs?.isRenewal;
-    if (mayShed && admission.full) return shed(route, c.req.raw);
+    if (mayShed && mustShed(access, c.req.raw)) return shed(route, c.req.raw);
     const exchange = new Exchange(server, route, c.req.raw);
     c.set("exchange", exchange);
     let reply: Reply | Response;
@@ -102,7 +102,7 @@ function useMiddleware(server: ServerContext): void {
 
 /** Serves the get and put of one key, appends and batches without Hono's context and promise chain (docs/design/calls.md). */
 function withShortcut(server: ServerContext): App["fetch"] {
-  const { hono, access: { admission }, options: { origins = [] } } = server;
+  const { hono, access, options: { origins = [] } } = server;
   const keyPath = honoPath("/v1/kv/{key}");
   const [get, put] = [server.route("GET", keyPath), server.route("PUT", keyPath)];
   const append = server.route("POST", honoPath("/v1/logs/{log}/records"));
@@ -132,7 +132,7 @@ function withShortcut(server: ServerContext): App["fetch"] {
     watchBody(request);
     const route = routeOf(request);
     if (route === null) return withDenoStatus(request, hono.fetch(request));
-    const response = admission.full ? shed(route, request) : serve(route, request);
+    const response = mustShed(access, request) ? shed(route, request) : serve(route, request);
     if (origins.length === 0) return response;
     return Promise.resolve(response).then((response) => withCorsHeaders(origins, request, response));
   };

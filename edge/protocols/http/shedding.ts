@@ -1,11 +1,17 @@
 /** Refuses requests while the node has no room for more. An overloaded node refuses many, so this has to be cheap. */
+import type { Access } from "../../access/access.ts";
 import type { Route, ServerContext } from "./context.ts";
 import { Exchange } from "./exchange.ts";
+import { bearerToken } from "./guard.ts";
 import { problemReply } from "./reply.ts";
 import { errorAsEvent, isEventSource } from "./streams/event_source.ts";
 
 /** How long the same refusal is reused. Building its headers is most of the work of refusing. */
 const reuseMs = 10;
+
+export function mustShed(access: Access, request: Request): boolean {
+  return access.admission.full && !access.hasReserveFor(bearerToken(request));
+}
 
 /** Returns a function that builds the refusal of a request, without authenticating or parsing it. */
 export function loadShedder(server: ServerContext): (route: Route, request: Request) => Response {

@@ -184,6 +184,7 @@ export class Peers {
       timeoutMs,
       load: trail && load,
       token: trail?.uncheckedToken,
+      holder: waitMs ? trail?.holder : undefined,
       timed: timer && true,
       own: this.#own === this || undefined,
       began: this.#bounds.of(groups, options),
@@ -266,7 +267,7 @@ export class Peers {
           stream,
           groups: isPinned ? [] : groups,
           ...this.#own === this && { own: true as const },
-          ...trail && { load, token: trail.uncheckedToken },
+          ...trail && { load, token: trail.uncheckedToken, holder: trail.holder },
         } as const;
         const abort = (): void => stop.abort();
         const exchange = {

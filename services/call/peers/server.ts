@@ -60,7 +60,7 @@ export class PeerServer {
       if ("load" in request) {
         this.#checkToken(request);
         reportsPosition = true;
-        leave = this.#transport?.admit?.(request.load!, bytes.byteLength);
+        leave = this.#transport?.admit?.(request.load!, bytes.byteLength, request.holder);
       }
       if ("timed" in request) timer = new PhaseTimer(this.#context);
       if (request.kind !== "open") yield encode({ value: await this.#respond(request, signal, timer) });

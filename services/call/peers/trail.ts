@@ -8,7 +8,18 @@ interface Carrier {
   [key]?: Trail;
 }
 
+/** On whose account a node counts what a call holds, such as a stream. */
+export interface Holder {
+  /** Unique among all holders. */
+  readonly id: string;
+  readonly credential: string;
+  /** Of a JWT. The subjects of one tenant are one holder. */
+  readonly subject?: string | undefined;
+}
+
 export interface Trail {
+  /** Passed on with streams and long polls. Absent for a caller without a credential. */
+  holder?: Holder | undefined;
   /** Set by a node that has no token: what its client has sent as one, or "". The serving node checks it. */
   uncheckedToken?: string;
   /** Undefined unless another node has responded. */

@@ -3,6 +3,7 @@ import type { ErrorCode, ErrorDetails } from "../../../core/errors.ts";
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import type { Version } from "../../api.ts";
 import type { PhaseTimes } from "../../phases.ts";
+import type { Holder } from "./trail.ts";
 
 /** The edge implements this over the encrypted links. */
 export interface PeerTransport {
@@ -24,7 +25,7 @@ export interface PeerTransport {
    * Admission control for a request of this size that serves a client of another node. Returns a function that ends the
    * request. Throws `overloaded`. Default: no limit.
    */
-  admit?(load: Load, bytes: number): () => void;
+  admit?(load: Load, bytes: number, holder?: Holder): () => void;
   /** Throws `unauthenticated` unless the bearer may do everything here. See `Trail.uncheckedToken`. Default: anybody may. */
   checkToken?(token: string): void;
 }
@@ -50,6 +51,8 @@ export interface CallHead {
   readonly load?: Load | undefined;
   /** See `Trail.uncheckedToken`. */
   readonly token?: string | undefined;
+  /** Only of a long poll. Releases before 0.5.0 omit and ignore it. */
+  readonly holder?: Holder | undefined;
   /** Asks for `phases` in the reply. */
   readonly timed?: true | undefined;
   /** It serves a node or a restore, so it may use closed data. 0.2.0 omits and ignores it. */
@@ -81,6 +84,7 @@ export type PeerRequest =
     /** The stream ends if one of these groups has no quorum at the serving node. */
     readonly groups: readonly GroupId[];
     readonly load?: Load;
+    readonly holder?: Holder | undefined;
     readonly token?: string | undefined;
     readonly own?: true;
   }

@@ -10,6 +10,7 @@ import { type Operation, readTxn } from "../../machines/txn/command.ts";
 import { positionBytes, type Reader } from "../../memory/bytes.ts";
 import { type Content, typeBytes } from "../../memory/content.ts";
 import type { Context } from "../context.ts";
+import { withLeaseReserve } from "./lease_reserve.ts";
 import { ofAppend, ofLog, ofQueue } from "./log_demands.ts";
 import type { Demand } from "./verdict.ts";
 
@@ -30,8 +31,10 @@ export function demandsOf(
   switch (service) {
     case kvService:
       return ofKv(context, group, reader);
-    case txnService:
-      return ofTxn(context, group, readTxn(reader) ?? []);
+    case txnService: {
+      const operations = readTxn(reader) ?? [];
+      return withLeaseReserve(operations, ofTxn(context, group, operations));
+    }
     case logService:
       return ofLog(context, group, reader);
     case queueService:

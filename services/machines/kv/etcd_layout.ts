@@ -12,10 +12,19 @@ export const keysPrefix = "etcd/keys/";
 export const storedKeys = { from: keysPrefix, to: "etcd/keys0" } as const;
 export const etcdKeys = { from: "etcd/", to: "etcd0" } as const;
 export const compactedKey = "etcd/compacted";
+export const leasesPrefix = "etcd/leases/";
+export const attachmentsPrefix = "etcd/leases/attached/";
 export const grantedPrefix = "etcd/leases/granted/";
 export const renewedPrefix = "etcd/leases/renewed/";
 export const extendedKey = "etcd/leases/extended";
 export const expiredKey = "etcd/leases/expired";
+/** It is never written. See `usesLeaseReserve`. */
+export const reserveKey = "etcd/leases/reserve";
+
+/** The adapter marks such a transaction with a check, which reaches any replica and changes nothing there. */
+export function usesLeaseReserve(operations: readonly { readonly key: string }[]): boolean {
+  return operations.some(({ key }) => key === reserveKey);
+}
 
 /** Whether the adapter writes this key to renew or expire a lease, or to compact. */
 export function isHousekeeping(key: string, exists: (key: string) => boolean): boolean {
@@ -25,7 +34,7 @@ export function isHousekeeping(key: string, exists: (key: string) => boolean): b
 
 /** Leases are named by 16 hexadecimal digits. */
 export function attachedPrefixOf(lease: string): string {
-  return `etcd/leases/attached/${lease}/`;
+  return `${attachmentsPrefix}${lease}/`;
 }
 
 export interface Origin {

@@ -14,6 +14,7 @@ import type { Session } from "../../../access/session.ts";
 import { sha256 } from "../../../security/credentials/secret.ts";
 import type { Timers } from "../../../util/timer.ts";
 import { countIn } from "./layout.ts";
+import { LeaseReserve } from "./lease_reserve.ts";
 import type { Header } from "./messages.ts";
 import { Revisions } from "./revisions.ts";
 
@@ -36,6 +37,7 @@ export class Facade {
   readonly options: FacadeOptions;
   readonly clock: Timers;
   readonly revisions: Revisions = new Revisions(this);
+  readonly leaseReserve: LeaseReserve;
   readonly #partitions: Partitions;
   readonly #clusterId: bigint;
   /** For each key that is being written, when the last writer in line has finished. */
@@ -47,6 +49,7 @@ export class Facade {
   constructor(options: FacadeOptions) {
     this.options = options;
     this.clock = options.access.clock;
+    this.leaseReserve = new LeaseReserve(this.clock, () => this.own.service.kv);
     this.#partitions = partitionsOf(options.topology);
     this.#clusterId = sha256(options.topology.cluster).subarray(0, 8)
       .reduce((id, byte) => id << 8n | BigInt(byte), 0n);

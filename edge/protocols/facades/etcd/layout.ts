@@ -4,7 +4,7 @@
  *   etcd/counter                   the revision; the replicas write it
  *   etcd/keys/KEY                  the value; the content type has the version, revisions and lease
  *   etcd/compacted                 the revision of the last Compact, as JSON
- *   etcd/leases/granted/ID         {"ttl": seconds}; 0 while the lease is being revoked in steps
+ *   etcd/leases/granted/ID         {"ttl": seconds, "holder"?: id}; the TTL is 0 while it is being revoked in steps
  *   etcd/leases/renewed/ID         empty; rewritten by each keep-alive
  *   etcd/leases/attached/ID/KEY    empty; KEY has the lease, or had it until a range deletion
  *   etcd/leases/extended           empty; rewritten when all leases get their full TTL again
@@ -31,6 +31,7 @@ export {
   extendedKey,
   grantedPrefix,
   renewedPrefix,
+  reserveKey,
 } from "../../../../services/machines/kv/etcd_layout.ts";
 
 export const noBytes: Uint8Array = new Uint8Array(0);

@@ -19,6 +19,7 @@ import {
   leaseName,
   noBytes,
   renewedPrefix,
+  reserveKey,
   type StoredRange,
   timestampOf,
   ttlOf,
@@ -43,9 +44,26 @@ export async function grant(call: Call, request: Decoded<typeof m.GrantRequest>)
   const ttl = Math.max(request.TTL, ttlMin);
   const { entropy } = call.facade.options.access;
   const id = request.ID || (BigInt(entropy() >>> 1) << 32n | BigInt(entropy()) | 1n);
-  const result = await call.kv.insert(grantedPrefix + leaseName(id), { json: { ttl } }, call.options());
-  if (!result.ok) throw etcdError("leaseExists");
-  return { header: await call.headerAfter(result.version), ID: id, TTL: ttl };
+  const version = await insertLease(call, grantedPrefix + leaseName(id), ttl);
+  if (version === null) throw etcdError("leaseExists");
+  return { header: await call.headerAfter(version), ID: id, TTL: ttl };
+}
+
+/** Null if the lease exists. */
+async function insertLease(call: Call, key: string, ttl: number): Promise<Version | null> {
+  const [{ holder }, { leaseReserve }] = [call.session, call.facade];
+  const value = { json: { ttl, ...holder.id !== "" && { holder: holder.id } } };
+  try {
+    const result = await call.kv.insert(key, value, call.options());
+    leaseReserve.hadRoom ||= result.ok;
+    return result.ok ? result.version : null;
+  } catch (error) {
+    await leaseReserve.admit(error, holder, 1);
+  }
+  const result = await call.txn().check(reserveKey, null).check(key, null).put(key, value).commit(
+    call.options(),
+  );
+  return result.ok ? result.position : null;
 }
 
 /** Idempotent. */

@@ -179,7 +179,7 @@ export class EtcdServer {
     exchange: Exchange,
   ): Promise<void> {
     const call = new Call(this.#facade, session, timeoutMs);
-    const { limits, latency, clock } = this.#facade.options.access;
+    const { admission, limits, latency, clock } = this.#facade.options.access;
     const timer = session.timer!;
     let status = "OK";
     const read = async (hold: (bytes: number) => void): Promise<unknown> => {
@@ -197,8 +197,9 @@ export class EtcdServer {
       else admitted.arrival = arrivalOn(exchange.connection, "stream");
       return admitted;
     };
-    // A call without a token must not take the place of others.
-    const waits = method.kind !== "public" && this.#waitingRoom.isNeeded;
+    // A call without a token must not take the place of others. Smaller holders do not wait behind the largest.
+    const waits = method.kind !== "public" && this.#waitingRoom.isNeeded &&
+      !admission.hasReserveFor(session.holder);
     if (waits || timeoutMs > limits.timeoutMs && timeoutMs !== Infinity) {
       exchange.whenClosed(() => call.expire());
     }

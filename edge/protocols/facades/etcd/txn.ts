@@ -23,6 +23,7 @@ import {
   leaseName,
   noBytes,
   optionalLeaseName,
+  reserveKey,
   type Span,
   storedKey,
   type StoredRange,
@@ -62,7 +63,7 @@ async function attempts(
   freshness: Freshness,
   isTentative: boolean,
 ): Promise<m.TxnResponse> {
-  for (let evictions = 0;; isTentative = false) {
+  for (let evictions = 0, usesReserve = false;; isTentative = false) {
     const snapshot = new Snapshot(call, freshness);
     const attempt = new Attempt(call, snapshot);
     if (isTentative) freshness = linearizable;
@@ -76,7 +77,7 @@ async function attempts(
         freshness = { at };
         continue;
       }
-      const result = await attempt.commit();
+      const result = await attempt.commit(usesReserve);
       if (result.ok) return await respond(result).catch(applied);
       // Notices if the group has lost the counter.
       await call.facade.revisions.at(result.position, call.options());
@@ -90,6 +91,9 @@ async function attempts(
         if (++evictions === evictionsMax) {
           throw etcdError("timedOut", `${error.message}; raise store.historyMb`);
         }
+      } else if (attempt.attached > 0 && !usesReserve && error instanceof CarillonError) {
+        await call.facade.leaseReserve.admit(error, call.session.holder, attempt.attached);
+        usesReserve = true;
       } else if (!(error instanceof RpcError && isTentative)) throw error;
     }
   }
@@ -142,6 +146,8 @@ const absent: m.KeyValue = {
 };
 
 class Attempt {
+  /** How many of its puts name a lease. */
+  attached = 0;
   readonly #call: Call;
   readonly #snapshot: Snapshot;
   readonly #budget = new ReadBudget();
@@ -190,7 +196,8 @@ class Attempt {
     };
   }
 
-  commit(): ReturnType<UpdatingTxn["commit"]> {
+  commit(usesReserve: boolean): ReturnType<UpdatingTxn["commit"]> {
+    if (usesReserve) this.#txn.check(reserveKey, null);
     for (const key of this.#checkedKeys) this.#txn.check(asKey(key), this.#entries.get(key)!);
     for (const [key, compare] of this.#compares) this.#txn.etcd(asKey(key), compare);
     if (this.#isCounting) this.#txn.etcd(asKey(this.#writes[0]!.from), { name: "revision" });
@@ -246,6 +253,7 @@ class Attempt {
       this.#call.authorize([{ resource: "keys", right: "write", from: note, to: `${note}\0` }]);
       const granted = grantedPrefix + leaseName(request.lease);
       this.#checkedKeys.add(granted);
+      this.attached++;
       if (ttlOf(await this.#entry(granted)) === 0) throw etcdError("leaseNotFound");
     }
     const value = keepsValue ? previous!.value : request.value;

@@ -42,6 +42,7 @@ export function metricsText(
   writeUnmet(page, telemetry);
   writeLinks(page, telemetry);
   writeAdmission(page, telemetry);
+  writeShares(page, telemetry);
   writeCredentials(page, telemetry);
   writeMachine(page, telemetry);
   writeSetup(page, telemetry, unscrapedMs);
@@ -225,6 +226,23 @@ function writeAdmission(page: Page, { admission, eventCounts }: Telemetry): void
     "carillon_events_total",
     "Events, as in /v1/events.",
     Array.from(eventCounts, ([kind, count]) => [{ kind }, count] as const),
+  );
+}
+
+function writeShares(page: Page, { shares = [] }: Telemetry): void {
+  const limited = shares.filter(({ limit }) => limit !== Infinity);
+  const each = page.each(limited, ({ resource }) => ({ resource }));
+  each.gauge("carillon_shared_used", "Use of a resource that all clients share.", ({ used }) => used);
+  each.gauge("carillon_shared_limit", "Its limit, without the reserve.", ({ limit }) => limit);
+  page.gauge(
+    "carillon_shared_largest",
+    "What its largest holder has, while half of the limit is used.",
+    limited.flatMap(({ resource, largest }) => {
+      if (largest === null) return [];
+      const { id, credential, subject } = largest.holder;
+      const kind = id === "" ? "root" : id === credential ? "token" : "issuer";
+      return [[{ resource, credential, kind, subject: subject ?? "" }, largest.held] as const];
+    }),
   );
 }
 
