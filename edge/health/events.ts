@@ -12,7 +12,7 @@ export class Events {
   readonly #node: string;
   /** Part of every id, so that ids are unique across restarts. */
   readonly #incarnation: string;
-  #kept: NodeEvent[] = [];
+  readonly #kept: NodeEvent[] = [];
   #count = 0;
   /** How many events there have been, by kind. */
   readonly counts = new Map<string, number>();
@@ -47,14 +47,19 @@ export class Events {
       const slow = this.#kept.filter((kept) => kept.kind === kind);
       if (slow.length > slowRequestsMax) this.#kept.splice(this.#kept.indexOf(slow[0]!), 1);
     }
-    // Dropping half of the buffer at a time keeps the amortized cost constant.
-    if (this.#kept.length >= 2 * eventsMax) this.#kept = this.#kept.slice(-eventsMax);
+    if (this.#kept.length > eventsMax) this.#evict();
     for (const listener of this.#listeners) listener(event);
+  }
+
+  /** Tenants can cause any number of audit events, so these go first while they take over half of the buffer. */
+  #evict(): void {
+    const audits = this.#kept.filter(({ kind }) => kind === "audit");
+    this.#kept.splice(audits.length > eventsMax / 2 ? this.#kept.indexOf(audits[0]!) : 0, 1);
   }
 
   /** The events after `id`, oldest first. Returns all events if `id` is from another incarnation or was dropped. */
   after(id: string | null): readonly NodeEvent[] {
-    const kept = this.#kept.slice(-eventsMax);
+    const kept = this.#kept.slice();
     const [incarnation, number] = (id ?? "").split("-");
     if (incarnation !== this.#incarnation) return kept;
     const isSeen = (event: NodeEvent): boolean => Number(event.id.split("-")[1]) <= Number(number);

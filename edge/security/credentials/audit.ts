@@ -5,6 +5,7 @@
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Kv } from "../../../services/api.ts";
+import { groupedBy } from "../../../services/memory/grouped.ts";
 import type { Platform } from "../../util/timer.ts";
 import type { AuditRecord } from "./audit_record.ts";
 import { explain } from "./store.ts";
@@ -16,7 +17,7 @@ export const auditRecordsKept = 10_000;
 /** Records that wait for a quorum in memory. */
 export const unstoredRecordsMax = 1_000;
 const textLengthMax = 512;
-/** A node deletes the oldest records after its first one, and then after this many more. */
+/** A node deletes the excess records after its first one, and then after this many more. */
 const trimEvery = 100;
 const timeoutMs = 2_000;
 const retryMs = 1_000;
@@ -40,6 +41,8 @@ export class AuditTrail {
   readonly #unstored = new Set<AuditRecord>();
   /** Distinguishes the ids of nodes, and of incarnations. */
   readonly #origin: string;
+  /** The credential of each stored record, by key, so that a trim reads only the new ones. */
+  #callers = new Map<string, string>();
   #lastMs = 0;
   #stored = 0;
   #cancelRetry: (() => void) | null = null;
@@ -151,10 +154,27 @@ export class AuditTrail {
     for (const record of this.#unstored) if (!await this.#store(record)) return;
   }
 
+  /** The credential with the most records loses its oldest, so that a tenant's calls cannot push out an operator's. */
   async #trim(kv: Kv): Promise<void> {
-    let left = this.#options.recordsKept ?? auditRecordsKept;
-    for await (const { key } of kv.list({ prefix, reverse: true, keysOnly: true, consistency: "local" })) {
-      if (left-- === 0) return void await kv.deleteRange({ prefix, end: `${key}\0` }, { timeoutMs });
+    const keys: string[] = [];
+    for await (const { key } of kv.list({ prefix, keysOnly: true, consistency: "local" })) keys.push(key);
+    const excess = keys.length - (this.#options.recordsKept ?? auditRecordsKept);
+    if (excess <= 0) return;
+    const known = this.#callers;
+    const start = keys.find((key) => !known.has(key));
+    if (start !== undefined) {
+      for await (const entry of kv.list({ prefix, start, consistency: "local" })) {
+        known.set(entry.key, entry.json<AuditRecord>().by);
+      }
+    }
+    this.#callers = new Map(keys.map((key) => [key, known.get(key) ?? ""]));
+    const newestFirst = [...groupedBy(keys.reverse(), (key) => known.get(key)).values()];
+    const evicted = Array.from(
+      { length: excess },
+      () => newestFirst.reduce((most, one) => one.length > most.length ? one : most).pop()!,
+    );
+    for (let at = 0; at < evicted.length; at += trimEvery) {
+      await Promise.all(evicted.slice(at, at + trimEvery).map((key) => kv.delete(key, { timeoutMs })));
     }
   }
 }
