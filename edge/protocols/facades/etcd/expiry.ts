@@ -18,6 +18,7 @@ import {
   renewedPrefix,
   withPrefix,
 } from "./layout.ts";
+import { holderIn } from "./lease_holders.ts";
 import { revoke } from "./leases.ts";
 
 const tickMs = 500;
@@ -33,12 +34,17 @@ interface Renewal {
   readonly seenAt: number;
 }
 
+interface Lease extends Renewal {
+  readonly ttlMs: number;
+  readonly holder: string;
+}
+
 export class LeaseExpiry {
   readonly #facade: Facade;
   readonly #signal: AbortSignal;
   readonly #onFailure: (error: unknown) => void;
   /** By name. The TTL is unknown while only a renewal has been seen. */
-  readonly #leases = new Map<string, Renewal & { readonly ttlMs: number }>();
+  readonly #leases = new Map<string, Lease>();
   #extension: Renewal = { version: "", seenAt: 0 };
   #isCurrent = false;
   #wasInterrupted = true;
@@ -97,7 +103,8 @@ export class LeaseExpiry {
       const ttlMs = key === grantedPrefix + name
         ? recordedTtl(change.entry)! * 1_000
         : known?.ttlMs ?? Infinity;
-      this.#leases.set(name, { version: latest(version, known?.version ?? ""), seenAt, ttlMs });
+      const holder = key === grantedPrefix + name ? holderIn(change.entry) : known?.holder ?? "";
+      this.#leases.set(name, { version: latest(version, known?.version ?? ""), seenAt, ttlMs, holder });
     }
   }
 
@@ -111,14 +118,25 @@ export class LeaseExpiry {
       const askedAt = this.#facade.clock.mono();
       const dueAt = askedAt - (await this.#confirm() ? 0 : deputyMs);
       const extension = this.#extension;
-      const due = [...this.#leases]
-        .filter(([, { seenAt, ttlMs }]) => Math.max(seenAt, extension.seenAt) + ttlMs <= dueAt)
-        .slice(0, concurrentMax);
+      const due = this.#nextDue(dueAt);
       const revoked = await Promise.all(
         due.map(([name, { version }]) => this.#expire(name, latest(version, extension.version))),
       );
       hasMore = due.length === concurrentMax && revoked.includes(true);
     }
+  }
+
+  /** Holders take turns, so that thousands of leaked leases do not delay the release of another's lock. */
+  #nextDue(dueAt: number): [name: string, lease: Lease][] {
+    const turns = Array.from({ length: concurrentMax }, (): [string, Lease][] => []);
+    const counts = new Map<string, number>();
+    for (const [name, lease] of this.#leases) {
+      if (Math.max(lease.seenAt, this.#extension.seenAt) + lease.ttlMs > dueAt) continue;
+      const turn = counts.get(lease.holder) ?? 0;
+      counts.set(lease.holder, turn + 1);
+      turns[turn]?.push([name, lease]);
+    }
+    return turns.flat().slice(0, concurrentMax);
   }
 
   /** Confirms that the group is available, and extends the leases if it was not. Returns whether this node leads it. */
