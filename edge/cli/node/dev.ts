@@ -1,5 +1,6 @@
 /** carillon dev: runs a single node without configuration and prints example commands. */
 import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import { type Config, loadConfig } from "../../config.ts";
 import { localOrigins } from "../../config/origins.ts";
 import { isLoopback } from "../../config/read.ts";
@@ -12,7 +13,7 @@ import { sinceStartMs } from "../../runtime/system.ts";
 import { randomId } from "../../util/timer.ts";
 import { version } from "../../version.ts";
 import type { Call } from "../command.ts";
-import { isInImage, reportHealth, volume } from "./in_image.ts";
+import { isInImage, reportHealth, tryImageWithVolume } from "./in_image.ts";
 import { ignoreLostOutput, nodeHooks, serveUntilStopped } from "./serve.ts";
 import { flagSources, standaloneOptions } from "./settings.ts";
 
@@ -55,12 +56,22 @@ export async function dev(call: Call): Promise<number> {
     http: { host, port },
     ...etcdPort !== undefined && { etcd: { host, port: etcdPort } },
     ...hooks,
-  }, call.runtime);
+  }, call.runtime).catch((error: unknown) => Promise.reject(withVolumeAdvice(call, error)));
   // Install the signal handlers before printing, so that a signal after the first line always stops the node cleanly.
   const stopped = serveUntilStopped(node, call, { ...hooks, withInput: false, reloads: false });
   const stopReporting = reportHealth(call, () => node);
   await banner(call, node, { data: options.data, hasToken: config.tokens.length > 0, generated });
   return await stopped.finally(stopReporting);
+}
+
+/** Docker gives a new volume to root, unless the image has the directory at which it is mounted. */
+function withVolumeAdvice(call: Call, error: unknown): unknown {
+  if (!isInImage(call) || !(error instanceof Error) || !/permission denied/.test(error.message)) return error;
+  return errorFrom("config", {
+    action: "use the data directory",
+    text: `the image's user may not write there (${error.message})`,
+    next: tryImageWithVolume,
+  }, { cause: error });
 }
 
 /** Only `--insecure` with an explicit `--host` opens a container without a token. */
@@ -109,9 +120,7 @@ async function banner(
   const url = reachable(node.url!);
   const etcdUrl = node.etcdUrl && reachable(node.etcdUrl);
   const token = generated ?? "$CARILLON_TOKEN";
-  const toKeep = isInImage(call)
-    ? `docker run -v carillon:${volume} … dev --data ${volume}/data`
-    : "--data ./data";
+  const toKeep = isInImage(call) ? tryImageWithVolume : "--data ./data";
   const short = url.replace("http://", "");
   const kept = data === undefined
     ? `in memory: data is lost when it stops (to keep it, use ${toKeep})`

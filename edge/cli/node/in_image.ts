@@ -9,6 +9,8 @@ export const readyFileVariable = "IMAGE_READY_FILE";
 /** Where the volume of a node is mounted. It has the node's key, and the data below `data`. */
 export const volume = "/var/lib/carillon";
 export const tryImage = "docker run -p 127.0.0.1:4100:4100 IMAGE dev";
+export const tryImageWithVolume: string =
+  `docker run -p 127.0.0.1:4100:4100 -v carillon:${volume} IMAGE dev --data ${volume}/data`;
 const reportMs = 2_000;
 
 export function isInImage({ environment }: Pick<Call, "environment">): boolean {
