@@ -1,5 +1,6 @@
 /** Joins an invited machine to the cluster. */
 import { CarillonError } from "../../core/errors.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import type { Saved } from "../cluster/store/config_file.ts";
 import type { ClusterDocument } from "../cluster/document/document.ts";
 import type { Invitation } from "../cluster/document/invitation.ts";
@@ -61,13 +62,23 @@ async function learn(
     await Promise.race([joined, sleep(runtime.clock, keyMs)]);
     const { nodes } = await node.status();
     if (nodes.some(({ name, connected }) => connected && name !== options.self)) return await joined;
-    throw uninvited(options.self!, names);
+    throw uninvited(options.self!, names, runtime.resources.machine?.().deployment !== undefined);
   } finally {
     await node.close();
   }
 }
 
-function uninvited(self: string, names: string): CarillonError {
+function uninvited(self: string, names: string, isDeployed: boolean): CarillonError {
+  if (isDeployed) {
+    return errorFrom("joining", {
+      action: "join",
+      text: `${names} rejected this invitation`,
+      remark:
+        `. It works only once, so ${self} needs a new one if it has lost its data. If its volume is only not mounted, mount it. ` +
+        "Otherwise replace the node, from the deployment's directory",
+      next: `carillon rollout replace ${self}`,
+    });
+  }
   return new CarillonError(
     "joining",
     `Cannot join: ${names} rejected this invitation. There may be a newer one for ${self}, or another machine has used ` +
