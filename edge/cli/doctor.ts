@@ -22,7 +22,7 @@ import { exposureFindings, listenerIn } from "./doctor/exposure.ts";
 import { type Finding, findingsOf, type Report } from "./doctor/findings.ts";
 import { historyFindings } from "./doctor/history.ts";
 import { issuerFindings, issuersIn } from "./doctor/issuers.ts";
-import { invitedIn, membershipFindings, withoutExpected } from "./doctor/membership.ts";
+import { invitedIn, membershipFindings, stoppedIn, withoutExpected } from "./doctor/membership.ts";
 import { memoryFindings } from "./doctor/memory.ts";
 import { causesFirst, outageFindings, renewal, withLinksFolded } from "./doctor/outages.ts";
 import { queueFindings } from "./doctor/queues.ts";
@@ -77,10 +77,11 @@ export async function doctor(call: Call): Promise<number> {
   const goals = listed ?? inferredList(cluster, reports);
   const evidence = cluster && await evidenceOf(call, cluster, status, reports);
   const deployment = deploymentOf(reports);
+  const stopped = stoppedIn(cluster, reports);
   const findings = causesFirst([
     ...evidence === null ? [] : outageFindings(evidence, urlFlag),
     // The survivor of a contested recovery would only exit again, so it gets no advice to start.
-    ...findingsOf(reports.map((report) => withoutExpected(report, cluster)))
+    ...findingsOf(reports.map((report) => withoutExpected(report, cluster, stopped)))
       .concat(unmetFindings(goals, call.output.human))
       .filter(({ what }) => !evidence?.missing.contested?.some((name) => what === `node ${name}`)),
     ...checked,
@@ -103,7 +104,7 @@ export async function doctor(call: Call): Promise<number> {
     ...authorityFindings(reports, await authoritiesOf(call, urlsOf(call)), call.clock.unixMs()),
     ...(cluster === null ? [] : [
       ...restoringFindings(cluster, urlFlag),
-      ...membershipFindings(cluster, deployment),
+      ...membershipFindings(cluster, deployment, stopped),
       ...configurationFindings(cluster, status, reports),
       ...regionFindings(cluster, status),
       ...shardFindings(cluster, status, balance),

@@ -54,6 +54,8 @@ export interface Report {
   /** The node has refused no further connection while it was examined. */
   readonly refusalsHaveStopped?: boolean;
   readonly isDrained?: boolean;
+  /** It is drained and has stopped, which is no error. */
+  readonly isStopped?: boolean;
   readonly heldLevel?: number;
   /** The peers that it refuses because of their release. */
   readonly refusals?: readonly { readonly name: string; readonly refusal: string }[];
@@ -91,7 +93,8 @@ export function findingsOf(reports: readonly Report[]): Finding[] {
 }
 
 function ofNodes(reports: readonly Report[], answering: readonly Report[]): Finding[] {
-  const findings = reports.flatMap(({ name, url, trouble, remedy, notReady }): Finding[] => {
+  const findings = reports.flatMap(({ name, url, trouble, remedy, notReady, isStopped }): Finding[] => {
+    if (isStopped) return [];
     const what = `node ${name}`;
     if (url === "") {
       return [

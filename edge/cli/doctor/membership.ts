@@ -6,7 +6,11 @@ import { type Finding, type Report, warning } from "./findings.ts";
 
 type Group = ClusterConfig["groups"][number];
 
-export function membershipFindings(cluster: ClusterConfig, deployment?: Deployment): Finding[] {
+export function membershipFindings(
+  cluster: ClusterConfig,
+  deployment?: Deployment,
+  stopped: readonly string[] = [],
+): Finding[] {
   return [
     ...invitedIn(cluster).map((name) =>
       warning(
@@ -18,7 +22,13 @@ export function membershipFindings(cluster: ClusterConfig, deployment?: Deployme
       )
     ),
     ...namesIn(cluster, "drained").map((name) =>
-      warning(`node ${name}`, "is drained and serves no clients", `carillon nodes drain ${name} --undo`)
+      stopped.includes(name)
+        ? warning(
+          `node ${name}`,
+          "is drained and stopped",
+          `when it runs again: carillon nodes drain ${name} --undo`,
+        )
+        : warning(`node ${name}`, "is drained and serves no clients", `carillon nodes drain ${name} --undo`)
     ),
     // The group of a region or of global data is judged by its policy.
     ...cluster.groups.filter(({ name }) => !isPlaced(cluster, name))
@@ -33,15 +43,31 @@ export function invitedIn(cluster: ClusterConfig | null): string[] {
   );
 }
 
-/** Returns the report without the symptoms of an invitation, which has a finding of its own. */
-export function withoutExpected(report: Report, cluster: ClusterConfig | null): Report {
+/** The drained nodes that respond neither to `doctor` nor to any peer, as during maintenance. */
+export function stoppedIn(cluster: ClusterConfig | null, reports: readonly Report[]): string[] {
+  return namesIn(cluster, "drained").filter((name) =>
+    reports.every((report) =>
+      report.name === name
+        ? report.trouble !== null && report.remedy === undefined
+        : !report.links?.links.some(({ peer, connected }) => peer === name && connected)
+    )
+  );
+}
+
+/** Returns the report without the symptoms of an invitation or a planned stop, which have findings of their own. */
+export function withoutExpected(
+  report: Report,
+  cluster: ClusterConfig | null,
+  stopped: readonly string[] = [],
+): Report {
   const { name, links } = report;
-  const invited = invitedIn(cluster);
+  const absent = [...invitedIn(cluster), ...stopped];
   const isDrained = namesIn(cluster, "drained").includes(name);
   return {
     ...report,
     isDrained,
-    links: links && { ...links, links: links.links.filter(({ peer }) => !invited.includes(peer)) },
+    isStopped: stopped.includes(name),
+    links: links && { ...links, links: links.links.filter(({ peer }) => !absent.includes(peer)) },
   };
 }
 
