@@ -25,6 +25,7 @@ import process from "node:process";
 import { isatty } from "node:tty";
 import { decodeText } from "../util/text.ts";
 import { syncDirectory } from "./directories.ts";
+import { machine } from "./machine.ts";
 import { isReadOnce, othersMayUse, pipedBytes } from "./pipes.ts";
 import { syncFile } from "./sync.ts";
 
@@ -157,9 +158,12 @@ export async function readPrivateText(
   if (file === null) return null;
   try {
     const { mode } = await file.stat();
+    // A kubelet that applies fsGroup again does this to every file, also while the pod runs.
+    const isUndone = (mode & 0o777) === 0o660 && machine().deployment === "container" &&
+      await file.chmod(0o600).then(() => true, () => false);
     return {
       text: textOf(await file.readFile()),
-      othersMay: process.platform === "win32" ? null : mode & 0o077,
+      othersMay: process.platform === "win32" ? null : isUndone ? 0 : mode & 0o077,
     };
   } finally {
     await file.close();
