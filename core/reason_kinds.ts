@@ -106,6 +106,7 @@ export type StopKind =
   | "no-coordinator"
   | "holds-lease"
   | "others-drained"
+  | "not-evictable"
   | "outdated";
 
 /** In the response to a change of the cluster. */

@@ -294,6 +294,13 @@ export class Access {
     });
   }
 
+  /** Whether the readiness probe of a pod fails. It passes at an unready node that some group cannot spare. */
+  async failsPodProbe({ checks }: Readiness): Promise<boolean> {
+    const isEnding = this.isDraining() || this.liveness().some(({ ok }) => !ok);
+    const condition = isEnding ? "ending" : checks.every(({ ok }) => ok) ? "ready" : "unready";
+    return await this.#node.cluster?.stops.failsPodProbe(condition) ?? condition !== "ready";
+  }
+
   /** The name of a group, for the examples in an API description. */
   async exampleGroup(): Promise<string> {
     const { groups } = await this.#node.carillon.status();

@@ -19,6 +19,12 @@ export interface Readiness {
 
 export const readyChecks: readonly string[] = ["joined", "quorum", "lag", "journal", "disk", "draining"];
 
+/**
+ * The value of `exclude` that selects the readiness probe of a pod. A pod may run an earlier release, which refuses any
+ * new parameter. That ignores the last comma, and skips the checks that a voting node can fail.
+ */
+export const podProbe = "lag,disk,draining,";
+
 /** Peers are not checked, or an orchestrator would kill healthy nodes during a network partition. */
 export function liveness({ metrics }: NodeFigures): Check[] {
   return [check("journal", metrics?.journal?.().failed ?? "")];

@@ -16,10 +16,11 @@ import { silentIn } from "../cluster/document/placement.ts";
 import { nodesCalled, preferringHosts, selectedNodes } from "../cluster/document/selection.ts";
 import { type HealthView, type Sickness, symptoms } from "../cluster/document/sickness.ts";
 import { answerTo, isOutdated } from "../cluster/stop/answer.ts";
-import type { Fitness, GroupFitness, StopAnswer, Stops } from "../cluster/stop/report.ts";
+import type { Condition, Fitness, GroupFitness, StopAnswer, Stops } from "../cluster/stop/report.ts";
 import type { ConfigStore } from "../cluster/store/config_store.ts";
 import type { Runtime } from "../runtime.ts";
 import { sleep } from "../util/timer.ts";
+import { EvictionProbe } from "./eviction_probe.ts";
 import type { Reporter } from "./peer_reports.ts";
 import type { ResolvedOptions } from "./resolve.ts";
 import type { RunningNode } from "./start_node.ts";
@@ -52,9 +53,20 @@ const fitnessCall = peerCall(
 
 export class StopInquiry implements Stops {
   readonly #options: StopInquiryOptions;
+  readonly #probe: EvictionProbe;
 
   constructor(options: StopInquiryOptions) {
     this.#options = options;
+    const { runtime, resolved: { self, durability } } = options;
+    this.#probe = new EvictionProbe({
+      runtime,
+      self,
+      ask: async () => {
+        const reports = await this.#gather();
+        const document = this.#located(this.#document, reports);
+        return { document, stopping: [self], reports, isDiskless: durability === "memory" };
+      },
+    });
     inquiries.set(options.services.context, this);
   }
 
@@ -92,12 +104,18 @@ export class StopInquiry implements Stops {
     };
   }
 
+  failsPodProbe(condition: Condition): Promise<boolean> {
+    return this.#probe.fails(condition);
+  }
+
   own(): Fitness {
     const { node, reporter, resolved: { advertised: { domains } } } = this.#options;
     const { groups, sick = [] } = this.#options.view();
     const { trouble, reaches } = fitnessIn(reporter.status());
+    const pod = this.#probe.state;
     return {
       version: this.#document.version,
+      ...pod && { pod },
       ...domains && { domains },
       trouble: node.orderer.full ? symptoms["disk-full"] : trouble,
       reaches,

@@ -1,4 +1,5 @@
 /** Kubernetes: a StatefulSet, whose pods keep their names and volumes. A node has the name of its pod. */
+import { podProbe } from "../../access/probes.ts";
 import { word } from "../failure.ts";
 import { addedFile, configFile } from "./files.ts";
 import { configDirectory, dockerfile, dockerignore, storeInvitation, user, volume } from "./image.ts";
@@ -167,7 +168,7 @@ spec:
     # Where a network policy blocks UDP, nodes use HTTP/2 on the port above.
     - { name: link-udp, port: ${ports.link}, protocol: UDP }
 ---
-# Evict one pod at a time, and only after the previous one is ready again.
+# A ready pod is evicted only while all are ready. An unready one always is: see the readiness probe.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -175,17 +176,22 @@ metadata:
   labels: ${labels}
 spec:
   maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector: { matchLabels: ${labels} }
 ---
 ${sets.map((set) => statefulSet(plan, set)).join("---\n")}`;
 }
 
 const ownSecret = `${secretsDirectory}/$CARILLON_NODE_NAME`;
-/** The script of the container that gives a node its key or, in an added or restored region, its invitation. */
+/**
+ * The script of the container that gives a node its key or, in an added or restored region, its invitation. It also undoes
+ * `fsGroup`, except at the volume's root, whose mode tells the kubelet that it need not apply that again.
+ */
 const identityScript =
   `if [ -e "${ownSecret}.invitation" ]; then (${storeInvitation}) < "${ownSecret}.invitation";
               else [ -s ${volume}/node.key ] ||
-              install -m 600 "${ownSecret}.key" ${volume}/node.key; fi`;
+              install -m 600 "${ownSecret}.key" ${volume}/node.key; fi &&
+              find ${volume} -mindepth 1 ! -user "$(id -u)" -prune -o ! -type l -perm -g+w -exec chmod go= {} +`;
 
 /** A ResourceQuota needs them of every container. A pod counts with its largest, so equal ones cost nothing. */
 function resources({ memoryMb }: Plan): string {
@@ -246,7 +252,8 @@ spec:
 ${placement(label, set)}
       initContainers:
         # Kubernetes makes secrets group-readable, and a node refuses such a key file, so the node gets a private
-        # copy. An existing key is kept, because "carillon init --rotate" may have changed it.
+        # copy. An existing key is kept, because "carillon init --rotate" may have changed it. Files that fsGroup has
+        # opened to the group become private again.
         - name: key
           image: carillon
           command:
@@ -286,9 +293,11 @@ ${etcd === null ? "" : `            - { name: etcd, containerPort: ${etcd} }\n`}
             httpGet: { path: /livez, port: http${probe} }
             timeoutSeconds: 5
             failureThreshold: 6
+          # Like /readyz, but a node that some group cannot spare stays ready, so that it is not evicted. Keep the exact
+          # path, and these times, on which "carillon nodes drain" relies.
           readinessProbe:
-            httpGet: { path: /readyz, port: http${probe} }
-            periodSeconds: 5
+            httpGet: { path: "/readyz?exclude=${encodeURIComponent(podProbe)}", port: http${probe} }
+            periodSeconds: 2
             timeoutSeconds: 5
           lifecycle:
             # Wait until the pod has been removed from the service endpoints.

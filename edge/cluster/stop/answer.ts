@@ -10,6 +10,7 @@ import { type ClusterDocument, withGroupReplaced } from "../document/document.ts
 import { betterVoters } from "../document/placement.ts";
 import { policyOf } from "../document/policy.ts";
 import { canVote, namesOf } from "../document/refusals.ts";
+import { symptoms } from "../document/sickness.ts";
 import { survivalOf } from "../document/survival.ts";
 import { quorumsOf } from "../document/voters.ts";
 import { awaitingStore } from "../regions/sharding.ts";
@@ -21,9 +22,24 @@ export interface Question {
   /** Of the nodes that have responded. */
   readonly reports: ReadonlyMap<NodeId, Fitness>;
   readonly isDiskless: boolean;
+  /** Present if the question is whether Kubernetes may evict the one stopping node, which is unready. */
+  readonly eviction?: {
+    /** The other nodes that may be evicted at the same time. */
+    readonly evictable: readonly NodeId[];
+    /** Those that do not respond, but may be running beyond a partition. */
+    readonly unreachable: readonly NodeId[];
+  };
 }
 
 type StopReason = Reason & { readonly kind: StopKind };
+
+/** Why a group cannot rely on a node. `text` follows the node's name. */
+interface Flaw {
+  readonly text: string;
+  readonly severity: number;
+}
+
+const severities = { unready: 1, behind: 2, full: 3, sick: 4, absent: 5 } as const;
 
 /** The reports are not simultaneous, so a busy group's members always differ by some entries. */
 const behindEntriesMax = 10_000;
@@ -35,6 +51,7 @@ export function answerTo(question: Question): StopAnswer {
   const reasons: StopReason[] = isOutdated(question)
     ? [{ kind: "outdated", text: "the node that was asked lacks the latest change of the cluster" }]
     : allGroups(document).flatMap((group) => new Remainder(question, group).reasons());
+  if (reasons.length === 0 && question.eviction === undefined) reasons.push(...unseenDrains(question));
   return {
     answer: reasons.length === 0
       ? "yes"
@@ -48,6 +65,18 @@ export function answerTo(question: Question): StopAnswer {
 
 export function isOutdated({ document, reports }: Pick<Question, "document" | "reports">): boolean {
   return [...reports.values()].some(({ version = 0 }) => version > document.version);
+}
+
+/** After "may stop", the eviction of a drained pod must succeed. */
+function unseenDrains({ document, stopping, reports }: Question): StopReason[] {
+  return document.nodes.filter(({ id, isDrained }) => {
+    const { pod = "evictable" } = reports.get(id) ?? {};
+    return isDrained && stopping.includes(id) && pod !== "evictable" && pod !== "starting";
+  }).map(({ name }) => ({
+    kind: "not-evictable",
+    subject: name,
+    text: `Kubernetes has yet to see that the pod ${name} may be evicted`,
+  }));
 }
 
 /** What is left of one group without the stopping nodes. */
@@ -84,7 +113,7 @@ class Remainder {
   }
 
   reasons(): StopReason[] {
-    const { document, stopping, isDiskless } = this.#question;
+    const { document, stopping, isDiskless, eviction } = this.#question;
     const group = this.#group;
     const about = (reason: StopReason): StopReason => ({
       ...reason,
@@ -93,12 +122,13 @@ class Remainder {
     });
     const isHandingOver = this.#isUnsettled && stopping.some((node) => this.#seen.has(node));
     const members = stopping.filter((node) => hasRole(group, node) || this.#present.acceptors.includes(node));
-    if (members.length === 0 && !isHandingOver) return [];
+    if (members.length === 0 && !isHandingOver || this.#isCutOff) return [];
     const need = this.#needOf(group) ?? this.#needOf(this.#present);
     const pauses = need !== null && this.#needOf(eventual(document, group)) !== null;
     const changing: StopReason = { kind: "roles-changing", text: "is moving its votes or replicas" };
-    const obstacle = this.#shortage([]) ?? (isHandingOver || need !== null && !pauses ? changing : null) ??
-      (pauses ? null : this.#delay()) ?? this.#drainedPeers();
+    const obstacle = this.#shortage(eviction?.evictable ?? []) ??
+      (isHandingOver || need !== null && !pauses ? changing : null) ??
+      (eviction ? null : (pauses ? null : this.#delay()) ?? this.#drainedPeers());
     const loss = isDiskless ? ", and can lose its data, which is only in memory" : "";
     return [
       ...obstacle === null ? [] : [about(obstacle)],
@@ -112,6 +142,14 @@ class Remainder {
   get #isUnsettled(): boolean {
     const entered = [...this.#seen.values()].filter(({ epoch }) => epoch?.number === this.#epoch);
     return entered.length > 0 && !entered.some(({ epoch }) => epoch!.isSettled);
+  }
+
+  /** The group may be working beyond a partition, where only this pod's being unready protects its other members. */
+  get #isCutOff(): boolean {
+    const { stopping, eviction } = this.#question;
+    const { acceptors, q2 } = this.#present;
+    return eviction !== undefined && !this.#seen.get(stopping[0]!)?.hasCoordinator &&
+      acceptors.filter((node) => eviction.unreachable.includes(node)).length >= q2;
   }
 
   /** What the group lacks even if all other nodes are well. */
@@ -128,12 +166,13 @@ class Remainder {
 
   /** A change may take effect at any time, so the old and the new roles must both suffice. `gone`: further nodes that stop. */
   #shortage(gone: readonly NodeId[]): StopReason | null {
-    const { stopping, reports } = this.#question;
+    const { stopping, reports, eviction } = this.#question;
+    const losesNoVote = eviction !== undefined && this.#seen.get(stopping[0]!)?.voting === false;
     const reaches = (from: NodeId, to: NodeId): boolean => reports.get(from)!.reaches.includes(to);
     for (const { acceptors, q1, q2 } of [this.#present, this.#group]) {
-      if (!this.#isStopping(acceptors)) continue;
+      if (!this.#isStopping(acceptors) || losesNoVote) continue;
       const voters = acceptors.filter((node) => !stopping.includes(node));
-      const able = voters.filter((node) => !gone.includes(node) && this.#troubleOf(node, true) === null);
+      const able = voters.filter((node) => !gone.includes(node) && this.#counts(node, true));
       const reach = able.map((node) =>
         able.filter((peer) => reaches(node, peer) && reaches(peer, node)).length
       );
@@ -145,7 +184,7 @@ class Remainder {
     for (const learners of [this.#group.learners, learnersOf(this.#group)]) {
       const replicas = this.#isStopping(learners) ? this.#replicasAmong(learners) : [];
       if (
-        replicas.length > 0 && replicas.every((node) => gone.includes(node) || this.#troubleOf(node, false))
+        replicas.length > 0 && replicas.every((node) => gone.includes(node) || !this.#counts(node, false))
       ) {
         return { kind: "replica-at-risk", text: `would have no replica: ${this.#blame(replicas, false)}` };
       }
@@ -183,22 +222,43 @@ class Remainder {
     };
   }
 
-  #troubleOf(node: NodeId, votes: boolean): string | null {
+  /**
+   * For an eviction, a node counts if it is no worse off than the one that stops. Otherwise two impaired nodes would both
+   * stay ready, and the disruption budget would let a healthy one go.
+   */
+  #counts(node: NodeId, votes: boolean): boolean {
+    const { stopping, eviction } = this.#question;
+    const worstOf = (node: NodeId): number =>
+      Math.max(0, ...this.#flawsOf(node, votes).map(({ severity }) => severity));
+    return worstOf(node) <=
+      (eviction === undefined ? 0 : Math.min(worstOf(stopping[0]!), severities.absent - 1));
+  }
+
+  #flawsOf(node: NodeId, votes: boolean): Flaw[] {
     const [report, seen] = [this.#question.reports.get(node), this.#seen.get(node)];
-    if (report === undefined) return "does not respond";
-    if (report.trouble !== null) return report.trouble;
-    if (this.#sick.has(node)) return this.#sick.get(node)!;
-    if (seen === undefined || seen.isBehind || seen.decided < this.#decidedMin) return "has yet to catch up";
-    if (!votes || !this.#present.acceptors.includes(node)) return null;
-    return seen.voting === false || (seen.epoch?.number ?? this.#epoch) < this.#epoch
-      ? "does not vote yet"
-      : null;
+    if (report === undefined) return [{ text: "does not respond", severity: severities.absent }];
+    const flaws: Flaw[] = [];
+    const add = (text: string | null | undefined, severity: number): void => {
+      // A replica on a full disk is still current.
+      const ifFull = votes ? severities.full : severities.unready;
+      if (text) flaws.push({ text, severity: text === symptoms["disk-full"] ? ifFull : severity });
+    };
+    add(report.trouble, severities.unready);
+    add(this.#sick.get(node), severities.sick);
+    if (seen === undefined || seen.isBehind || seen.decided < this.#decidedMin) {
+      add("has yet to catch up", seen === undefined ? severities.absent : severities.behind);
+    }
+    const lacksVote = seen?.voting === false || (seen?.epoch?.number ?? this.#epoch) < this.#epoch;
+    if (votes && lacksVote && this.#present.acceptors.includes(node)) {
+      add("does not vote yet", severities.absent);
+    }
+    return flaws;
   }
 
   #blame(nodes: readonly NodeId[], votes: boolean): string {
     return nodes.flatMap((node) => {
-      const trouble = this.#troubleOf(node, votes);
-      return trouble === null ? [] : `${this.#names([node])} ${trouble}`;
+      const [flaw] = this.#flawsOf(node, votes);
+      return flaw === undefined ? [] : `${this.#names([node])} ${flaw.text}`;
     }).join(", ");
   }
 

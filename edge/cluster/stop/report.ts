@@ -20,7 +20,19 @@ export interface Stops {
   mayStop(names: string): Promise<StopAnswer>;
   /** Lets a change find the hosts and zones among the names. */
   withHosts(names: string, change: Change): Promise<Change>;
+  /** Whether the readiness probe of this node's pod fails, which lets Kubernetes evict it. */
+  failsPodProbe(condition: Condition): Promise<boolean>;
 }
+
+/** By the checks of `/readyz`. `ending`: the node is shutting down, or its journal has failed. */
+export type Condition = "ready" | "unready" | "ending";
+
+/**
+ * What Kubernetes sees of a node's pod. It may evict any but a `ready` one without asking the disruption budget.
+ * `starting`: not probed yet. `failing`: the probe fails, which Kubernetes has seen once it is `evictable`. `uncertain`:
+ * the probe passes, but has just failed or may be about to.
+ */
+export type PodState = "starting" | "failing" | "evictable" | "uncertain" | "ready";
 
 /** Releases before 0.4.0 omit the optional fields. */
 export interface Fitness {
@@ -33,6 +45,8 @@ export interface Fitness {
   /** Includes the node itself. */
   readonly reaches: readonly NodeId[];
   readonly groups: readonly GroupFitness[];
+  /** Absent before 0.5.0, and if nothing probes the node as a pod. */
+  readonly pod?: PodState;
 }
 
 export interface GroupFitness {

@@ -1,6 +1,7 @@
 /** /livez, /readyz, /version, /metrics, and the page behind a problem's `type`. */
 import { CarillonError, type ErrorCode } from "../../../../core/errors.ts";
-import { type Check, readyChecks } from "../../../access/probes.ts";
+import type { Access } from "../../../access/access.ts";
+import { type Check, podProbe, type Readiness, readyChecks } from "../../../access/probes.ts";
 import { badRequest, problems, quote } from "../../../formats/problems.ts";
 import { didYouMean } from "../../../util/suggest.ts";
 import { guarded, unguarded } from "../api/failures.ts";
@@ -104,7 +105,9 @@ async function readiness(
     }
   }
   const readiness = await access.readiness(bearerToken(request));
-  const checks = readiness.checks.filter(({ name }) => !excluded.includes(name));
+  const checks = query.get("exclude") === podProbe
+    ? await podChecks(access, readiness)
+    : readiness.checks.filter(({ name }) => !excluded.includes(name));
   const reply = checked(
     "ready",
     checks,
@@ -117,6 +120,10 @@ async function readiness(
     reply.headers!["carillon-region"] = encodeURIComponent(location.region);
   }
   return reply;
+}
+
+async function podChecks(access: Access, readiness: Readiness): Promise<readonly Check[]> {
+  return await access.failsPodProbe(readiness) ? readiness.checks : readiness.checks.filter(({ ok }) => ok);
 }
 
 /** `facts`: additional fields for `verbose`; null without it. */

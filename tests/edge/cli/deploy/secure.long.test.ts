@@ -46,7 +46,9 @@ test("Kubernetes: certificates name the pod and the service", async () => {
   expect([...names, "shop-0.shop-nodes"].filter((name) => second.checkHost(name))).toEqual(names);
   expect(second.checkIP("10.0.0.9")).toBe("10.0.0.9");
   expect<unknown>(read("nodes.yaml").match(/httpGet: .*/g)).toEqual(
-    ["livez", "livez", "readyz"].map((path) => `httpGet: { path: /${path}, port: http, scheme: HTTPS }`),
+    ["/livez", "/livez", '"/readyz?exclude=lag%2Cdisk%2Cdraining%2C"'].map((path) =>
+      `httpGet: { path: ${path}, port: http, scheme: HTTPS }`
+    ),
   );
 });
 
