@@ -41,15 +41,15 @@ withEngine("Kubernetes evicts what may stop, and nothing that a quorum needs", a
   await using engine = await Engine.start("kubernetes");
   const writer = await install(engine, 5);
   const all = [0, 1, 2, 3, 4].map(podOf);
-  const drain = (via: string, words: string): string => inPod(via, `carillon nodes drain ${words}`);
+  const drain = (words: string): string => `(cd ${directory}; carillon rollout run -- nodes drain ${words})`;
   await untilHealthy(engine, 5);
 
   // Two pods of a machine. On a cordoned machine, their successors stay pending.
-  await engine.run(`kubectl cordon box; ${drain(podOf(4), "carillon-0 carillon-1 --wait 3m")}`);
+  await engine.run(`kubectl cordon box; ${drain("carillon-0 carillon-1 --wait 3m")}`);
   expect(await evict(engine, ...all)).toEqual(["carillon-0", "carillon-1"]);
   await engine.until(`[ "$(kubectl get pods --field-selector status.phase=Pending -o name | wc -l)" = 2 ]`);
   await writer.progresses();
-  await engine.run(`kubectl uncordon box; ${drain(podOf(4), "carillon-0 carillon-1 --undo")}`);
+  await engine.run(`kubectl uncordon box; ${drain("carillon-0 carillon-1 --undo")}`);
   await untilHealthy(engine, 5);
 
   // Without a drain, one of five simultaneous evictions is granted.
@@ -59,16 +59,20 @@ withEngine("Kubernetes evicts what may stop, and nothing that a quorum needs", a
   await engine.until(`[ "$(kubectl get pod ${first} -o jsonpath={.status.phase})" = Pending ]`);
 
   // While that pod is away, the groups can spare one more, but not two.
-  const [second, third, via] = all.filter((pod) => pod !== first[0]) as [string, string, string];
-  await engine.run(drain(via, `${second} --wait 3m`));
-  expect((await engine.attempt(drain(via, `${third} --wait 20s`))).code).not.toBe(0);
+  const [second, third] = all.filter((pod) => pod !== first[0]) as [string, string];
+  await engine.run(drain(`${second} --wait 3m`));
+  expect((await engine.attempt(drain(`${third} --wait 20s`))).code).not.toBe(0);
   expect(await evict(engine, ...all.filter((pod) => pod !== first[0]))).toEqual([second]);
   await engine.until(`[ "$(kubectl get pod ${second} -o jsonpath={.status.phase})" = Pending ]`);
   await writer.progresses();
 
-  await engine.run(`kubectl uncordon box; ${drain(via, `${second} ${third} --undo`)}`);
+  await engine.run(`kubectl uncordon box; ${drain(`${second} ${third} --undo`)}`);
   await untilHealthy(engine, 5);
   await writer.finish();
+
+  // The last replica stays, although its node is not ready.
+  await engine.run(`kubectl cordon box; kubectl delete pod ${all.slice(1).join(" ")}; sleep 30`);
+  expect(await evict(engine, podOf(0))).toEqual([]);
 }, testMsMax);
 
 withEngine(

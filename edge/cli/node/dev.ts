@@ -66,10 +66,14 @@ export async function dev(call: Call): Promise<number> {
 
 /** Docker gives a new volume to root, unless the image has the directory at which it is mounted. */
 function withVolumeAdvice(call: Call, error: unknown): unknown {
-  if (!isInImage(call) || !(error instanceof Error) || !/permission denied/.test(error.message)) return error;
+  const { code, path } = (error instanceof CarillonError ? error.cause ?? {} : error) as {
+    code?: string;
+    path?: string;
+  };
+  if (!isInImage(call) || code !== "EACCES" || path === undefined) return error;
   return errorFrom("config", {
     action: "use the data directory",
-    text: `the image's user may not write there (${error.message})`,
+    text: `the image's user may not write ${path}`,
     next: tryImageWithVolume,
   }, { cause: error });
 }

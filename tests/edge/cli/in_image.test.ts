@@ -79,7 +79,7 @@ test.skipIf(process.platform !== "linux")("the health check needs no program, an
   const [, ...words] = JSON.parse(/^ {2}CMD (.*)/m.exec(text)![1]!);
   const codes = [Date.now(), Date.now() - 60_000, 0].map((ms) => {
     writeFileSync(container.readyFile, `${Math.floor(ms / 1_000)}\n`);
-    return Bun.spawnSync([Bun.which("bash")!, ...words], { env: { ...container.env, PATH: "/none" } })
+    return Bun.spawnSync(["/bin/bash", ...words], { env: { ...container.env, PATH: "/none" } })
       .exitCode;
   });
   expect(codes).toEqual([0, 1, 1]);
