@@ -5,12 +5,12 @@
 import { covers, type KeyRange, normalized, withoutRange } from "../../../core/key_ranges.ts";
 import { formatDuration } from "../../../services/call/duration.ts";
 import type { ClusterConfig, GroupConfig } from "../../cluster/document/config_view.ts";
-import { globalPolicy, isGlobal, type RegionPolicy } from "../../cluster/document/policy.ts";
-import { prefixOf } from "../../cluster/document/prefixes.ts";
+import { defaultPrefix, globalPolicy, isGlobal, type RegionPolicy } from "../../cluster/document/policy.ts";
+import { prefixOf, prefixRange } from "../../cluster/document/prefixes.ts";
 import { allWithin } from "../../cluster/document/ranges.ts";
 import { policyFlags } from "../../cluster/regions/flags.ts";
 import { shardNames } from "../../cluster/regions/owner.ts";
-import type { FileLayout, Owner } from "./file_layout.ts";
+import { type FileLayout, firstPrefixOf, type Owner } from "./file_layout.ts";
 
 type Words = readonly string[];
 type Value = string | number | boolean | Words | undefined;
@@ -106,10 +106,11 @@ function regionEdits(before: FileLayout, file: FileLayout, config: ClusterConfig
     }
     // It gets its policy when its nodes have joined.
     if (isAdded) return [];
+    const prefix = firstPrefixOf(input);
     const flags = [
       ...policyFlags(input),
       ...input.group === undefined ? [] : ["--group", input.group],
-      ...input.prefixes?.[0] === undefined ? [] : ["--prefix", input.prefixes[0]],
+      ...prefix === undefined ? [] : ["--prefix", prefix],
     ];
     return [{
       differences: old === undefined
@@ -198,7 +199,8 @@ function keyEdits(before: FileLayout, file: FileLayout, config: ClusterConfig): 
     if (!named(file.regions, owner.name)?.isAdded) return [owner];
     if (!named(config.regions, owner.name)?.policy) return [];
     // An added region gets its first prefix with its policy.
-    const given = named(before.regions, owner.name) ? [] : owner.claims.slice(0, 1);
+    const prefix = firstPrefixOf(named(file.regions, owner.name)!.input) ?? defaultPrefix(owner.name);
+    const given = named(before.regions, owner.name) ? [] : [prefixRange(prefix)];
     return [{ ...owner, keys: given.reduce(withoutRange, owner.keys) }];
   });
   const sources = before.owners.filter((one) => isGlobal(one) || named(file.owners, one.name));

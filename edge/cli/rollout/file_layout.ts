@@ -151,6 +151,17 @@ function withAddedOwner(owners: readonly Owner[], region: RegionInput): readonly
   return [...others, { name, group, keys, claims }];
 }
 
+/**
+ * `regions add` gives a region one prefix. For a region that has only ranges, that is one within them, so that it takes no
+ * other region's keys. Undefined stands for the default.
+ */
+export function firstPrefixOf(region: RegionInput): string | undefined {
+  if (region.prefixes?.length !== 0) return region.prefixes?.[0];
+  const within = ({ from, to }: KeyRange): string[] =>
+    [from, `${from}!`].filter((prefix) => prefix !== "" && contains({ from, to }, prefixRange(prefix)));
+  return claimsOf(region).flatMap(within)[0];
+}
+
 function claimsOf({ name, prefixes = [defaultPrefix(name)], keys = [] }: RegionInput): KeyRange[] {
   return [...prefixes.map(prefixRange), ...keys.map(({ from = "", to = null }) => ({ from, to }))];
 }

@@ -11,6 +11,7 @@ import type { DeployNode } from "../deploy/platform.ts";
 import { tryBackups } from "./backup_check.ts";
 import { serveCertificates } from "./certificates.ts";
 import { adoptClusterId, refuseAllEmpty, shareClusterId } from "./cluster_id.ts";
+import { firstPrefixOf } from "./file_layout.ts";
 import { announceRelease, checkRelease, hold, reportHold } from "./levels.ts";
 import { allOf } from "./lock.ts";
 import {
@@ -459,7 +460,7 @@ class Up {
         if (isWanted) rollout.say(`region ${name} has its group ${known.policy.group}`);
       } else if (isWanted || own.length > 0 && own.every((node) => newcomers.includes(node))) {
         if (rollout.begins(`adding region ${name}`, `add region ${name}`)) {
-          const [first] = region.prefixes ?? [];
+          const first = firstPrefixOf(region);
           const flags = [
             ...policyFlags({ ...defaultPolicy, ...region }),
             ...first ? ["--prefix", first] : [],

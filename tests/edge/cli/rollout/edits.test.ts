@@ -1,7 +1,12 @@
 /** Which commands follow from the last layout, the edited one and the cluster's. */
 import { expect, test } from "bun:test";
 import { editsOf } from "../../../../edge/cli/rollout/edits.ts";
-import { differInPoliciesOnly, type FileLayout, layoutIn } from "../../../../edge/cli/rollout/file_layout.ts";
+import {
+  differInPoliciesOnly,
+  type FileLayout,
+  firstPrefixOf,
+  layoutIn,
+} from "../../../../edge/cli/rollout/file_layout.ts";
 import type { ClusterConfig } from "../../../../edge/cluster/document/config_view.ts";
 import { keyText } from "../../../../edge/network/link/keys/key.ts";
 
@@ -92,6 +97,16 @@ test("an added region that has its policy still gets its further prefixes", () =
     ),
   )
     .toEqual([[["place", "t/", "d"]]]);
+});
+
+test("an added region that has only ranges gets those, and not the default prefix", () => {
+  const added = (from: string, to: string): FileLayout =>
+    layout(two, `[regions.d]\nprefixes = []\nkeys = [{ from = "${from}", to = "${to}" }]`);
+  const file = added("m", "p");
+  expect(firstPrefixOf(file.regions[2]!.input)).toBe("m");
+  expect(editsOf(layout(two), file, configOf(added("m", "n"))).map(({ commands }) => commands)).toEqual([[
+    ["keys", "move", "d", "--from", "n", "--before", "p"],
+  ]]);
 });
 
 test("another order of the regions moves no data", () => {
