@@ -29,13 +29,15 @@ import { layoutNotes, regroupingNotes } from "./deploy/layout_notes.ts";
 import { checkPlainText } from "./deploy/plain_text.ts";
 import type { Plan, Platform } from "./deploy/platform.ts";
 import { monitoringFiles, scrapesName, withAllTargets } from "./deploy/prometheus.ts";
+import { Regeneration } from "./deploy/regeneration.ts";
 import { scriptsOf } from "./deploy/scripts.ts";
 import { nodeKeysOf, writeSecrets } from "./deploy/secrets.ts";
 import { systemd } from "./deploy/systemd.ts";
 import { plainHttpNotes } from "./deploy/tls.ts";
 import { tokensOf } from "./deploy/tokens.ts";
-import { compareFiles, writeFiles } from "./deploy/write.ts";
+import { compareFiles, keepReplaced, writeFiles } from "./deploy/write.ts";
 import { word } from "./failure.ts";
+import { clusterIdIn, withClusterId } from "./rollout/cluster_id_line.ts";
 
 /** Contents by name. */
 type Files = Readonly<Record<string, string>>;
@@ -66,7 +68,7 @@ export async function deploy(call: Call, policies?: LivePolicies): Promise<numbe
   });
   const config = cluster.isOwn
     ? cluster.file!.text
-    : configText(configured, { platform: name, token: platform.token });
+    : await withIdOf(directory, configText(configured, { platform: name, token: platform.token }));
   // Run a node's startup checks before writing anything.
   const loaded = loadAsNode({ path: cluster.file?.path ?? joinPath(directory, configFile), text: config });
   checkSafety(loaded, false);
@@ -92,8 +94,11 @@ export async function deploy(call: Call, policies?: LivePolicies): Promise<numbe
   });
   // Operators add their Alertmanager to this file.
   const extended = addition === null ? null : withAllTargets(scrapes, plan, platform);
+  const regeneration = await Regeneration.of(directory, cluster.label, config);
+  const generated = { ...!cluster.isOwn && { [configFile]: config }, ...filesOf(plan) };
+  const planBefore = { ...plan, nodes: before.nodes, regions: before.regions };
   const earlier = addition === null ? {} : {
-    ...filesOf({ ...plan, nodes: before.nodes, regions: before.regions }),
+    ...await regeneration.carried(filesOf(planBefore), planBefore),
     [addedFile]: await readTextIfThere(joinPath(directory, addedFile)) ?? "",
     ...extended !== null && { [scrapesName]: scrapes },
     // A repeated command restores the script that it prints.
@@ -105,13 +110,14 @@ export async function deploy(call: Call, policies?: LivePolicies): Promise<numbe
       : { [configFile]: config }),
     // An added region leaves the files that it does not affect as they are, edited or not.
     ...differing({
-      ...filesOf(plan),
+      ...await regeneration.carried(generated, plan),
       ...extended !== null && { [scrapesName]: extended },
       ...addition !== null && { [addedFile]: addition.text },
     }, earlier),
   };
   await checkBackupDirectories(loaded, { platform: name, directory }, files);
-  if (call.on("print")) return await print(call, files);
+  const edits = await regeneration.notes(files, generated, plan);
+  if (call.on("print")) return await print(call, files, edits);
 
   const again = commandLine(call, (command.flags ?? []).map(({ name }) => name));
   const compared = await compareFiles(directory, files, { force: call.on("force"), again, earlier });
@@ -123,8 +129,12 @@ export async function deploy(call: Call, policies?: LivePolicies): Promise<numbe
     ...certificates.files,
     ...cluster.settingFiles,
   ]);
+  const aside = await keepReplaced(directory, compared);
   const written = [...await writeFiles(directory, compared), ...hidden];
+  await regeneration.save(Object.fromEntries(Object.entries(generated).filter(([name]) => name in files)));
   const notes = [
+    ...edits,
+    ...edits.length > 0 && aside !== null ? [`the replaced files are in ${aside}`] : [],
     ...cluster.notes,
     ...regrouping,
     ...image === null || call.text("image") !== undefined
@@ -182,6 +192,12 @@ export async function deploy(call: Call, policies?: LivePolicies): Promise<numbe
     `\nclients connect to${needs.length === 0 ? "" : ` this, with ${needs.join(" and ")}`}:\n${urls.join()}`,
   );
   return exits.fine;
+}
+
+/** Without the directory's `cluster.id`, nodes on empty volumes would begin a new cluster. */
+async function withIdOf(directory: string, config: string): Promise<string> {
+  const id = clusterIdIn(await readTextIfThere(joinPath(directory, configFile)) ?? "");
+  return id === undefined || clusterIdIn(config) !== undefined ? config : withClusterId(config, id);
 }
 
 /** Words in capitals are placeholders. */
@@ -242,7 +258,8 @@ async function missing({ isOwn }: Cluster, directory: string): Promise<string[]>
   return [`there is no ${path}: copy it from where the files were first generated`];
 }
 
-async function print({ output }: Call, files: Files): Promise<number> {
+async function print({ output }: Call, files: Files, notes: readonly string[]): Promise<number> {
+  for (const note of notes) await output.note(`${output.paint("yellow", "!", "stderr")} ${note}`);
   if (output.format !== "text") {
     await output.json({ files: Object.entries(files).map(([name, text]) => ({ name, text })) });
     return exits.fine;

@@ -17,19 +17,20 @@ import { refreshScripts } from "./deploy/scripts.ts";
 import { noNodeRuns } from "./no_response.ts";
 import { word } from "./failure.ts";
 import { renew as renewCertificates } from "./rollout/certificates.ts";
-import { adoptClusterId, checkTornDown } from "./rollout/cluster_id.ts";
+import { adoptClusterId, checkTornDown, haveStartedEmpty } from "./rollout/cluster_id.ts";
 import { Directory, onlyDeployment, platformIn } from "./rollout/directory.ts";
 import type { Driver } from "./rollout/driver.ts";
 import { drivers } from "./rollout/drivers.ts";
 import { fetchFiles } from "./rollout/fetch.ts";
 import { DirectoryLedger } from "./rollout/ledger.ts";
 import { finish as finishUpgrade } from "./rollout/levels.ts";
+import { checkLocation, checkRemoved, checkStorage, isElsewhere, type Purpose } from "./rollout/location.ts";
 import { gapsIn, prepareClone, regenerate, seed } from "./rollout/lost_directory.ts";
 import { isBlank, restoreLine } from "./rollout/loss.ts";
 import { announceMove, currentBeside, vacate } from "./rollout/replace.ts";
 import { latestBackup } from "./rollout/restore/destinations.ts";
 import { type Records, Rollout } from "./rollout/rollout.ts";
-import { survey } from "./rollout/survey.ts";
+import { sight, survey } from "./rollout/survey.ts";
 import { SystemdDriver } from "./rollout/systemd.ts";
 import { namesOf, up as bringUp, type UpOptions } from "./rollout/up.ts";
 import { quote, Workspace } from "./rollout/workspace.ts";
@@ -44,12 +45,23 @@ export function upOptions(call: Call): UpOptions {
 
 /** Rolls out the directory as it is. */
 export async function upWithFiles(call: Call): Promise<number> {
-  const directory = await beforeUp(call, await Directory.of(call));
-  await directory.checkBackups();
+  const before = await Directory.of(call);
+  await before.checkBackups();
+  const { directory, isNew } = await beforeUp(call, before);
   const nodes = [...new Set(call.operands.flatMap((name) => nodesCalled(call, directory, name)))];
-  const options = { ...upOptions(call), ...nodes.length > 0 && { nodes, mayWait: true } };
+  const options = {
+    ...upOptions(call),
+    ...nodes.length > 0 && { nodes, mayWait: true },
+    // Nodes that have started empty still wait for the old cluster.
+    ...isNew && { restartsAll: true },
+  };
   if (!call.on("dry-run")) await refreshScripts(directory.path);
-  if (!call.on("here")) return await running(call, directory, (rollout) => bringUp(rollout, options));
+  if (!call.on("here")) {
+    // A dry run has kept the old id.
+    return await running(call, directory, (rollout) => bringUp(rollout, options), {
+      purpose: isNew ? null : "change",
+    });
+  }
   if (directory.platform !== "systemd" || new Set(nodes.map(machineOf)).size !== 1) {
     call.fail("--here takes the nodes of one machine of a systemd deployment");
   }
@@ -200,7 +212,7 @@ export async function fetchDirectory(call: Call): Promise<number> {
         rollout.say(`warning: ${gap}`);
       }
       rollout.say(`${path} is up to date with the nodes`);
-    });
+    }, { purpose: "fetch" });
   }
   return exits.fine;
 }
@@ -211,6 +223,10 @@ export async function run(call: Call): Promise<number> {
   const driver = driverOf(call, directory);
   const via = call.text("via") ?? (call.environment.VIA || undefined);
   const node = via === undefined ? await firstRunning(driver, directory) : nodeNamed(call, directory, via);
+  if (await directory.clusterId() !== undefined) {
+    const seen = new Map([[node.name, await sight(driver, node)]]);
+    await checkLocation(driver, directory, { seen, config: null, responding: [] });
+  }
   const script = `exec carillon ${call.operands.map(quote).join(" ")}`;
   const { code, stderr } = await driver.exec(node, script, { isAttached: true });
   if (stderr !== "") await call.output.note(stderr);
@@ -235,10 +251,12 @@ export async function running(
   call: Call,
   directory: Directory,
   steps: (rollout: Rollout) => Promise<void>,
-  { driver, records }: { readonly driver: Driver; readonly records: Records } = {
-    driver: driverOf(call, directory),
-    records: directory,
-  },
+  { driver = driverOf(call, directory), records = directory, purpose = "change" }: {
+    readonly driver?: Driver;
+    readonly records?: Records;
+    /** Null if the cluster's location does not matter. */
+    readonly purpose?: Purpose | null;
+  } = {},
 ): Promise<number> {
   const { output } = call;
   const here = `${hostName()}:`;
@@ -255,6 +273,7 @@ export async function running(
       hasEnded: (name) =>
         name === call.text("take-over") || name.startsWith(here) && !isAlive(Number(name.slice(here.length))),
     },
+    ...purpose !== null && { verify: (found) => checkLocation(driver, records, found, purpose) },
     clock: call.clock,
     limitMs: call.duration("wait", { minMs: 1_000 }) ?? usualLimitMs,
     isDryRun: call.on("dry-run"),
@@ -287,18 +306,40 @@ export async function running(
   }
 }
 
-/** On empty machines, `up` starts an empty cluster, in which the nodes of the configuration file need no invitation. */
-async function beforeUp(call: Call, directory: Directory): Promise<Directory> {
+/**
+ * On empty machines, `up` starts an empty cluster, in which the nodes of the configuration file need no invitation.
+ * `isNew`: it takes the place of one that had an id.
+ */
+async function beforeUp(
+  call: Call,
+  directory: Directory,
+): Promise<{ readonly directory: Directory; readonly isNew: boolean }> {
   const clusterId = await directory.clusterId();
   const { nodes, listed = nodes } = directory.source;
   const hasChanged = directory.rebuilt.length > 0 || listed.length > nodes.length;
-  if (call.on("here") || !directory.hasBackups && clusterId === undefined && !hasChanged) {
-    return directory;
+  const unchanged = { directory, isNew: false };
+  const isAsked = call.on("new-cluster");
+  if (call.on("here") || !isAsked && !directory.hasBackups && clusterId === undefined && !hasChanged) {
+    return unchanged;
   }
   const driver = driverOf(call, directory);
-  if (!await isBlank(driver, directory.nodes)) return directory;
+  if (!isAsked) {
+    // The rollout's first survey stops it, unless the cluster has moved. Even a look into a volume may create one.
+    if (await isElsewhere(driver, directory)) return unchanged;
+    await checkStorage(
+      driver,
+      directory,
+      call.operands.flatMap((name) => nodesCalled(call, directory, name)),
+    );
+  }
+  if (!await isBlank(driver, directory.nodes) && !(isAsked && await haveStartedEmpty(driver, directory))) {
+    return unchanged;
+  }
   if (clusterId !== undefined) {
-    await checkTornDown(driver, directory, clusterId);
+    if (!isAsked) {
+      await checkTornDown(driver, directory, clusterId);
+      await checkRemoved(driver, directory, clusterId);
+    }
     await call.output.note(
       `warning: no machine has data of cluster ${clusterId}, so ${configFile} gets a new cluster.id`,
     );
@@ -311,10 +352,11 @@ async function beforeUp(call: Call, directory: Directory): Promise<Directory> {
         `To bring the data back, run this instead: ${restoreLine(directory, [])}`,
     );
   }
-  if (call.on("dry-run")) return directory;
+  const isNew = isAsked || clusterId !== undefined;
+  if (call.on("dry-run")) return { directory, isNew };
   await directory.setRebuilt([]);
   await directory.refound();
-  return await Directory.of(call);
+  return { directory: await Directory.of(call), isNew };
 }
 
 /** The command that is running, with its directory. */
@@ -368,8 +410,10 @@ export function nodesCalled(
 
 /** Undefined if no node responds. */
 async function policiesIn(call: Call, directory: Directory): Promise<Plan["regions"] | undefined> {
-  const { config } = await survey(driverOf(call, directory), directory.nodes, new Map());
-  return config?.regions?.flatMap(({ name, policy }) =>
+  const driver = driverOf(call, directory);
+  const found = await survey(driver, directory.nodes, new Map());
+  await checkLocation(driver, directory, found);
+  return found.config?.regions?.flatMap(({ name, policy }) =>
     policy === null ? [] : [{ name, ...shardingOf(policy) }]
   );
 }

@@ -58,7 +58,7 @@ export async function restore(call: Call): Promise<number> {
       rest = regions.length > 0
         ? await restoreRegions(rollout, request, regions, call.on("empty"))
         : await restoreCluster(rollout, request, layout ?? "exact");
-    });
+    }, { purpose: "restore" });
     return rest === null ? exits.fine : await running(call, await Directory.of(call), rest);
   } finally {
     await backups.close();

@@ -10,6 +10,7 @@ import { driverOf, hostIn, nodesCalled, running, upOptions, upWithFiles } from "
 import { adoptClusterId } from "./rollout/cluster_id.ts";
 import { Directory } from "./rollout/directory.ts";
 import { checkRelease } from "./rollout/levels.ts";
+import { checkStorage, isElsewhere } from "./rollout/location.ts";
 import { regionOf } from "./rollout/loss.ts";
 import { checkEdits } from "./rollout/policies.ts";
 import { removeNodes, type Serving } from "./rollout/removal.ts";
@@ -25,11 +26,14 @@ export async function up(call: Call): Promise<number> {
   if (call.text("zone") !== undefined && adds.length === 0) call.fail("--zone needs --add");
   if (call.text("region") !== undefined && !grows) call.fail("--region needs --add or --nodes-per-machine");
   if (!grows && removes.length === 0) return await upWithFiles(call);
+  if (call.on("new-cluster")) call.fail("begin the new cluster and change its machines in separate commands");
   if (call.on("here")) call.fail("--here cannot change the machines, because that needs ssh");
 
   const first = await Directory.of(call);
   await first.checkBackups();
   const { added, removed } = resizingOf(call, first, { adds, removes, count });
+  const driver = driverOf(call, first);
+  if (!await isElsewhere(driver, first)) await checkStorage(driver, first);
   // Both halves must be possible before one begins.
   await resizedFiles(first, { added, removed });
   const isLeaving = ({ name }: DeployNode): boolean => removed.some((one) => one.name === name);

@@ -1,13 +1,15 @@
-/** Reads the files that rollouts of 0.3.0 and 0.4.0 keep in a deployment directory, and on its machines. */
+/** Reads the files that rollouts of 0.3.0 to 0.5.0 keep in a deployment directory, and on its machines. */
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { extended, rebuiltIn } from "../../edge/cli/deploy/added.ts";
 import type { Cluster } from "../../edge/cli/deploy/cluster.ts";
 import type { DeployNode, Plan } from "../../edge/cli/deploy/platform.ts";
+import { Regeneration } from "../../edge/cli/deploy/regeneration.ts";
 import { dataPath } from "../../edge/cli/deploy/systemd.ts";
 import { Directory } from "../../edge/cli/rollout/directory.ts";
 import { layoutIn } from "../../edge/cli/rollout/file_layout.ts";
+import { locationIn } from "../../edge/cli/rollout/location.ts";
 import { Seen } from "../../edge/cli/rollout/seen.ts";
 import { SystemdDriver } from "../../edge/cli/rollout/systemd.ts";
 import { installedOn } from "../../edge/cli/rollout/versions.ts";
@@ -35,6 +37,18 @@ test("the earlier layouts in a receipt", () => {
   expect([applied, ignored].map((texts) => layoutIn(texts!)!.regions[0]!.policy.shards)).toEqual([2, 1]);
 });
 
+test("the location of a cluster, and the fingerprints of generated files", async () => {
+  const directory = join(path, "../deployment_0.5.0");
+  const text = readFileSync(join(directory, "location.json"), "utf8");
+  expect(locationIn(text, "57211ca67b38aaabf345b4cdb18c3b61")).toMatchObject({
+    ids: ["94786bf9-16b6-4a60-9717-41af3483efd4/carillon"],
+    storage: { n1: "/srv/n1", n3: "volume carillon_n3" },
+  });
+  const files = { "cli.sh": "first\nnew\nthird\nfourth\n" };
+  const regeneration = await Regeneration.of(directory, "c", "");
+  expect(await regeneration.notes(files, files, {} as Plan)).toEqual([expect.stringMatching(/:\n +- mine$/)]);
+});
+
 test("the roles that an interrupted restore has yet to set", async () => {
   expect(await Directory.prototype.savedRoles.call({ path } as Directory)).toEqual([[
     ...["audit", "--acceptors", "fra-1,iad-1,sin-1", "--learners", "fra-1,iad-1,sin-1,sin-2"],
@@ -54,6 +68,7 @@ test("what systemd has started a node with, so that it is not restarted", async 
   const own = { name: "fra-2-b", link: "fra-2:4111", http: "http://fra-2:4110", zone: "z1", host: "fra-2" };
   const sharing = { ...plain, host: "fra-2" };
   const workspace = {
+    directory: path,
     plan: { nodes: [sharing, own], listen: { host: "::", port: 4100 }, isTls: false },
     digestOf: () => "2d711642b726b04401627ca9fbac32f5c8530fb1903cc4db02258717921a4881",
     runFor(_: null, command: (connection: object) => string[]) {

@@ -90,7 +90,10 @@ const flags: readonly Flag[] = [
   },
   { name: "out", value: "DIR", help: "output directory (default: deploy/PLATFORM)" },
   { name: "print", help: "print the files instead of writing them" },
-  { name: "force", help: "overwrite files that differ from the generated ones" },
+  {
+    name: "force",
+    help: "replace files that differ from the generated ones, and list the edits that this drops",
+  },
 ];
 /** Those that describe an added region. */
 export const regionFlags: readonly Flag[] = flags.filter(({ name }) =>

@@ -39,6 +39,10 @@ export const rolloutCommands: readonly Command[] = [
         help: 'keep the command level until "rollout finish", so that you can roll the upgrade back',
       },
       {
+        name: "new-cluster",
+        help: "if no node has data, begin an empty cluster in place of that of cluster.id",
+      },
+      {
         name: "add",
         value: "MACHINE",
         many: true,

@@ -5,6 +5,7 @@ import { refuse } from "../../config/read.ts";
 import { namesIn } from "../../runtime/subprocess.ts";
 import { joinPath, readTextIfThere } from "../../runtime/system.ts";
 import { word } from "../failure.ts";
+import { dropInsIn } from "./own_files.ts";
 import { configFile } from "./files.ts";
 import { volume } from "./image.ts";
 import { dataPath, unitFile } from "./systemd.ts";
@@ -31,9 +32,10 @@ export async function checkBackupDirectories(
 ): Promise<void> {
   const read = async (name: string): Promise<string> =>
     (next[name] ?? await readTextIfThere(joinPath(directory, name)) ?? "").replace(/^\s*#.*/gm, "");
+  const unit = await Promise.all([unitFile, ...await dropInsIn(directory)].map(read));
   for (const [key, to] of directoriesIn(config)) {
     const why = platform === "systemd"
-      ? problemInUnit(resolved(to), await read(unitFile), directory)
+      ? problemInUnit(resolved(to), unit.join("\n"), directory)
       : await isMounted(resolved(to), await namesIn(directory), read)
       ? null
       : "a directory would be lost with its container; use an s3:// URL";
@@ -71,7 +73,7 @@ async function isMounted(
 ): Promise<boolean> {
   if (!names.includes(configFile) || inMemory.test(path) || temporary.test(path)) return false;
   const texts = await Promise.all(
-    names.filter((name) => /\.(ya?ml|toml)$/.test(name) && name !== configFile).map(read),
+    names.filter((name) => /\.(ya?ml|toml|options)$/.test(name) && name !== configFile).map(read),
   );
   const named = texts.join("\n").match(/(?<=[\s"':=])\/\w[^\s"':,}\]]*/g) ?? [];
   return [volume, ...named].some((mount) => path.startsWith(resolved(mount)));

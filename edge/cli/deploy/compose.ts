@@ -1,6 +1,6 @@
 /** Docker Compose: all nodes on one machine, each in a container with a volume of its own. */
 import { refuse } from "../../config/read.ts";
-import { configFile } from "./files.ts";
+import { composeOverrides, configFile } from "./files.ts";
 import { dockerfile, dockerignore, tlsInVolume, volume, withSecrets } from "./image.ts";
 import {
   asHost,
@@ -103,6 +103,10 @@ function composeFile(plan: Plan): string {
 #
 # Start it with "sh up.sh", also after a change. A plain "docker compose up" restarts all changed nodes together,
 # which interrupts reads and writes. To start over with empty nodes: docker compose down --volumes
+#
+# "carillon deploy" generates this file again. Put your changes into ${
+    composeOverrides[0]
+  }, which it leaves alone.
 name: ${label}
 
 x-node: &node

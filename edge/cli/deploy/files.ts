@@ -3,6 +3,19 @@
 export const configFile = "carillon.toml";
 export const addedFile = "added.toml";
 export const cliFile = "cli.sh";
+export const kustomizationFile = "kustomization.yaml";
+/** The fingerprints of the generated files. */
+export const generatedFile = ".generated";
+/** Where the cluster of `cluster.id` runs. */
+export const locationFile = "location.json";
+
+/** The operator's own files, which are never generated. Compose finds each of these names automatically. */
+export const composeOverrides: readonly string[] = ["compose", "docker-compose"].flatMap((name) =>
+  ["yaml", "yml"].map((ending) => `${name}.override.${ending}`)
+);
+export const dockerOptionsFile = "docker-run.options";
+export const dropInDirectory = "carillon@.service.d";
+
 export const secretsDirectory = "secrets";
 
 /** Files directly in `secrets` may be sent to nodes as a whole. Those in its subdirectories never are. */

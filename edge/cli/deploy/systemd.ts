@@ -1,7 +1,7 @@
 /** systemd: each node is a service on its machine, run by an unprivileged user. */
 import { hostName } from "../../runtime/system.ts";
 import { exits } from "../command.ts";
-import { configFile, secretPaths } from "./files.ts";
+import { configFile, dropInDirectory, secretPaths } from "./files.ts";
 import { openFiles, ownEndpoint, type Plan, type Platform, stopSeconds } from "./platform.ts";
 import { script } from "./scripts.ts";
 
@@ -41,6 +41,7 @@ function unit({ backupDirectories = [] }: Plan): string {
     `ReadWritePaths=${JSON.stringify(`-${path.replaceAll("%", "%%")}`)}\n`
   );
   return `# Runs node %i of ${configPath}. A rollout copies this file to /etc/systemd/system.
+# "carillon deploy" generates it again. Put your changes into ${dropInDirectory}/NAME.conf beside it.
 [Unit]
 Description=Carillon node %i
 After=network-online.target

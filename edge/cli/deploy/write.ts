@@ -1,6 +1,7 @@
 /** Writes files that users may edit. A file that differs is replaced only with `--force`. */
 import { errorFrom } from "../../../core/reasons.ts";
-import { joinPath, makeDirectory, readTextIfThere, writeText } from "../../runtime/system.ts";
+import { joinPath, makeDirectory, readBytes, readTextIfThere, writeText } from "../../runtime/system.ts";
+import { replacedFolder, saveState } from "./state.ts";
 
 export interface Written {
   readonly path: string;
@@ -11,9 +12,12 @@ export interface Written {
 }
 
 interface Compared {
+  readonly name: string;
   readonly path: string;
   readonly text: string;
   readonly state: Written["state"];
+  /** It may have edits, so it is replaced only with `--force`. */
+  readonly isEdited: boolean;
 }
 
 /**
@@ -31,11 +35,11 @@ export async function compareFiles(
   },
 ): Promise<readonly Compared[]> {
   const found = await Promise.all(
-    Object.entries(files).map(async ([name, text]): Promise<Compared & { readonly isEdited: boolean }> => {
+    Object.entries(files).map(async ([name, text]): Promise<Compared> => {
       const path = joinPath(directory, name);
       const before = await readTextIfThere(path);
       const state = before === null ? "written" : before === text ? "unchanged" : "replaced";
-      return { path, text, state, isEdited: state === "replaced" && before !== earlier[name] };
+      return { name, path, text, state, isEdited: state === "replaced" && before !== earlier[name] };
     }),
   );
   const differing = found.filter(({ isEdited }) => isEdited).map(({ path }) => path);
@@ -43,12 +47,25 @@ export async function compareFiles(
   throw errorFrom("exists-differently", {
     action: `write ${differing.join(", ")}`,
     text: `${differing.length === 1 ? "the file differs" : "the files differ"} from what would be written`,
-    remark: ". Nothing was written; --print shows the new text, --force replaces yours, " +
+    remark:
+      ". Nothing was written; --print shows the new text and the edits that it drops, --force replaces yours, " +
       "and --out writes into another directory. " +
       "Files of an earlier release differ even if you have not edited them",
     next: `${again} --force`,
     note: "keeps all keys and tokens",
   });
+}
+
+/** Copies the files that `--force` is about to replace. Returns the folder of the copies; null if there are none. */
+export async function keepReplaced(
+  directory: string,
+  files: readonly Pick<Compared, "name" | "isEdited">[],
+): Promise<string | null> {
+  const [aside, edited] = [replacedFolder(), files.filter(({ isEdited }) => isEdited)];
+  for (const { name } of edited) {
+    await saveState(directory, `${aside}/${name}`, await readBytes(joinPath(directory, name)));
+  }
+  return edited.length === 0 ? null : joinPath(directory, aside);
 }
 
 export async function writeFiles(directory: string, files: readonly Compared[]): Promise<readonly Written[]> {

@@ -4,12 +4,14 @@ import { errorFrom } from "../../../core/reasons.ts";
 import type { ClusterStatus } from "../../../services/api.ts";
 import { clusterIdLevel } from "../../network/link/cluster_gate.ts";
 import { sleep } from "../../util/timer.ts";
-import { configFile } from "../deploy/files.ts";
+import { configFile, locationFile } from "../deploy/files.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { levelOfVersion } from "../deploy/release.ts";
 import type { Driver } from "./driver.ts";
+import { recordLocation } from "./location.ts";
+import { isBlank } from "./loss.ts";
 import { type Records, type Rollout, rolloutLine } from "./rollout.ts";
-import { statusesIn, type Survey } from "./survey.ts";
+import { statusesIn, type Survey, survey } from "./survey.ts";
 
 /** A cluster draws its id within moments of its start or upgrade, unless a member is down. */
 const looksMax = 5;
@@ -29,10 +31,19 @@ export async function adoptClusterId(rollout: Rollout, found: Survey): Promise<v
       next: `${rolloutLine(records, "run")} -- doctor`,
     });
   }
+  if (own !== undefined && ids.includes(own)) await locate(rollout);
   if (own !== undefined || ids.length !== 1 || records.setClusterId === undefined) return;
   if (!rollout.begins(`writing cluster.id to ${configFile}`, `write cluster.id to ${configFile}`)) return;
   await records.setClusterId(ids[0]).catch((error: Error) =>
     say(`warning: add id = "${ids[0]}" to [cluster] by hand: ${error.message}`)
+  );
+  await locate(rollout);
+}
+
+async function locate({ driver, records, isDryRun, say }: Rollout): Promise<void> {
+  if (isDryRun) return;
+  await recordLocation(driver, records).catch((error: Error) =>
+    say(`warning: cannot write ${locationFile}: ${error.message}`)
   );
 }
 
@@ -49,6 +60,8 @@ export async function shareClusterId(rollout: Rollout, nodes: readonly DeployNod
   }
   const id = await records.clusterId();
   if (id === undefined) return;
+  // Nodes may have been started, added or moved.
+  if (before !== undefined) await locate(rollout);
   if (driver.sendClusterId !== undefined) await driver.sendClusterId(nodes, id);
   else if (before === undefined) say("each node gets cluster.id with its next image");
 }
@@ -64,6 +77,13 @@ export function areWaitingEmpty(found: Survey): boolean {
     clusterId === undefined && configurationGroup?.decided === 0 &&
     groups.every(({ decided }) => decided === 0)
   );
+}
+
+/** Whether each node waits on an empty volume for the cluster of `cluster.id`, or is down and has no data. */
+export async function haveStartedEmpty(driver: Driver, records: Records): Promise<boolean> {
+  const found = await survey(driver, records.nodes, new Map());
+  return areWaitingEmpty(found) &&
+    await isBlank(driver, records.nodes.filter((node) => !found.responding.includes(node)));
 }
 
 /** Throws if every node has started without its data, since `cluster.id` would make them wait forever. */
@@ -88,8 +108,7 @@ function withoutData(records: Records, id: string, state: string): CarillonError
   return errorFrom("check-failed", {
     action: `find the data of cluster ${id}`,
     text: `${state}. Check their volumes. Only to begin an empty cluster, ` +
-      `remove the id from [cluster] in ${configFile}, and add --restart. If the disks are lost, ` +
-      "they need a restore",
+      "add --new-cluster. If the disks are lost, they need a restore",
     next: rolloutLine(records, "restore"),
   });
 }

@@ -1,8 +1,14 @@
 /** The drivers for Docker and Compose. A node's secrets are in its volume, because the image is shared and may be pushed. */
 import { isOwnHost, type Ran, type RunOptions } from "../../runtime/subprocess.ts";
-import { joinPath, readBytes } from "../../runtime/system.ts";
+import { joinPath, readBytes, removeTree, replacePrivateText } from "../../runtime/system.ts";
 import { superblockFile } from "../../storage/journal/superblock.ts";
-import { configFile, invitationOf, secretPaths } from "../deploy/files.ts";
+import {
+  composeOverrides,
+  configFile,
+  dockerOptionsFile,
+  invitationOf,
+  secretPaths,
+} from "../deploy/files.ts";
 import { keepKey, secretsInVolume, storeInvitation, tlsInVolume, volume } from "../deploy/image.ts";
 import { domainVariables } from "../deploy/machines.ts";
 import {
@@ -14,7 +20,16 @@ import {
   stopSeconds,
   tlsFilesIn,
 } from "../deploy/platform.ts";
-import type { Driver, ExecOptions, NodeState } from "./driver.ts";
+import {
+  type ContainerMount,
+  isPlainVolume,
+  otherStorage,
+  type Project,
+  storageInProject,
+  storageOfContainer,
+  withMountsMoved,
+} from "./compose_storage.ts";
+import type { Driver, ExecOptions, Location, NodeState } from "./driver.ts";
 import { allOf } from "./lock.ts";
 import {
   executableDigestName,
@@ -27,12 +42,22 @@ import {
   requireScript,
   writeScript,
 } from "./node_files.ts";
-import { commandMs, logIn, outputOf, slowMs, type Workspace } from "./workspace.ts";
+import { dockerOptionsIn } from "../deploy/own_files.ts";
+import { commandMs, jsonOf, logIn, outputOf, quote, slowMs, type Workspace } from "./workspace.ts";
 
 const tls = tlsFilesIn(tlsInVolume);
 /** The digest of the files from which the node's container was created. */
 const startedPath = `${volume}/started`;
-const sources = ["carillon", configFile, "Dockerfile", "compose.yaml", secretPaths.tokenEnv];
+const sources = [
+  "carillon",
+  configFile,
+  "Dockerfile",
+  "compose.yaml",
+  secretPaths.tokenEnv,
+  ...composeOverrides,
+  ".env",
+  dockerOptionsFile,
+];
 
 abstract class ContainerDriver implements Driver {
   protected readonly workspace: Workspace;
@@ -178,6 +203,19 @@ abstract class ContainerDriver implements Driver {
     return outputOf(`${action} ${node.name}`, await this.#docker(node, words, options));
   }
 
+  /** Null if it fails. */
+  protected async ask(node: DeployNode, words: readonly string[]): Promise<string | null> {
+    const { code, stdout } = await this.#docker(node, words);
+    return code === 0 ? stdout.trim() : null;
+  }
+
+  /** The id and the host name of the node's engine. Neither if it cannot be asked. */
+  protected async engineOf(node: DeployNode): Promise<readonly string[]> {
+    return (await this.ask(node, ["info", "--format", "{{.ID}} {{.Name}}"]))?.match(/^(\S+) (\S+)$/)?.slice(
+      1,
+    ) ?? [];
+  }
+
   #docker(node: DeployNode, words: readonly string[], options?: RunOptions): Promise<Ran> {
     const variables = this.variablesOf(node);
     const machine = "DOCKER_HOST" in variables ? machineOf(node) : null;
@@ -217,6 +255,30 @@ export class DockerDriver extends ContainerDriver {
     for (const node of nodes) this.#built.add(machineOf(node));
   }
 
+  async location(): Promise<Location> {
+    const machines = new Map(this.workspace.plan.nodes.map((node) => [machineOf(node), node]));
+    const engines = await Promise.all([...machines.values()].map((node) => this.engineOf(node)));
+    const names = [...machines.keys()].map((machine, index) => engines[index]![1] ?? machine);
+    return {
+      description: `on the Docker engines of ${names.join(", ")}`,
+      ids: engines.flatMap(([id]) => id ?? []),
+    };
+  }
+
+  /** A node's container is removed before its successor is created, so Docker must be known to accept the options. */
+  override async check(
+    nodes: readonly DeployNode[],
+    options?: { readonly isEmpty?: boolean },
+  ): Promise<void> {
+    const own = await this.#ownOptions();
+    await super.check(nodes, options);
+    for (const node of own.length === 0 ? [] : nodes) {
+      const words = ["create", ...await this.#runOptionsOf(node), image];
+      const id = await this.must(node, `use ${dockerOptionsFile} for`, words);
+      await this.must(node, "check", ["rm", id.trim()]);
+    }
+  }
+
   /** A new machine has no image with which to look into a volume. */
   override async mayHaveData(node: DeployNode): Promise<boolean> {
     const volumes = await this.must(node, "check", ["volume", "ls", "--quiet"]);
@@ -251,16 +313,25 @@ export class DockerDriver extends ContainerDriver {
   }
 
   protected async recreate(node: DeployNode): Promise<void> {
-    const { memoryMb } = this.workspace.plan;
+    const options = await this.#runOptionsOf(node);
     await this.#remove(node);
-    await this.must(node, "start", [
-      ...["run", "--detach", "--name", containerOf(node), "--restart", "unless-stopped"],
+    await this.must(node, "start", ["run", "--detach", "--name", containerOf(node), ...options, image]);
+  }
+
+  async #runOptionsOf(node: DeployNode): Promise<string[]> {
+    const { memoryMb } = this.workspace.plan;
+    return [
+      ...["--restart", "unless-stopped"],
       // NAT could change the UDP ports of the nodes.
       ...["--network", "host", ...this.#settingsOf(node)],
       ...["--read-only", "--tmpfs", "/tmp", "--cap-drop", "ALL", "--security-opt", "no-new-privileges"],
       ...memoryMb === undefined ? [] : ["--memory", `${memoryMb}m`],
-      ...["--stop-timeout", String(stopSeconds), image],
-    ]);
+      ...["--stop-timeout", String(stopSeconds), ...await this.#ownOptions()],
+    ];
+  }
+
+  async #ownOptions(): Promise<string[]> {
+    return dockerOptionsIn(await this.workspace.read(dockerOptionsFile) ?? "");
   }
 
   protected variablesOf(node: DeployNode): Record<string, string> {
@@ -290,7 +361,79 @@ function containerOf({ name }: DeployNode): string {
   return `carillon-${name}`;
 }
 
+/** No command names a file, so Compose merges `compose.override.yaml` into all of them. */
 export class ComposeDriver extends ContainerDriver {
+  #project: Promise<Project | null> | undefined;
+
+  async location(): Promise<Location> {
+    const { nodes, label } = this.workspace.plan;
+    const [[id, host = "this machine"], project] = await Promise.all([
+      this.engineOf(nodes[0]!),
+      this.#config(),
+    ]);
+    const storage = await Promise.all(nodes.map(async (node) => [node.name, await this.#storageOf(node)]));
+    return {
+      description: `in the project ${project?.name ?? label} on the Docker engine of ${host}`,
+      ids: id === undefined || project === null ? [] : [`${id}/${project.name}`],
+      storage: Object.fromEntries(storage.filter(([, one]) => one !== undefined)),
+    };
+  }
+
+  async checkStorage(node: DeployNode, storage: string, mayHaveMoved: boolean): Promise<void> {
+    const project = await this.#config();
+    if (project === null || storageInProject(project, node.name) === storage) return;
+    if (await this.stateOf(node) !== "absent") return await this.#checkMounts(node);
+    const isRemoved = storage.startsWith("volume ") && !await this.#hasVolume(node, storage);
+    if (isRemoved || mayHaveMoved && await this.mayHaveData(node)) return;
+    throw otherStorage(this.workspace.directory, node.name, storage, storageInProject(project, node.name));
+  }
+
+  override async check(
+    nodes: readonly DeployNode[],
+    options?: { readonly isEmpty?: boolean },
+  ): Promise<void> {
+    for (const node of options?.isEmpty ? [] : nodes) await this.#checkMounts(node);
+    await super.check(nodes, options);
+  }
+
+  async mountFrom(directory: string): Promise<void> {
+    const { workspace } = this;
+    const pathOf = async (directory: string): Promise<string> =>
+      (await workspace.must(`find ${directory}`, ["pwd", "-P"], { directory })).trim();
+    const project = await this.#config();
+    const moved = project &&
+      withMountsMoved(project, await pathOf(workspace.directory), await pathOf(directory));
+    if (!moved) return;
+    await replacePrivateText(joinPath(workspace.directory, "compose.yaml"), JSON.stringify(moved));
+    for (const name of composeOverrides) await removeTree(joinPath(workspace.directory, name));
+    this.#project = undefined;
+  }
+
+  /** Throws if the files would give the node's container other storage than it has. */
+  async #checkMounts(node: DeployNode): Promise<void> {
+    const [had, project] = [await this.#storageOf(node), await this.#config()];
+    const wanted = project && storageInProject(project, node.name);
+    if (had && wanted && had !== wanted) throw otherStorage(this.workspace.directory, node.name, had, wanted);
+  }
+
+  /** Undefined if the node has no container. */
+  async #storageOf(node: DeployNode): Promise<string | undefined> {
+    const [[, name] = []] = containersIn(await this.ask(node, this.stateArguments(node)) ?? "");
+    const mounts = name && await this.ask(node, ["inspect", "--format", "{{json .Mounts}}", name]);
+    return mounts ? storageOfContainer(jsonOf<ContainerMount[]>(`check ${node.name}`, mounts)) : undefined;
+  }
+
+  /** Null if the files are invalid, which every other command reports. It has the root token, so no error repeats it. */
+  #config(): Promise<Project | null> {
+    return this.#project ??= this.ask(this.workspace.plan.nodes[0]!, [
+      "compose",
+      "config",
+      "--format",
+      "json",
+    ])
+      .then((text) => JSON.parse(text ?? "null") as Project | null).catch(() => null);
+  }
+
   async prepare(): Promise<void> {
     await this.workspace.must("build the image", ["docker", "compose", "build"], { limitMs: slowMs });
     // Concurrent commands would each create the project's network.
@@ -304,14 +447,16 @@ export class ComposeDriver extends ContainerDriver {
 
   /** On a new machine, a look into the volume would first build the image and create the network. */
   async #isUnused(node: DeployNode): Promise<boolean> {
+    const project = await this.#config();
+    const storage = project && storageInProject(project, node.name);
     // The operator may have mounted something else.
-    const mounts = (await this.workspace.read("compose.yaml") ?? "").replaceAll('"', "");
-    const overrides = await this.workspace.present(["compose.override.yaml", "compose.override.yml"]);
-    const isGenerated = mounts.includes(`type: volume, source: ${node.name},`) &&
-      !/^volumes:[^]*\b(name|driver\w*):/m.test(mounts);
-    if (!isGenerated || overrides.length > 0) return false;
-    const volumes = (await this.must(node, "check", ["volume", "ls", "--quiet"])).split("\n");
-    return !volumes.some((name) => name.endsWith(node.name)) && await this.stateOf(node) === "absent";
+    if (storage === null || !isPlainVolume(project!, storage)) return false;
+    return !await this.#hasVolume(node, storage) && await this.stateOf(node) === "absent";
+  }
+
+  async #hasVolume(node: DeployNode, storage: string): Promise<boolean> {
+    const volumes = await this.must(node, "check", ["volume", "ls", "--quiet"]);
+    return volumes.split("\n").some((name) => `volume ${name}` === storage);
   }
 
   async retire(node: DeployNode): Promise<void> {
@@ -325,7 +470,7 @@ export class ComposeDriver extends ContainerDriver {
   }
 
   logOf({ name }: DeployNode): string {
-    return `docker compose --project-directory ${this.workspace.directory} logs ${name}`;
+    return `docker compose --project-directory ${quote(this.workspace.directory)} logs ${name}`;
   }
 
   protected stateArguments({ name }: DeployNode): string[] {
@@ -345,6 +490,8 @@ export class ComposeDriver extends ContainerDriver {
   }
 
   protected async recreate(node: DeployNode): Promise<void> {
+    // A return to earlier files has had no check.
+    await this.#checkMounts(node);
     await this.must(node, "start", ["compose", "up", "--detach", "--no-deps", "--force-recreate", node.name]);
   }
 
@@ -353,12 +500,14 @@ export class ComposeDriver extends ContainerDriver {
   }
 }
 
-/** `listing`: a line for each container, with its state. Compose also lists the one-off containers of `compose run`. */
+/** `listing`: a line for each container, with its state and name. Compose also lists the one-off containers of `compose run`. */
+function containersIn(listing: string): string[][] {
+  return listing.split("\n").map((line) => line.trim().split(" "))
+    .filter(([state, name = ""]) => state !== "" && !/[-_]run[-_][\da-f]{12}$/.test(name));
+}
+
 export function stateIn(listing: string): NodeState {
-  const states = listing.split("\n").map((line) => line.trim().split(" "))
-    .filter(([state, name = ""]) => state !== "" && !/[-_]run[-_][\da-f]{12}$/.test(name)).map(([state]) =>
-      state
-    );
+  const states = containersIn(listing).map(([state]) => state);
   return states.length === 0
     ? "absent"
     : states.includes("running") || states.includes("paused")

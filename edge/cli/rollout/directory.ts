@@ -20,7 +20,14 @@ import { type LivePolicies, rebuiltIn, withAdded, withRebuilt } from "../deploy/
 import { checkBackupDirectories } from "../deploy/backup_directories.ts";
 import { certificatesOf } from "../deploy/certificates.ts";
 import { type Cluster, clusterOf, loadAsNode } from "../deploy/cluster.ts";
-import { addedFile, configFile, invitationOf, secretPaths, secretsDirectory } from "../deploy/files.ts";
+import {
+  addedFile,
+  configFile,
+  invitationOf,
+  locationFile,
+  secretPaths,
+  secretsDirectory,
+} from "../deploy/files.ts";
 import { listenOf } from "../deploy/machines.ts";
 import { type DeployNode, hostOf, inUrl, machineOf, type Plan } from "../deploy/platform.ts";
 import { scrapesName, withTarget } from "../deploy/prometheus.ts";
@@ -29,6 +36,8 @@ import { writeSecrets } from "../deploy/secrets.ts";
 import { word } from "../failure.ts";
 import { Output } from "../io/output.ts";
 import { type AskImage, type Release, releaseIn, releaseWithoutShards } from "../deploy/release.ts";
+import type { Location } from "./driver.ts";
+import { locationIn, locationText } from "./location.ts";
 import { type Roles, rolesFile } from "./roles.ts";
 import type { Records } from "./rollout.ts";
 import { certificateHolder } from "./systemd.ts";
@@ -124,6 +133,16 @@ export class Directory implements Records {
     if (id === await this.clusterId()) return;
     const path = joinPath(this.path, configFile);
     await replaceText(path, editedClusterId(path, await readBytes(path), id));
+  }
+
+  async location(): Promise<Location | null> {
+    return locationIn(await readTextIfThere(joinPath(this.path, locationFile)) ?? "", await this.clusterId());
+  }
+
+  async saveLocation(location: Location): Promise<void> {
+    const id = await this.clusterId();
+    if (id === undefined || JSON.stringify(location) === JSON.stringify(await this.location())) return;
+    await replaceText(joinPath(this.path, locationFile), locationText(id, location));
   }
 
   releaseOf(ask: AskImage): Promise<Release | null> {

@@ -12,11 +12,29 @@ export type NodeState = "absent" | "stopped" | "running";
 
 export type ExecOptions = Pick<RunOptions, "isAttached" | "stream">;
 
+/** Where a driver looks for the nodes. */
+export interface Location {
+  /** Completes "it runs", as in "in the namespace prod of the context live". */
+  readonly description: string;
+  /** The platform's identifiers of it, as far as they can be read. No other location has one of them. */
+  readonly ids: readonly string[];
+  /** By node, where its container keeps the data, if the operator's files choose that. */
+  readonly storage?: Readonly<Record<string, string>>;
+}
+
 export interface Driver {
   /** `retire` sets the data aside. Otherwise it deletes it. */
   readonly keepsRetiredData?: boolean;
   /** Throws if the platform cannot be asked: that says nothing about the node. */
   stateOf(node: DeployNode): Promise<NodeState>;
+  /** It changes nothing, and does not throw. */
+  location?(): Promise<Location>;
+  /** For a node that is down: what the platform reports as the reason, if anything. */
+  whyDown?(node: DeployNode): Promise<string | undefined>;
+  /** Throws if the files give a node other storage than the one that `location` has reported. `mayHaveMoved`: unless its data is there. */
+  checkStorage?(node: DeployNode, storage: string, mayHaveMoved: boolean): Promise<void>;
+  /** For the driver of a temporary copy of `directory`: makes relative paths of mounts refer to the original. */
+  mountFrom?(directory: string): Promise<void>;
   /** For an `absent` node: whether its machine would still start it, as when only its volume is missing. */
   isEnabled?(node: DeployNode): Promise<boolean>;
   /** For a node that does not respond. False only if its data is known to be gone. */

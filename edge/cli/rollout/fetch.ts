@@ -3,11 +3,13 @@ import { CarillonError } from "../../../core/errors.ts";
 import { contentDigest, replaceFile } from "../../runtime/copies.ts";
 import { isThere, joinPath, readBytes, removeTree } from "../../runtime/system.ts";
 import { addedFile, configFile, secretPaths, secretsDirectory } from "../deploy/files.ts";
+import { replacedFolder, saveState } from "../deploy/state.ts";
 import { changesBetween } from "./changes.ts";
 import { moveScrapes } from "./directory.ts";
 import { hasLaterCertificate, pairOf, readNodes } from "./ledger.ts";
+import { isOwnFile } from "../deploy/own_files.ts";
 import type { Rollout } from "./rollout.ts";
-import { saveState, Seen, stateDirectory } from "./seen.ts";
+import { Seen } from "./seen.ts";
 import { troubleOf } from "./survey.ts";
 import {
   differing,
@@ -44,7 +46,7 @@ export async function fetchFiles(
   const theirs = neededBy(newest);
   const paths: string[] = [];
   for (const path of differing(own, theirs)) {
-    if (receipt === null && !theirs.has(path)) continue;
+    if ((receipt === null || isOwnFile(path) && !receipt.hasOverrides) && !theirs.has(path)) continue;
     const mayKeep = !overwrites && own.has(path) && own.get(path)!.content?.length !== 0;
     if (mayKeep && await seen.follows(path, theirs.get(path), own.get(path), receipt)) {
       say(`keeping ${path}: its change has yet to be rolled out`);
@@ -83,7 +85,7 @@ export async function fetchFiles(
       workspace.plan.nodes.map(({ name, http }) => [http, urls.get(name) || http]),
     );
   }
-  const aside = `${stateDirectory}/replaced-${new Date().toISOString().replace(/\D/g, "")}`;
+  const aside = replacedFolder();
   for (const path of paths) {
     const version = theirs.get(path);
     const content = version && path === executableFile

@@ -56,6 +56,7 @@ export function flyDriver(workspace: Workspace): Driver {
       if (machine === null) return "absent";
       return machine.state === "started" && machine.host_status !== "unreachable" ? "running" : "stopped";
     },
+    location: () => apps.location(),
     mayHaveData: (node) => apps.hasVolume(node),
     isCurrent: async (node, config) =>
       (await apps.machineOf(node))?.config?.env?.[variable] === await digestOf(node, config),

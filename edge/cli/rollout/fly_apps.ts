@@ -6,6 +6,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import { parseToml } from "../../config/toml.ts";
 import { appOf } from "../deploy/fly.ts";
 import type { DeployNode } from "../deploy/platform.ts";
+import type { Location } from "./driver.ts";
 import { jsonOf, outputOf, type Workspace } from "./workspace.ts";
 
 export interface FlyMachine {
@@ -44,6 +45,17 @@ export class FlyApps {
         more.length + 1
       } machines, and a node must have one; see fly machine list --app ${appOf(node)}`,
     );
+  }
+
+  /** Names of apps are unique in all of Fly, and only members of their organization can see them. */
+  async location(): Promise<Location> {
+    const apps = this.#workspace.plan.nodes.map(appOf);
+    const lists = await Promise.all(
+      this.#workspace.plan.nodes.map((node) => this.#list("volumes", node).catch(() => null)),
+    );
+    const ids = apps.filter((_, index) => lists[index] !== null);
+    const where = ids.length === 0 ? "in a Fly account that does not have the apps" : "in the Fly apps";
+    return { description: `${where} ${apps.join(", ")}`, ids };
   }
 
   async isServing(node: DeployNode): Promise<boolean> {

@@ -6,18 +6,26 @@ import { fromBase64, toBase64 } from "../../../services/memory/text.ts";
 import { refuse } from "../../config/read.ts";
 import { joinPath, readBytes } from "../../runtime/system.ts";
 import { hashOf } from "../../security/credentials/secret.ts";
-import { configFile, invitationOf, secretPaths, secretsDirectory } from "../deploy/files.ts";
+import {
+  configFile,
+  invitationOf,
+  kustomizationFile,
+  secretPaths,
+  secretsDirectory,
+} from "../deploy/files.ts";
 import { tlsDirectory, tokenFile } from "../deploy/kubernetes.ts";
-import { kustomization } from "../deploy/kustomization.ts";
+import { withImage } from "../deploy/kustomization.ts";
 import { setOf, setsOf } from "../deploy/kubernetes_regions.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { certificateTransfer } from "./certificate_transfer.ts";
 import { clusterIdIn, withoutClusterId } from "./cluster_id_line.ts";
 import type { Driver } from "./driver.ts";
+import { containerOf, type Event, outOfMemory, type Pod, whyNotRunning } from "./kubernetes_pods.ts";
+import { type ClaimingSet, type Kubectl, resizingOf, sizeWarnings } from "./kubernetes_volumes.ts";
 import { filesIn, inContainer, readScript, receiptName, receiptScript } from "./node_files.ts";
 import { documentIn } from "./survey.ts";
-import { bytesOf, kustomizationFile, textOf } from "./versions.ts";
-import { commandMs, jsonOf, logIn, quote, type Workspace } from "./workspace.ts";
+import { bytesOf, textOf } from "./versions.ts";
+import { commandMs, jsonOf, logIn, outputOf, quote, type Workspace } from "./workspace.ts";
 
 interface Metadata {
   readonly name: string;
@@ -31,7 +39,7 @@ interface Manifest {
   readonly kind: string;
   readonly data?: Readonly<Record<string, string>>;
   readonly metadata: Metadata;
-  readonly spec?: {
+  readonly spec?: ClaimingSet["spec"] & {
     readonly updateStrategy?: { readonly type?: string };
     readonly template?: {
       readonly metadata: Partial<Metadata>;
@@ -42,30 +50,11 @@ interface Manifest {
   };
 }
 
-interface ContainerState {
-  readonly running?: object;
-  readonly terminated?: { readonly exitCode: number };
-  readonly waiting?: { readonly reason?: string; readonly message?: string };
-}
-
-interface ContainerStatus {
-  readonly name: string;
-  readonly state?: ContainerState;
-  readonly lastState?: ContainerState;
-}
-
-interface Pod {
-  readonly metadata: Metadata;
-  readonly spec?: { readonly containers: readonly { readonly name: string; readonly image: string }[] };
-  readonly status?: {
-    readonly initContainerStatuses?: readonly ContainerStatus[];
-    readonly containerStatuses?: readonly ContainerStatus[];
-  };
-}
-
 const annotation = "carillon/files";
 /** Well above a pod's grace period. Only a pod on a lost machine takes longer. */
 const deleteSeconds = 120;
+/** kubectl 1.23 has added `wait --for=jsonpath`. */
+const kubectlMinorMin = 23;
 
 export function kubernetesDriver(workspace: Workspace): Driver {
   const { label, shipsCertificates } = workspace.plan;
@@ -78,15 +67,18 @@ export function kubernetesDriver(workspace: Workspace): Driver {
     if (!renderings.has(id)) renderings.set(id, render(workspace));
     return renderings.get(id)!;
   };
+  let namespace: string | undefined;
   let appliedId: string | undefined;
   /** Pods that `prepare` has just created from the present files. */
   let fresh = new Set<string>();
 
   /** kustomization.yaml may name a namespace, which then applies to every command. */
   const command = async (...words: readonly string[]): Promise<string[]> => {
-    const { namespace } = (await manifests())[0]!.metadata;
+    const all = await manifests();
+    ({ namespace } = (all.find(isSet) ?? all[0]!).metadata);
     return ["kubectl", ...namespace === undefined ? [] : [`--namespace=${namespace}`], ...words];
   };
+  const kubectl: Kubectl = async (...words) => workspace.run(await command(...words));
   const apply = async (action: string, items: readonly object[], ...flags: string[]): Promise<string> =>
     workspace.must(action, await command("apply", "--filename=-", "--output=json", ...flags), {
       input: JSON.stringify({ apiVersion: "v1", kind: "List", items }),
@@ -218,6 +210,38 @@ export function kubernetesDriver(workspace: Workspace): Driver {
         ? "running"
         : "stopped";
     },
+    async location() {
+      // Each lasts as long as its namespace, and a role may be allowed to read only some.
+      const objects = ["configmap/kube-root-ca.crt", "serviceaccount/default", `secret/${label}-secrets`];
+      const uids = objects.map((one) =>
+        kubectl("get", one, "--output=jsonpath={.metadata.uid}").catch(() => null)
+      );
+      const ids = (await Promise.all(uids)).flatMap((ran) => ran?.code === 0 && ran.stdout.trim() || []);
+      const context = (await workspace.run(["kubectl", "config", "current-context"])).stdout.trim();
+      return {
+        description: `in the namespace ${namespace ?? "default"}${context && ` of the context ${context}`}`,
+        ids,
+      };
+    },
+    async whyDown(node) {
+      const pod = await podOf(node);
+      const about = pod === null ? `name=${setOf(node, label)}` : `uid=${pod.metadata.uid}`;
+      return await whyNotRunning(pod, async () => {
+        const ran = await kubectl(
+          "get",
+          "events",
+          `--field-selector=type=Warning,involvedObject.${about}`,
+          "--output=json",
+        );
+        return ran.code === 0
+          ? jsonOf<{ readonly items?: Event[] }>("get the events", ran.stdout).items ?? []
+          : [];
+      });
+    },
+    async warnings() {
+      const sets = (await manifests()).filter(isSet);
+      return (await Promise.all(sets.map((set) => sizeWarnings(kubectl, set)))).flat();
+    },
     async mayHaveData(node) {
       if (!await exists("pvc", `data-${node.name}`)) return false;
       const secrets = await dataOf("secrets");
@@ -244,11 +268,9 @@ export function kubernetesDriver(workspace: Workspace): Driver {
       // Without a receipt, only the pod knows its image.
       const image = pod?.spec?.containers.find(({ name }) => name === "carillon")?.image;
       if (files.has(configFile) && !files.has(receiptName) && image !== undefined) {
-        const line = /\{ name: carillon, .*\}/;
-        const text = await workspace.read(kustomizationFile) ?? "";
         files.set(
           kustomizationFile,
-          bytesOf(text.replace(line, line.exec(kustomization({ ...workspace.plan, image }))![0])),
+          bytesOf(withImage(await workspace.read(kustomizationFile) ?? "", image)),
         );
       }
       return files;
@@ -259,8 +281,10 @@ export function kubernetesDriver(workspace: Workspace): Driver {
     },
     async crashOf(node) {
       const pod = await podOf(node);
-      const { state } = containerOf(pod) ?? {};
+      const { state, lastState } = containerOf(pod) ?? {};
       if (state?.terminated || state?.waiting?.reason === "CrashLoopBackOff") {
+        // Its log does not show that.
+        if ((state.terminated ?? lastState?.terminated)?.reason === "OOMKilled") return outOfMemory;
         return logIn(
           await workspace.run(await command("logs", node.name, "--container=carillon", "--tail=20")),
         );
@@ -272,12 +296,13 @@ export function kubernetesDriver(workspace: Workspace): Driver {
     check: ([first]) => workspace.requireSecrets(`install ${first!.name}`),
     async prepare(nodes) {
       await workspace.require("apply the secrets", [secretPaths.token]);
+      await checkKubectl(workspace);
       const waiting = await uninvitedSets(nodes);
       const wanted = (await manifests()).filter((one) => !isSet(one) || !waiting.includes(one.metadata.name));
-      const all = await Promise.all(wanted.map(annotated));
+      const sized = await Promise.all(wanted.map(async (one) => resizingOf(kubectl, await annotated(one))));
       const pods = await Promise.all(nodes.map(podOf));
       // Running pods get changed secrets, so the manifests must be known to be valid.
-      await apply("apply the manifests", all, "--dry-run=server");
+      await apply("apply the manifests", sized.map(({ before }) => before), "--dry-run=server");
       await apply("apply the secrets", [
         await secretOf("secrets", [
           secretPaths.token,
@@ -288,7 +313,8 @@ export function kubernetesDriver(workspace: Workspace): Driver {
         await secretOf("files", (await workspace.nodeSecrets()).map((name) => `${secretPaths.node}/${name}`)),
         ...await certificates(),
       ]);
-      const action = "apply the manifests";
+      for (const { grow } of sized) await grow();
+      const [action, all] = ["apply the manifests", sized.map(({ after }) => after)];
       const { items } = jsonOf<{ readonly items: readonly Manifest[] }>(action, await apply(action, all));
       // Until the controller has seen the new template, it would recreate a deleted pod from the old one.
       for (const { metadata: { name, generation } } of items.filter(isSet)) {
@@ -356,6 +382,8 @@ export function kubernetesDriver(workspace: Workspace): Driver {
         image,
         command: ["carillon", "--version"],
         securityContext: own?.securityContext,
+        // A ResourceQuota needs them, and may have no room for another node.
+        resources: { requests: { cpu: "100m", memory: "128Mi" }, limits: { cpu: "500m", memory: "128Mi" } },
       };
       const spec = {
         containers: [container],
@@ -379,7 +407,8 @@ export function kubernetesDriver(workspace: Workspace): Driver {
       });
       return ran.code === 0 ? ran.stdout : null;
     },
-    logOf: ({ name }) => `kubectl logs ${name} --all-containers`,
+    logOf: ({ name }) =>
+      `kubectl logs ${name} --all-containers${namespace ? ` --namespace=${namespace}` : ""}`,
   };
   return driver;
 }
@@ -388,19 +417,26 @@ function regenerate({ directory }: Workspace): string {
   return `try: carillon deploy kubernetes --out ${quote(directory)} --force`;
 }
 
-function containerOf(pod: Pod | null): ContainerStatus | undefined {
-  return pod?.status?.containerStatuses?.find(({ name }) => name === "carillon");
-}
-
 function isSet({ kind }: Manifest): boolean {
   return kind === "StatefulSet";
+}
+
+async function checkKubectl(workspace: Workspace): Promise<void> {
+  const { stdout } = await workspace.run(["kubectl", "version", "--client", "--output=json"]);
+  const minor = Number(/"gitVersion": *"v1\.(\d+)/.exec(stdout)?.[1] ?? kubectlMinorMin);
+  if (minor >= kubectlMinorMin) return;
+  refuse(
+    `kubectl 1.${minor}: rollouts need 1.${kubectlMinorMin} or later; install the version of your cluster`,
+  );
 }
 
 /** The objects of kustomization.yaml. */
 async function render(workspace: Workspace): Promise<Manifest[]> {
   const action = "read the manifests";
   const flags = ["--kustomize=.", "--dry-run=client", "--validate=false", "--output=json"];
-  const text = await workspace.must(action, ["kubectl", "create", ...flags]);
+  const ran = await workspace.run(["kubectl", "create", ...flags]);
+  if (ran.code !== 0) await checkKubectl(workspace);
+  const text = outputOf(action, ran);
   // kubectl prints one indented object after the other.
   return text.trim().split(/(?<=^\})\n/m).map((one) => jsonOf<Manifest>(action, one));
 }

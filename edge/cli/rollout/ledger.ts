@@ -3,13 +3,21 @@ import { CarillonError } from "../../../core/errors.ts";
 import { errorFrom } from "../../../core/reasons.ts";
 import { copyTree, replaceFile } from "../../runtime/copies.ts";
 import { namesIn } from "../../runtime/subprocess.ts";
-import { hostName, joinPath, readBytes, removeTree, temporaryDirectory } from "../../runtime/system.ts";
+import {
+  hostName,
+  isDirectory,
+  joinPath,
+  readBytes,
+  removeTree,
+  temporaryDirectory,
+} from "../../runtime/system.ts";
 import { describeSystemError } from "../../runtime/system_errors.ts";
 import { factsOf } from "../../runtime/x509.ts";
 import { printable } from "../../util/escape.ts";
 import { decodeText } from "../../util/text.ts";
-import { addedFile, configFile, secretPaths, secretsDirectory } from "../deploy/files.ts";
+import { addedFile, configFile, kustomizationFile, secretPaths, secretsDirectory } from "../deploy/files.ts";
 import type { DeployNode } from "../deploy/platform.ts";
+import { stateDirectory } from "../deploy/state.ts";
 import { unitFile } from "../deploy/systemd.ts";
 import { word } from "../failure.ts";
 import { changesBetween } from "./changes.ts";
@@ -18,8 +26,9 @@ import { differInPoliciesOnly, layoutIn, type LayoutTexts } from "./file_layout.
 import { levelOf } from "./levels.ts";
 import { allOf } from "./lock.ts";
 import { releaseIn } from "../deploy/release.ts";
+import { isOwnFile } from "../deploy/own_files.ts";
 import type { Layouts, Ledger, Previous, Rollout } from "./rollout.ts";
-import { Seen, stateDirectory, wasReplaced } from "./seen.ts";
+import { Seen, wasReplaced } from "./seen.ts";
 import { isUnreachable, type Survey } from "./survey.ts";
 import { certificateHolder } from "./systemd.ts";
 import {
@@ -30,7 +39,6 @@ import {
   type Installed,
   installedOn,
   isSecret,
-  kustomizationFile,
   modeOf,
   neededBy,
   newestOf,
@@ -196,14 +204,17 @@ export class DirectoryLedger implements Ledger {
       if (content === undefined) changed.delete(executableFile);
       else changed.set(executableFile, { digest, content });
     }
-    if (changed.size === 0) return null;
+    const added = [...this.#own.keys()].filter((path) =>
+      isOwnFile(path) && installed.receipt?.hasOverrides && !versions.has(path)
+    );
+    if (changed.size + added.length === 0) return null;
     const hasItsCa = changed.has(secretPaths.ca) || !differing(versions, this.#own).includes(secretPaths.ca);
     for (const [path, content] of installed.files) {
       if (pairOf(node).includes(path) && hasItsCa) {
         changed.set(path, versionOf(content));
       }
     }
-    return (use) => this.#inCopy(rollout, changed, use);
+    return (use) => this.#inCopy(rollout, changed, added, use);
   }
 
   async #unseen(seen: Seen): Promise<string[]> {
@@ -287,17 +298,27 @@ export class DirectoryLedger implements Ledger {
     return this.#executables.get(digest);
   }
 
-  async #inCopy(rollout: Rollout, changed: Versions, use: (driver: Driver) => Promise<void>): Promise<void> {
+  /** `added`: the files that the node did not have. */
+  async #inCopy(
+    rollout: Rollout,
+    changed: Versions,
+    added: readonly string[],
+    use: (driver: Driver) => Promise<void>,
+  ): Promise<void> {
     const { directory } = this.#workspace;
     const copy = await temporaryDirectory("carillon-previous-");
     try {
       for (const name of await this.#workspace.present(await namesIn(directory))) {
         if ([stateDirectory, ".git"].includes(name) || changed.has(name)) continue;
-        await copyTree(joinPath(directory, name), joinPath(copy, name));
+        // With Compose, it may have the nodes' data.
+        const isMount = this.#own.has("compose.yaml") && name !== secretsDirectory &&
+          await isDirectory(joinPath(directory, name));
+        if (!isMount) await copyTree(joinPath(directory, name), joinPath(copy, name));
       }
       for (const [path, { content }] of changed) {
         if (content !== undefined) await replaceFile(joinPath(copy, path), content, modeOf(path));
       }
+      for (const path of added) await removeTree(joinPath(copy, path));
       // Without a hold, the new release may have raised the level before it failed.
       const release = await releaseIn(copy, () => Promise.resolve(null));
       const newer = await this.#workspace.present(releaseFiles.filter((path) => changed.has(path)));
@@ -311,7 +332,9 @@ export class DirectoryLedger implements Ledger {
           await replaceFile(joinPath(copy, path), await readBytes(joinPath(directory, path)), modeOf(path));
         }
       }
-      await use(await this.#options.driverIn(copy));
+      const driver = await this.#options.driverIn(copy);
+      await driver.mountFrom?.(directory);
+      await use(driver);
     } finally {
       await removeTree(copy);
     }

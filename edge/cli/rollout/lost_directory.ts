@@ -17,7 +17,14 @@ import { hashOf } from "../../security/credentials/secret.ts";
 import type { Call } from "../command.ts";
 import { deploy, platforms } from "../deploy.ts";
 import { loadAsNode } from "../deploy/cluster.ts";
-import { addedFile, configFile, invitationOf, secretPaths, secretsDirectory } from "../deploy/files.ts";
+import {
+  addedFile,
+  configFile,
+  generatedFile,
+  invitationOf,
+  secretPaths,
+  secretsDirectory,
+} from "../deploy/files.ts";
 import { imageIn } from "../deploy/kept_image.ts";
 import { inUrl, ports } from "../deploy/platform.ts";
 import { deployCall, Directory, platformIn, withoutAuthority } from "./directory.ts";
@@ -76,7 +83,8 @@ export function regenerate(call: Call, path: string, platform: string): Promise<
     const image = platform === "systemd" ? null : await imageIn(path);
     await deploy(deployCall(call, platform, scratch, image === null ? [] : [["image", image]]));
     for (const file of await namesIn(scratch)) {
-      if (!await isDirectory(joinPath(scratch, file))) {
+      // The fetched files may be those of another release.
+      if (file !== generatedFile && !await isDirectory(joinPath(scratch, file))) {
         await addFile(path, file, await readBytes(joinPath(scratch, file)));
       }
     }

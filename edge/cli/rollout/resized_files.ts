@@ -4,15 +4,18 @@ import { platforms } from "../deploy.ts";
 import { extended, withNodes, withoutNodes } from "../deploy/added.ts";
 import { checkEtcd } from "../deploy/carried.ts";
 import { certificatesOf } from "../deploy/certificates.ts";
-import { addedFile, invitationOf } from "../deploy/files.ts";
+import { addedFile, composeOverrides, invitationOf } from "../deploy/files.ts";
 import { checkPlainText } from "../deploy/plain_text.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { scrapesName, withAllTargets, withoutTargets } from "../deploy/prometheus.ts";
 import type { Resizing } from "../deploy/resizing.ts";
 import { writeSecrets } from "../deploy/secrets.ts";
+import { keepReplaced } from "../deploy/write.ts";
+import { linesOf } from "../deploy/yaml_blocks.ts";
 import { word } from "../failure.ts";
 import { type Directory, replaceText } from "./directory.ts";
 import { pairOf } from "./ledger.ts";
+import { withoutServices } from "../deploy/own_files.ts";
 import type { Rollout } from "./rollout.ts";
 
 /** Returns the step that writes the files. Throws if the platform cannot have these nodes. */
@@ -36,6 +39,23 @@ export async function resizedFiles(
     const present = await readTextIfThere(inside(name));
     files.set(name, present === null ? generated : platform.resized?.(present, before, after) ?? present);
   }
+  const overrides: string[] = [];
+  for (const name of composeOverrides) {
+    const present = await readTextIfThere(inside(name)) ?? "";
+    const rest = withoutServices(present, removed.map((node) => node.name));
+    if (rest === present) continue;
+    files.set(name, rest);
+    overrides.push(name);
+  }
+  // An edit of a removed node's service or app goes with it.
+  const edited: string[] = [];
+  for (const name of removed.length === 0 ? [] : Object.keys(old).filter((one) => old[one] !== next[one])) {
+    const present = await readTextIfThere(inside(name)) ?? old[name]!;
+    const rest = new Set(linesOf(files.get(name) ?? "").map((line) => line.trim()));
+    const usual = new Set(linesOf(old[name]!).map((line) => line.trim()));
+    const isLost = (line: string): boolean => !rest.has(line.trim()) && !usual.has(line.trim());
+    if (linesOf(present).some(isLost)) edited.push(name);
+  }
   const scrapes = await readTextIfThere(inside(scrapesName));
   const targets = scrapes &&
     withAllTargets(withoutTargets(scrapes, before, platform, removed), after, platform);
@@ -55,6 +75,9 @@ export async function resizedFiles(
     // An invitation would make the node look like one that was removed.
     for (const { name } of added) await directory.saveInvitation(name, null);
     await writeSecrets(directory.path, certificates);
+    const aside = await keepReplaced(directory.path, edited.map((name) => ({ name, isEdited: true })));
+    if (aside !== null) say(`your edits for the removed nodes in ${edited.join(", ")} are kept in ${aside}`);
+    for (const name of overrides) say(`commenting out the removed nodes in ${name}`);
     for (const [name, content] of files) await replaceText(inside(name), content);
     // This comes last, so that a repetition after an interruption does all of it again.
     await replaceText(path, text);

@@ -3,7 +3,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import { sleep, type Timers } from "../../util/timer.ts";
 import { span } from "../../util/units.ts";
 import type { DeployNode, Plan } from "../deploy/platform.ts";
-import type { Driver } from "./driver.ts";
+import type { Driver, Location } from "./driver.ts";
 import type { FileLayout } from "./file_layout.ts";
 import { Interruption } from "./interruption.ts";
 import { Lock, type Owner } from "./lock.ts";
@@ -35,6 +35,9 @@ export interface Records extends Pick<Plan, "label" | "nodes" | "regions"> {
   /** The setting `cluster.id`. Undefined removes it. */
   clusterId?(): Promise<string | undefined>;
   setClusterId?(id: string | undefined): Promise<void>;
+  /** Where the cluster of that id was last seen. A rollout of only this machine keeps no such record. */
+  location?(): Promise<Location | null>;
+  saveLocation?(location: Location): Promise<void>;
   hasInvitation(node: string): Promise<boolean>;
   /** Null deletes it. */
   saveInvitation(node: string, invitation: string | null): Promise<void>;
@@ -89,6 +92,8 @@ export interface RolloutOptions {
   /** The steps only report what they would do. */
   readonly isDryRun: boolean;
   say(line: string): void;
+  /** Gets the first survey, before any node is locked or changed. It throws to stop the rollout. */
+  readonly verify?: (found: Survey) => Promise<void>;
 }
 
 const pollMs = 1_000;
@@ -112,12 +117,14 @@ export class Rollout {
   readonly limitMs: number;
   readonly #lock: Lock;
   readonly #interruption = new Interruption();
+  #verify: RolloutOptions["verify"];
   #locked: readonly DeployNode[] = [];
   #lockedAt = 0;
   readonly #crashes = new Map<string, number>();
   #unreachable: { readonly seen: Survey["seen"]; readonly until: number } | null = null;
 
-  constructor({ driver, ledger, records, owner, clock, limitMs, isDryRun, say }: RolloutOptions) {
+  constructor({ driver, ledger, records, owner, clock, limitMs, isDryRun, say, verify }: RolloutOptions) {
+    this.#verify = verify;
     this.driver = this.#interruption.guarding(driver);
     this.records = records;
     this.ledger = ledger;
@@ -139,8 +146,8 @@ export class Rollout {
   }
 
   /** Throws if one of the nodes that `needed` picks cannot be checked. The others then merely do not count as ready. */
-  look(needed: (found: Survey) => readonly DeployNode[] = () => []): Promise<Survey> {
-    return this.#retried(async () => {
+  async look(needed: (found: Survey) => readonly DeployNode[] = () => []): Promise<Survey> {
+    const found = await this.#retried(async () => {
       const known = this.#unreachable !== null && this.clock.mono() < this.#unreachable.until
         ? this.#unreachable
         : null;
@@ -154,6 +161,9 @@ export class Rollout {
       }
       return found;
     });
+    await this.#verify?.(found);
+    this.#verify = undefined;
+    return found;
   }
 
   /** Like `look`, but no other rollout is at work from before the survey. */

@@ -1,12 +1,10 @@
 /** Which versions of its files one copy of a deployment directory has seen: by its own rollouts, or in git. */
-import { replaceFile } from "../../runtime/copies.ts";
-import { joinPath } from "../../runtime/system.ts";
-import { configFile } from "../deploy/files.ts";
+import { configFile, kustomizationFile } from "../deploy/files.ts";
+import { saveState, stateDirectory } from "../deploy/state.ts";
 import {
   bytesOf,
   executableFile,
   isSecret,
-  kustomizationFile,
   type Receipt,
   textOf,
   type Version,
@@ -15,8 +13,6 @@ import {
 import type { Workspace } from "./workspace.ts";
 import { clusterIdIn, withClusterId } from "./cluster_id_line.ts";
 
-/** It is neither in git nor in `secrets`: with either, it would reach a copy whose other half is outdated. */
-export const stateDirectory = ".rollout";
 const seenFile = `${stateDirectory}/seen`;
 
 export class Seen {
@@ -110,12 +106,6 @@ export class Seen {
     this.#answers.set(key, answer);
     return answer;
   }
-}
-
-/** Writes a file below `stateDirectory`, which git ignores also in a directory of an earlier release. */
-export async function saveState(directory: string, path: string, content: Uint8Array): Promise<void> {
-  await replaceFile(joinPath(directory, stateDirectory, ".gitignore"), bytesOf("*\n"), 0o644);
-  await replaceFile(joinPath(directory, path), content, 0o600);
 }
 
 export function wasReplaced(path: string, version: Version | undefined, receipt: Receipt | null): boolean {

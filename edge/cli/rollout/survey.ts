@@ -14,7 +14,7 @@ export type Sighting =
   | { readonly kind: "responds"; readonly status: ClusterStatus }
   /** It runs, or may run, but does not respond: it is starting, frozen, or listens elsewhere. */
   | { readonly kind: "silent"; readonly reason: string }
-  | { readonly kind: "absent" | "stopped" }
+  | { readonly kind: "absent" | "stopped"; readonly reason?: string }
   /** `isUnreachable`: not even its machine or the platform could be asked. */
   | { readonly kind: "failed"; readonly error: CarillonError; readonly isUnreachable?: true };
 
@@ -64,7 +64,9 @@ export async function sight(driver: Driver, node: DeployNode): Promise<Sighting>
     const sighting = sightingIn(node.name, await driver.exec(node, `carillon status ${flags}`));
     if (sighting.kind === "responds") return sighting;
     const state = await driver.stateOf(node);
-    return state === "running" ? sighting : { kind: state };
+    if (state === "running") return sighting;
+    const reason = await driver.whyDown?.(node);
+    return { kind: state, ...reason !== undefined && { reason } };
   } catch (error) {
     if (!(error instanceof CarillonError)) throw error;
     return { kind: "failed", error, isUnreachable: true };
@@ -114,7 +116,7 @@ export function troubleOf(sighting: Sighting | undefined): string | null {
     case "failed":
       return `could not be checked (${sighting.error.message})`;
     default:
-      return "is not running";
+      return sighting?.reason === undefined ? "is not running" : `is not running (${sighting.reason})`;
   }
 }
 

@@ -1,14 +1,21 @@
 /** The driver for systemd: shell commands on the node's machine, over ssh unless it is this one. */
 import { formatAddress, isLoopback } from "../../config/read.ts";
+import { contentDigest } from "../../runtime/copies.ts";
 import type { Connection } from "../../runtime/ssh.ts";
 import { fileDigest, isOwnHost, type Ran, type RunOptions } from "../../runtime/subprocess.ts";
 import { joinPath } from "../../runtime/system.ts";
 import { superblockFile } from "../../storage/journal/superblock.ts";
-import { configFile, invitationOf, nodeFilesDirectory, secretPaths } from "../deploy/files.ts";
+import {
+  configFile,
+  dropInDirectory,
+  invitationOf,
+  nodeFilesDirectory,
+  secretPaths,
+} from "../deploy/files.ts";
 import { listenOf, unitLinesOf } from "../deploy/machines.ts";
 import { type DeployNode, machineOf, type Plan, portOf, schemeOf, tlsFilesIn } from "../deploy/platform.ts";
 import { configPath, dataPath, tlsDirectory, tokenPath, unitFile } from "../deploy/systemd.ts";
-import type { Driver, ExecOptions, NodeState } from "./driver.ts";
+import type { Driver, ExecOptions, Location, NodeState } from "./driver.ts";
 import { allOf } from "./lock.ts";
 import {
   executableDigestName,
@@ -21,13 +28,17 @@ import {
   redirectScript,
   requireScript,
 } from "./node_files.ts";
-import { textOf } from "./versions.ts";
+import { dropInsIn } from "../deploy/own_files.ts";
+import { bytesOf, textOf } from "./versions.ts";
 import { commandMs, logIn, outputOf, quote, slowMs, type Workspace } from "./workspace.ts";
 
 const programs = "/usr/local/bin";
 const tls = tlsFilesIn(tlsDirectory);
 /** For each node, what its process was started with: NODE.digest of the files, NODE.own of its drop-in, and NODE.url and NODE.ca, which a new file may change. */
 const startedPath = `${dataPath}/.started`;
+/** Lists the operator's drop-ins that rollouts have installed. Those of the machine's administrator stay as they are. */
+const dropInsPath = `${startedPath}/drop-ins`;
+const unitDirectory = "/etc/systemd/system";
 const dropInFile = "10-machine.conf";
 const shared = ["carillon", configFile, unitFile, secretPaths.token];
 /** Checks run concurrently, so nothing may prompt. */
@@ -59,6 +70,16 @@ if [ -d ${dataOf(node)} ]; then echo installed; fi`;
       : "absent";
   }
 
+  /** A machine's id is confidential, and clones of one image may share it. So it is hashed with the machine's name. */
+  async location(): Promise<Location> {
+    const machines = new Map(this.#workspace.plan.nodes.map((node) => [machineOf(node), node]));
+    const ids = await Promise.all([...machines].map(async ([machine, node]) => {
+      const id = /^[\da-f]{32}$/m.exec((await this.#run(node, "cat /etc/machine-id")).stdout)?.[0];
+      return id === undefined ? [] : [`${machine}/${contentDigest(bytesOf(`carillon ${id}`)).slice(0, 32)}`];
+    }));
+    return { description: `on ${[...machines.keys()].join(", ")}`, ids: ids.flat() };
+  }
+
   async isEnabled(node: DeployNode): Promise<boolean> {
     return /^enabled/m.test(await this.#must(node, "check", `systemctl is-enabled ${unitOf(node)} || true`));
   }
@@ -75,7 +96,7 @@ if [ -d ${dataOf(node)} ]; then echo installed; fi`;
       `cat ${startedPath}/${node.name}.digest 2>/dev/null || true
 echo "own:$(cat ${startedPath}/${node.name}.own 2>/dev/null):"`,
     );
-    return said.includes(await this.#workspace.digestOf(shared, config)) &&
+    return said.includes(await this.#digest(config)) &&
       said.includes(`own:${this.#ownLines(node).join(" ")}:`);
   }
 
@@ -106,6 +127,7 @@ echo "own:$(cat ${startedPath}/${node.name}.own 2>/dev/null):"`,
     await this.#workspace.require(`install ${nodes[0]!.name}`, ["carillon"]);
     const digest = await fileDigest(joinPath(this.#workspace.directory, "carillon"));
     const secrets = await this.#workspace.nodeSecrets();
+    const dropIns = await this.#dropIns();
     await allOf(nodes.map(async (node) => {
       const { name } = node;
       const [key, invitation, pair] = [`secrets/${name}.key`, invitationOf(name), this.#pairOf(node)];
@@ -114,12 +136,14 @@ echo "own:$(cat ${startedPath}/${node.name}.own 2>/dev/null):"`,
         ...shared.filter((path) => path !== "carillon" || !hasProgram),
         ...(await this.#workspace.present([invitation, key])).slice(0, 1),
         ...pair,
+        ...dropIns,
         ...secrets.map((file) => `${secretPaths.node}/${file}`),
       ];
       const moved = Object.fromEntries(pair.map((path, index) => [[tls.ca, tls.key, tls.cert][index], path]));
       await this.#send(node, "install", files, [
         hasProgram ? `ln -s ${executablePath} carillon` : "chmod 755 carillon",
         "chmod -R go= secrets",
+        ...isEmpty ? [] : [sameDataScript(node, dropIns)],
         ...(await this.#workspace.unshippedSecrets()).map(requireScript),
         redirectScript(secrets, { ...moved, [tokenPath]: secretPaths.token }),
         `data=${isEmpty ? "data" : dataOf(node)}; key=$data/node.key; join=$data/join.token`,
@@ -144,8 +168,9 @@ echo "own:$(cat ${startedPath}/${node.name}.own 2>/dev/null):"`,
     const secrets = (await this.#workspace.nodeSecrets()).map((file) => `${secretPaths.node}/${file}`);
     // An invited node creates its own key.
     const identity = (await this.#workspace.present([invitation, key])).slice(0, 1);
+    const dropIns = await this.#dropIns();
     // A node gets no other node's key, and not the CA's.
-    await this.#send(node, "install", [...shared, ...identity, ...pair, ...secrets], [
+    await this.#send(node, "install", [...shared, ...dropIns, ...identity, ...pair, ...secrets], [
       `id carillon >/dev/null 2>&1 ||
   useradd --system --user-group --home-dir ${dataPath} --no-create-home --shell /usr/sbin/nologin carillon`,
       `install -d -m 755 ${nodeFilesDirectory} ${dataPath} ${startedPath}`,
@@ -164,6 +189,7 @@ echo "own:$(cat ${startedPath}/${node.name}.own 2>/dev/null):"`,
       put(configFile, configPath, 640),
       put(unitFile, `/etc/systemd/system/${unitFile}`, 644),
       ...this.#putDropIn(node),
+      ...putDropIns(dropIns),
       "systemctl daemon-reload",
       `systemctl enable ${unitOf(node)}`,
     ]);
@@ -176,12 +202,12 @@ echo "own:$(cat ${startedPath}/${node.name}.own 2>/dev/null):"`,
     } > ${record}.url &&
 echo ${this.#workspace.plan.shipsCertificates ? tls.ca : ""} > ${record}.ca &&
 echo ${quote(this.#ownLines(node).join(" "))} > ${record}.own &&
-echo ${await this.#workspace.digestOf(shared)} > ${record}.digest`;
+echo ${await this.#digest()} > ${record}.digest`;
     await this.#must(node, "start", script);
   }
 
   async amend(node: DeployNode): Promise<void> {
-    const record = `echo ${await this.#workspace.digestOf(shared)} > ${startedPath}/${node.name}.digest`;
+    const record = `echo ${await this.#digest()} > ${startedPath}/${node.name}.digest`;
     await this.#send(node, "update", [configFile], [put(configFile, configPath, 640), record]);
   }
 
@@ -231,6 +257,14 @@ if [ -d ${data} ]; then mv ${data} ${data}.retired-$(date +%Y%m%d%H%M%S); fi`;
 
   logOf(node: DeployNode): string {
     return `${this.#isLocal(node) ? "" : `ssh ${machineOf(node)} `}journalctl --unit ${unitOf(node)}`;
+  }
+
+  async #digest(config?: Uint8Array): Promise<string> {
+    return await this.#workspace.digestOf([...shared, ...await this.#dropIns()], config);
+  }
+
+  #dropIns(): Promise<string[]> {
+    return dropInsIn(this.#workspace.directory);
   }
 
   /** The CA, the TLS key and the certificate, if they come from the directory. */
@@ -345,6 +379,27 @@ if [ -d ${data} ]; then mv ${data} ${data}.retired-$(date +%Y%m%d%H%M%S); fi`;
 /** Nodes on one machine read the same certificate. That of the last one was issued for the names of all. */
 export function certificateHolder(node: DeployNode, { nodes }: Plan): string {
   return nodes.findLast((other) => machineOf(other) === machineOf(node))?.name ?? node.name;
+}
+
+function putDropIns(paths: readonly string[]): string[] {
+  return [
+    `for old in $(cat ${dropInsPath} 2>/dev/null); do [ -f "$old" ] || rm -f "${unitDirectory}/$old"; done`,
+    paths.length === 0 ? `rm -f ${dropInsPath}` : `echo ${paths.join(" ")} > ${dropInsPath}
+install -d -m 755 ${unitDirectory}/${dropInDirectory}`,
+    ...paths.map((path) => put(path, `${unitDirectory}/${path}`, 644)),
+  ];
+}
+
+/** Fails if the new unit, in the current directory, would take the node to a data directory without its data. */
+function sameDataScript({ name }: DeployNode, dropIns: readonly string[]): string {
+  const pattern = `s/^[^#;]*--node[.]data[ =]*"\\{0,1\\}\\([^"[:space:]]*\\).*/\\1/p`;
+  return `named() { cat "$@" 2>/dev/null | sed -n ${quote(pattern)} | tail -n 1 | sed s/%i/${name}/g; }
+old=$(cd ${unitDirectory} 2>/dev/null && named ${unitFile} $(cat ${dropInsPath} 2>/dev/null)) || old=
+new=$(named ${[unitFile, ...dropIns].join(" ")})
+[ ! -e "$old/${superblockFile}" ] || [ -e "$new/${superblockFile}" ] || {
+  echo "its data is in $old, and the unit would start it empty in $new. Stop it and move the data, or keep its ExecStart in a drop-in" >&2
+  exit 2
+}`;
 }
 
 function unitOf({ name }: DeployNode): string {

@@ -4,17 +4,26 @@ import { contentDigest, joinBase64 } from "../../runtime/copies.ts";
 import { fileDigest } from "../../runtime/subprocess.ts";
 import { joinPath, readBytes } from "../../runtime/system.ts";
 import { decodeText } from "../../util/text.ts";
-import { addedFile, configFile, nodeFilesDirectory, secretPaths, secretsDirectory } from "../deploy/files.ts";
+import {
+  addedFile,
+  composeOverrides,
+  configFile,
+  dockerOptionsFile,
+  kustomizationFile,
+  nodeFilesDirectory,
+  secretPaths,
+  secretsDirectory,
+} from "../deploy/files.ts";
 import { startFile } from "../deploy/fly.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { unitFile } from "../deploy/systemd.ts";
 import type { Driver } from "./driver.ts";
 import { executableDigestName, executablePath, type NodeFiles, receiptName } from "./node_files.ts";
+import { dropInsIn, isOwnFile } from "../deploy/own_files.ts";
 import { documentIn } from "./survey.ts";
 import { configDigest, outputOf, type Workspace } from "./workspace.ts";
 
 export const executableFile = "carillon";
-export const kustomizationFile = "kustomization.yaml";
 
 export interface Version {
   readonly digest: string;
@@ -38,6 +47,8 @@ export interface Receipt {
   readonly applied?: { readonly config: string; readonly added: string } | undefined;
   /** The files from before edits that have had no effect, so that every rollout warns of those. */
   readonly ignored?: Receipt["applied"];
+  /** `files` includes the operator's overrides. Releases before 0.5.0 did not record them. */
+  readonly hasOverrides?: true;
   /** By path, the digests that rollouts have replaced. */
   readonly replaced: Readonly<Record<string, readonly string[]>>;
 }
@@ -82,6 +93,7 @@ export async function versionsIn(workspace: Workspace): Promise<Versions> {
   const versions = new Map<string, Version>();
   const paths = await workspace.present([
     ...[configFile, addedFile, ...platformFiles, ...plan.nodes.map(({ name }) => `${name}.toml`)],
+    ...[...composeOverrides, dockerOptionsFile, ...await dropInsIn(directory)],
     ...[secretPaths.token, secretPaths.tokenEnv, ...plan.shipsCertificates ? [secretPaths.ca] : []],
     ...(await workspace.nodeSecrets()).map((name) => `${secretPaths.node}/${name}`),
   ]);
@@ -156,7 +168,7 @@ export function neededBy({ receipt, versions, files }: Installed): Map<string, V
 function isShared(path: string): boolean {
   return [executableFile, ...platformFiles, secretPaths.token, secretPaths.tokenEnv, secretPaths.ca].includes(
     path,
-  ) ||
+  ) || isOwnFile(path) ||
     /^(\w[\w.-]*\.toml|secrets\/node\/(?!\.+$)[^/\\]+)$/.test(path);
 }
 
@@ -186,7 +198,7 @@ export function receiptFor(
   origin: Pick<Receipt, "by" | "at" | "commit">,
 ): Receipt {
   const newest = newestOf(nodes);
-  if (newest?.receipt && differing(newest.recorded, own).length === 0) return newest.receipt;
+  if (newest?.receipt?.hasOverrides && differing(newest.recorded, own).length === 0) return newest.receipt;
   const replaced = { ...newest?.receipt?.replaced };
   for (const [path, { digest }] of nodes.flatMap(({ recorded, versions }) => [...recorded, ...versions])) {
     if (digest === own.get(path)?.digest) continue;
@@ -201,6 +213,7 @@ export function receiptFor(
     serial: (newest?.receipt?.serial ?? 0) + 1,
     ...origin,
     files: Object.fromEntries(files),
+    hasOverrides: true,
     replaced,
   };
 }

@@ -151,7 +151,8 @@ slow.test.each(["compose", "kubernetes"])(
   async (platform) => {
     const folder = mkdtempSync(join(root, "budget-"));
     const limits = (): unknown =>
-      Object.values(filesIn(join(folder, "deploy"))).join().match(/mem_limit: .*|limits: .*/g)?.slice(-1) ??
+      Object.entries(filesIn(join(folder, "deploy"))).filter(([path]) => !path.includes(".rollout")).join()
+        .match(/mem_limit: .*|limits: .*/g)?.slice(-1) ??
         null;
     await deployment(folder, [platform]);
     expect([generated(folder, platform)["node.memoryMb"], limits()]).toEqual([1_024, [

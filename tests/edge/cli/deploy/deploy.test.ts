@@ -84,6 +84,9 @@ describe.each(platforms)("%s", (platform) => {
     ]);
     expect(existsSync(join(place, "deploy", platform, ".gitignore"))).toBe(false);
     expect((await deploy([platform, "--force"], place)).code).toBe(0);
+    const kept = join(place, "deploy", platform, ".rollout");
+    expect(Object.values(filesIn(kept))).toEqual(["*\n", "mine"]);
+    rmSync(kept, { recursive: true });
     expect(filesIn(place)).toEqual(before);
   });
 

@@ -33,6 +33,7 @@ interface Container {
   readonly image: Image;
   readonly pid: number;
   readonly env: Record<string, string>;
+  readonly volumes: readonly string[];
 }
 interface Wanted {
   readonly name: string;
@@ -175,7 +176,12 @@ function start(wanted: Wanted): void {
   const log = openSync(`/var/log/${wanted.name}.log`, "a");
   const [program, ...args] = command;
   const child = spawn(program!, args, { cwd: "/", detached: true, stdio: ["ignore", log, log], env });
-  save(`${wanted.name}.container`, { image: load("image.json", newImage), pid: child.pid, env });
+  save(`${wanted.name}.container`, {
+    image: load("image.json", newImage),
+    pid: child.pid,
+    env,
+    volumes: wanted.volumes,
+  });
   child.unref();
 }
 
@@ -245,7 +251,6 @@ const valued = [
   "--tmpfs",
   "--cap-drop",
   "--security-opt",
-  "--ulimit",
   "--stop-timeout",
 ];
 mkdirSync(home, { recursive: true });
@@ -256,7 +261,16 @@ const { flags, words } = parse(rest, valued);
 const all = (flag: string): string[] => flags.flatMap(([name, value]) => name === flag ? [value] : []);
 
 if (verb === "build") build(words[0] ?? ".");
-else if (verb === "inspect") {
+else if (verb === "info") console.log("engine-of-the-test machine");
+else if (verb === "config") {
+  const project = Bun.YAML.parse(readFileSync("compose.yaml", "utf8")) as { volumes: object };
+  const volumes = Object.fromEntries(Object.keys(project.volumes).map((name) => [name, { name }]));
+  console.log(JSON.stringify({ ...project, volumes }));
+} else if (verb === "inspect" && all("--format")[0] === "{{json .Mounts}}") {
+  const { volumes = [] } = load<Partial<Container>>(`${words[0]}.container`, {});
+  const mounts = volumes.map((one) => one.split(":"));
+  console.log(JSON.stringify(mounts.map(([Name, Destination]) => ({ Type: "volume", Name, Destination }))));
+} else if (verb === "inspect") {
   const { image } = load<Partial<Container>>(`${words[0]}.container`, {});
   if (image === undefined) process.exit(1);
   console.log(inside(words[0]!, image.health, "ignore") === 0 ? "healthy" : "unhealthy");
@@ -264,7 +278,12 @@ else if (verb === "inspect") {
 else if (verb === "ps") {
   const name = words[0] ?? /^name=\^\/\?(.*)\$$/.exec(all("--filter")[0]!)![1];
   const container = load<Container | null>(`${name}.container`, null);
-  console.log(container === null ? "" : existsSync(`/proc/${container.pid}/root/etc`) ? "running" : "exited");
+  const state = container === null
+    ? ""
+    : existsSync(`/proc/${container.pid}/root/etc`)
+    ? "running"
+    : "exited";
+  console.log(isCompose && state !== "" ? `${state} ${name}` : state);
 } else if (verb === "volume" && rest[0] === "ls") {
   if (existsSync(join(home, "volumes"))) console.log(readdirSync(join(home, "volumes")).join("\n"));
 } else if (verb === "volume") run("rm", ["-rf", join(home, "volumes", rest.at(-1)!)]);

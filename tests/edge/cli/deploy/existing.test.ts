@@ -38,6 +38,8 @@ test("an edited generated configuration takes precedence, even with --force, unl
   expect(readFileSync(written, "utf8")).toBe(`${before}# mine\n`);
   expect(readFileSync(join(folder, "deploy/compose/compose.yaml"), "utf8")).toContain("fra-1");
   expect(notes).toEqual([
+    expect.stringContaining("\n    - mine\n"),
+    expect.stringContaining("the replaced files are in"),
     expect.stringContaining("use --config carillon.toml --force"),
     expect.stringContaining("--tls --force"),
   ]);

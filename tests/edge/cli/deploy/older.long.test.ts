@@ -1,6 +1,7 @@
 /** carillon deploy over the files that an earlier release has generated. */
 import { expect } from "bun:test";
-import { rmSync } from "node:fs";
+import { appendFileSync, rmSync } from "node:fs";
+import { join } from "node:path";
 import { loadAsNode } from "../../../../edge/cli/deploy/cluster.ts";
 import { parseCluster } from "../../../../edge/cluster/regions/input.ts";
 import { needsRelease, OlderRelease } from "../../../harness/older_release.ts";
@@ -25,12 +26,14 @@ needsRelease("c2bd5cb")(
         expect([code, next]).toEqual([4, `${platform} --force`]);
         const { notes, commands } = await deployment(cwd, next!.split(" "));
         expect(kept()).toEqual(before);
-        expect(notes).toEqual([
+        // The lines of that release count as edits.
+        expect(notes.filter((note) => !/ edits |replaced files/.test(note))).toEqual([
           ...["compose", "kubernetes"].includes(platform)
             ? [expect.stringContaining("set node.memoryMb")]
             : [],
           expect.stringContaining(`carillon deploy ${platform} --tls --force`),
         ]);
+        rmSync(join(cwd, "deploy", platform, ".rollout"), { recursive: true });
         expect([...commands, ...Object.values(filesIn(cwd))].filter((text) => /https:|HTTPS/.test(text)))
           .toEqual([]);
 
@@ -64,3 +67,33 @@ needsRelease("c2bd5cb")("the flags of that release describe the same nodes and g
     }
   }
 }, 120_000);
+
+const regions = "--regions fra,iad,sin --nodes-per-region 3";
+const releasedForms = ["systemd", "docker", "compose", "kubernetes", "fly"].flatMap((platform) => [
+  `${platform} --nodes n1,n2,n3 --regions fra`,
+  `${platform} --regions ams,syd --nodes-per-region 2 --no-tls`,
+  `${platform} ${regions}${platform === "systemd" ? "" : " --image own:7"}`,
+]);
+
+for (const commit of ["337f80f8", "1c42a026"]) {
+  needsRelease(commit)(`only an operator's edits are listed in the files of ${commit}`, async () => {
+    await using older = await OlderRelease.of(commit);
+    for (const [index, form] of releasedForms.entries()) {
+      const [cwd, platform] = [newFolder(), form.split(" ")[0]!];
+      try {
+        runHere([...older.command, "deploy", ...form.split(" "), "--name", "orders", "--out", "."], { cwd });
+        const name = { systemd: "carillon@.service", kubernetes: "nodes.yaml" }[platform] ?? "Dockerfile";
+        const isEdited = index % 3 === 0;
+        if (isEdited) appendFileSync(join(cwd, name), "# mine\r\n");
+        const { notes } = await deployment(cwd, [platform, "--out", ".", "--force"]);
+        // Lines that 0.4.0 has added look like ones that the operator has deleted.
+        const lines = notes.flatMap((note) => note.split("\n    ").slice(1));
+        expect(lines.filter((line) => commit === "337f80f8" || line.startsWith("-")), form).toEqual(
+          isEdited ? ["- # mine"] : [],
+        );
+      } finally {
+        rmSync(cwd, { recursive: true, force: true });
+      }
+    }
+  }, 240_000);
+}

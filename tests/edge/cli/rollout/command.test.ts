@@ -245,12 +245,13 @@ test(
 slow.test(
   "Compose: a node on an edited mount may have data, although it has no volume",
   inRealTime(async () => {
-    const cwd = folder();
-    await deployed(cwd, ["compose", "--nodes", "fra-1,fra-2,fra-3", "--out", "d"]);
-    runHere(["sed", "-i.old", "s#type: volume, source: fra-1#type: bind, source: /data#", "d/compose.yaml"], {
-      cwd,
-    });
-    const driver = drivers["compose"]!(workspaceWith(join(cwd, "d"), { docker: "" }));
+    const services = Object.fromEntries(nodes.map(({ name }, index) => {
+      const mount = index === 0 ? { type: "bind", source: "/data" } : { type: "volume", source: name };
+      return [name, { volumes: [{ ...mount, target: "/var/lib/carillon" }] }];
+    }));
+    const volumes = Object.fromEntries(nodes.map(({ name }) => [name, { name: `c_${name}` }]));
+    const docker = `[ "$2" != config ] || echo '${JSON.stringify({ services, volumes })}'`;
+    const driver = drivers["compose"]!(workspaceWith(folder(), { docker }));
     expect(await Promise.all(nodes.map((node) => driver.mayHaveData(node)))).toEqual([true, false, false]);
   }),
 );

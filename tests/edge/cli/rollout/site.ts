@@ -46,6 +46,8 @@ export class Site implements AsyncDisposable {
   keepsRetiredData = true;
   /** As in a container, a node shows the configuration file that it was started with, and gets no other. */
   hasImages = false;
+  /** The platform's id of the place that the rollouts reach. */
+  location = "production";
   #hasDied = false;
   readonly #hosts = new Map<string, string>();
   readonly #processes = new Map<string, SimulatedProgram>();
@@ -198,6 +200,7 @@ export class Site implements AsyncDisposable {
     return {
       keepsRetiredData: this.keepsRetiredData,
       check: () => this.onCheck(),
+      location: () => Promise.resolve({ description: `in ${this.location}`, ids: [this.location] }),
       stateOf: on(null, (node) => {
         const process = this.#processes.get(hostOf(node));
         if (process?.exitCode === null && process.signalCode === null) return "running";

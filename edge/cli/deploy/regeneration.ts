@@ -1,0 +1,206 @@
+/** What becomes of an operator's edits when a directory's files are generated again: each is carried over, or listed. */
+import { joinPath, readTextIfThere, writeText } from "../../runtime/system.ts";
+import { printable } from "../../util/escape.ts";
+import {
+  composeOverrides,
+  configFile,
+  dockerOptionsFile,
+  dropInDirectory,
+  generatedFile,
+  kustomizationFile,
+} from "./files.ts";
+import { isKustomizationOf, keptKustomization } from "./kustomization.ts";
+import { fingerprintsOf, type Hunk, hunksOf } from "./line_edits.ts";
+import type { Plan } from "./platform.ts";
+import { scrapesName } from "./prometheus.ts";
+import { releasedFingerprints } from "./released_fingerprints.ts";
+import { unitFile } from "./systemd.ts";
+import { blockAt, blocksIn, fieldOf, indentOf, linesIn, linesOf, withBlockOf } from "./yaml_blocks.ts";
+
+/** Contents by name. */
+type Files = Readonly<Record<string, string>>;
+
+/** By generated file, where an operator's choices are safe. */
+const homes: Files = {
+  "compose.yaml": composeOverrides[0]!,
+  "nodes.yaml": `patches in ${kustomizationFile}`,
+  [unitFile]: `a file NAME.conf in ${dropInDirectory}`,
+  Dockerfile: `an image of your own (--image), or for Docker in ${dockerOptionsFile}`,
+};
+
+/** By generated file, the function that carries over the edits on which the nodes' data depends. */
+const carriers: Readonly<Record<string, (present: string, generated: string) => string>> = {
+  "nodes.yaml": withClaims,
+  "compose.yaml": withStorage,
+};
+
+/** Of the lines that replace an edit, only the first are shown. */
+const generatedLinesMax = 4;
+
+export class Regeneration {
+  readonly #directory: string;
+  readonly #label: string;
+  /** By file, the fingerprints of its last generated text. Releases before 0.5.0 recorded none. */
+  readonly #record: Map<string, readonly string[]>;
+  /** This run changes the configuration, so the generated lines change for that reason too. */
+  readonly #isReconfigured: boolean;
+
+  private constructor(directory: string, label: string, record: string, isReconfigured: boolean) {
+    this.#directory = directory;
+    this.#label = label;
+    this.#isReconfigured = isReconfigured;
+    const entries = linesOf(record).filter((line) => /^[^#].* /.test(line)).map((line) => line.split(" "));
+    this.#record = new Map(entries.map(([name, ...fingerprints]) => [name!, fingerprints]));
+  }
+
+  /** `config`: the new text of the configuration file. */
+  static async of(directory: string, label: string, config: string): Promise<Regeneration> {
+    const read = (name: string): Promise<string | null> => readTextIfThere(joinPath(directory, name));
+    return new Regeneration(
+      directory,
+      label,
+      await read(generatedFile) ?? "",
+      config !== await read(configFile),
+    );
+  }
+
+  /** The generated files, with the edits that can be carried over. */
+  async carried(generated: Files, plan: Plan): Promise<Files> {
+    const files: Record<string, string> = {};
+    for (const [name, text] of Object.entries(generated)) {
+      const present = await this.#read(name) ?? text;
+      if (name === kustomizationFile) {
+        files[name] = keptKustomization(present, plan, await this.#read("nodes.yaml") ?? "");
+      } else if (present === text || present.trim() === "") files[name] = text;
+      else if (isMerged(name)) files[name] = merged(name, present, this.#hunks(name, present, text));
+      else files[name] = carriers[name]?.(present, text) ?? text;
+    }
+    return files;
+  }
+
+  /** A note for each file that loses edits if it gets its text in `files`, or that lacks changes of `generated`. */
+  async notes(files: Files, generated: Files, plan: Plan): Promise<string[]> {
+    const notes: string[] = [];
+    for (const [name, text] of Object.entries(files)) {
+      const [present, path] = [await this.#read(name), joinPath(this.#directory, name)];
+      if (present === null || generated[name] === undefined) continue;
+      if (isMerged(name)) {
+        const hunks = this.#hunks(name, present, generated[name]).filter(({ change, generated }) =>
+          ["both", "generator"].includes(change) && generated.some((line) => !text.includes(line.trim()))
+        );
+        if (hunks.length > 0) {
+          notes.push(
+            `${path} keeps your edits (-), so check whether it needs these lines (+):${listed(hunks)}`,
+          );
+        }
+        continue;
+      }
+      if (present === text || name === kustomizationFile && isKustomizationOf(present, plan)) continue;
+      const hunks = this.#hunks(name, present, text).filter(isEdit);
+      if (hunks.length === 0) continue;
+      const doubt = this.#record.has(name) ? "" : ", unless 0.2.0 or earlier wrote them";
+      const home = homes[name] === undefined ? "" : `; to keep them, put them into ${homes[name]}`;
+      notes.push(
+        `${path} loses these edits (- yours${doubt}; + generated)${home}:${listed(hunks, generatedLinesMax)}`,
+      );
+    }
+    return notes;
+  }
+
+  /** `generated`: the texts without the operator's edits. */
+  async save(generated: Files): Promise<void> {
+    for (const [name, text] of Object.entries(generated)) {
+      this.#record.set(name, [...new Set(fingerprintsOf(text))]);
+    }
+    const lines = [...this.#record].map(([name, fingerprints]) => `${name} ${fingerprints.join(" ")}\n`);
+    const text = `# Lets "carillon deploy" recognize your edits. Commit it.\n${lines.sort().join("")}`;
+    if (text !== await this.#read(generatedFile)) {
+      await writeText(joinPath(this.#directory, generatedFile), text);
+    }
+  }
+
+  #read(name: string): Promise<string | null> {
+    return readTextIfThere(joinPath(this.#directory, name));
+  }
+
+  #hunks(name: string, present: string, generated: string): Hunk[] {
+    const recorded = this.#record.get(name);
+    const known = new Set(recorded ?? releasedFingerprints.match(/\S{4}/g));
+    const hunks = hunksOf(present, generated, (text) => {
+      // The fingerprints of earlier releases are those of a cluster with the default name.
+      const renamed = fingerprintsOf(text.replace(new RegExp(`\\b${this.#label}\\b`, "g"), "carillon"));
+      return fingerprintsOf(text).map((one, at) => known.has(one) || !recorded && known.has(renamed[at]!));
+    });
+    // They cover several releases and configurations, so lines that are missing may just be new to this one.
+    if (recorded !== undefined || !this.#isReconfigured && name in homes) return hunks;
+    return hunks.map((hunk) => hunk.change === "deleted" ? { ...hunk, change: "generator" } : hunk);
+  }
+}
+
+function isEdit({ change }: Hunk): boolean {
+  return change !== "none" && change !== "generator";
+}
+
+/** Neither Fly nor Prometheus can override one file with another, so these files keep all their edits. */
+function isMerged(name: string): boolean {
+  return name === scrapesName || name.endsWith(".toml") && name !== configFile;
+}
+
+function merged(name: string, present: string, hunks: readonly Hunk[]): string {
+  if (!hunks.some(isEdit)) return hunks.flatMap(({ generated }) => generated).join("");
+  const depthOf = ([line = ""]: readonly string[]): number => indentOf(line.replace(/^\s*\n/, ""));
+  // In YAML, generated lines would not fit between lines with another indentation.
+  const isReindented = name === scrapesName &&
+    hunks.some((hunk) => hunk.change === "none" && depthOf(hunk.present) !== depthOf(hunk.generated));
+  if (isReindented || hunks.every(({ change }) => change !== "generator")) return present;
+  return hunks.flatMap((hunk) => hunk.change === "generator" ? hunk.generated : hunk.present)
+    .map((line) => line.endsWith("\n") ? line : `${line}\n`).join("");
+}
+
+/** Kubernetes refuses a change of a StatefulSet's claims, so each set keeps its size and storage class. */
+function withClaims(present: string, generated: string): string {
+  const documentsOf = (text: string): string[][] => text.split(/(?=^---)/m).map(linesOf);
+  const nameOf = (lines: readonly string[]): string | undefined => {
+    const metadata = blockAt(lines, "metadata");
+    return metadata && blockAt(lines, "spec", "volumeClaimTemplates") &&
+      fieldOf(linesIn(lines, metadata), "name");
+  };
+  return documentsOf(generated).map((lines) => {
+    const old = documentsOf(present).find((one) =>
+      nameOf(one) !== undefined && nameOf(one) === nameOf(lines)
+    );
+    return withBlockOf(lines, old ?? [], "spec", "volumeClaimTemplates").join("\n");
+  }).join("");
+}
+
+/** With other mounts, volumes or another project name, the nodes would start empty. */
+function withStorage(present: string, generated: string): string {
+  const [old, next] = [linesOf(present), linesOf(generated)];
+  const keysIn = (lines: readonly string[], key: string): string[] => {
+    const parent = blockAt(lines, key);
+    return parent === undefined ? [] : blocksIn(lines, parent).map((block) => block.key);
+  };
+  const dropped = keysIn(old, "services").filter((name) => !keysIn(next, "services").includes(name));
+  const paths = [
+    ["name"],
+    ...keysIn(next, "services").map((name) => ["services", name, "volumes"]),
+    ...keysIn(old, "volumes").filter((name) => !dropped.includes(name)).map((name) => ["volumes", name]),
+  ];
+  return paths.reduce<readonly string[]>((lines, path) => withBlockOf(lines, old, ...path), next).join("\n");
+}
+
+/** The output may end up in the log of a CI job, so the values of likely secrets are hidden. */
+function listed(hunks: readonly Hunk[], generatedMax: number = Infinity): string {
+  const shown = (mark: string) => (line: string): string =>
+    `\n    ${mark} ${
+      printable(line.trim().replace(/((?:token|secret|password|access_?key)["']?\s*[=:]\s*)\S.*/i, "$1***"))
+    }`;
+  return hunks.flatMap((
+    { present, generated },
+  ) => [
+    ...present.map(shown("-")),
+    ...generated.slice(0, generatedMax).map(shown("+")),
+    generated.length > generatedMax ? "\n    + …" : "",
+  ])
+    .join("");
+}

@@ -1,0 +1,5 @@
+first
+old
+third
+fourth
+mine

@@ -1,0 +1,156 @@
+/** What `deploy --force` does with an operator's edits. */
+import { afterAll, expect, test } from "bun:test";
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { imageOf, withImage } from "../../../../edge/cli/deploy/kustomization.ts";
+import { withClusterId } from "../../../../edge/cli/rollout/cluster_id_line.ts";
+import { slow } from "../../../harness/slow.ts";
+import { onVirtualTime } from "../../../harness/virtual_time.ts";
+import { deployment, filesIn, newFolder, severalOnLoopback } from "./kit.ts";
+
+onVirtualTime();
+
+const root = newFolder();
+afterAll(() => rmSync(root, { recursive: true, force: true }));
+
+async function generated(platform: string, flags: string = "") {
+  const path = mkdtempSync(join(root, "in-"));
+  const deploy = (words: string) => deployment(path, `${platform} --out . ${words}`.trim().split(" "));
+  const read = (name: string): string => readFileSync(join(path, name), "utf8");
+  await deploy(flags);
+  return {
+    path,
+    read,
+    // deno-lint-ignore no-explicit-any
+    yaml: (name: string): any => Bun.YAML.parse(read(name)),
+    edit(name: string, change: (text: string) => string): void {
+      mkdirSync(dirname(join(path, name)), { recursive: true });
+      writeFileSync(join(path, name), change(existsSync(join(path, name)) ? read(name) : ""));
+    },
+    /** Returns the lines of the notes that list edits. */
+    force: async (words: string = ""): Promise<string[]> =>
+      (await deploy(`--force ${words}`)).notes.flatMap((note) => note.split("\n    ").slice(1)),
+  };
+}
+
+const savings: readonly (readonly [string, (text: string) => string])[] = [
+  ["as it is", (text) => text],
+  ["by a Windows editor", (text) => `\uFEFF${text.replaceAll("\n", "\r\n")}`],
+  [
+    "with a wider indentation",
+    (text) => text.replace(/^ +/gm, "$&$&").replace(/^( *)- (?=\w+:( |$))/gm, "$1-   "),
+  ],
+];
+
+slow.test.each(savings)(
+  "Compose keeps its storage, and lists the other edits, saved %s",
+  async (_, saved) => {
+    const files = await generated("compose");
+    files.edit("compose.yaml", (text) =>
+      saved(
+        text.replace("name: carillon", "name: live").replace("unless-stopped", "always")
+          .replace(/volumes: \[.*n1.*/, "volumes:\n      # The fast disk\n      - /srv/n1:/var/lib/carillon")
+          .replace(/ {2}n2:\n(?= {2}n3)/, "  n2:\n    external: true\n").replace("  read_only: true\n", "")
+          .replace('NAME: "n3"\n', "$&      API_TOKEN: hush\n"),
+      ));
+    const before = files.read("compose.yaml");
+    expect(await files.force()).toEqual([
+      "- restart: always",
+      "+ restart: unless-stopped",
+      "+ read_only: true",
+      "- API_TOKEN: ***",
+    ]);
+    expect(files.yaml("compose.yaml")).toMatchObject({
+      name: "live",
+      services: { n1: { volumes: ["/srv/n1:/var/lib/carillon"] } },
+      volumes: { n2: { external: true } },
+    });
+    expect(Object.values(filesIn(join(files.path, ".rollout")))).toContain(before);
+    expect(await files.force()).toEqual([]);
+  },
+);
+
+slow.test.each(savings)("Kubernetes keeps its namespace and its claims, saved %s", async (_, saved) => {
+  const files = await generated("kubernetes", "--regions fra,iad --nodes-per-region 1 --image c:1");
+  files.edit("nodes.yaml", (text) =>
+    saved(
+      text.replace(/10Gi } }\n$/, "50Gi } }\n        storageClassName: fast\n")
+        .replace("StatefulSet\nmetadata:\n", "$&  namespace: prod\n"),
+    ));
+  expect(await files.force()).toEqual(["- namespace: prod"]);
+  expect(files.yaml("kustomization.yaml").namespace).toBe("prod");
+  expect(files.yaml("nodes.yaml").slice(-2)).toMatchObject([
+    { spec: { volumeClaimTemplates: [{ spec: { resources: { requests: { storage: "10Gi" } } } }] } },
+    {
+      spec: {
+        volumeClaimTemplates: [{
+          spec: { resources: { requests: { storage: "50Gi" } }, storageClassName: "fast" },
+        }],
+      },
+    },
+  ]);
+
+  files.edit("kustomization.yaml", (text) => saved(`${text}patches: [{ path: mine.yaml }] # ours\n`));
+  const before = files.yaml("kustomization.yaml");
+  expect(await files.force("--image c:2")).toEqual([]);
+  expect(files.yaml("kustomization.yaml")).toEqual({
+    ...before,
+    images: [{ name: "carillon", newName: "c", newTag: "2" }],
+  });
+});
+
+test.each([
+  "images:\n- digest: sha256:00\n  name: carillon\n  newName: old\n- name: other\nnamespace: a\n",
+  "images: [{ name: other }, { name: 'carillon', newTag: '1' }]\nnamespace: a",
+  "images:\n    # - name: carillon\n    - name: other\nnamespace: a",
+])("only the image changes in %j", (text) => {
+  const { images, ...rest } = Bun.YAML.parse(withImage(text, "r:5000/c:2")) as { images: object[] };
+  expect(rest).toEqual({ namespace: "a" });
+  expect(new Set(images)).toEqual(
+    new Set([{ name: "other" }, { name: "carillon", newName: "r:5000/c", newTag: "2" }]),
+  );
+  expect(imageOf(withImage(text, "r:5000/c:2"))).toBe("r:5000/c:2");
+});
+
+slow.test("a changed setting is no edit, and the operator's own files are left alone", async () => {
+  for (
+    const [platform, own] of [
+      ["compose", "compose.override.yaml"],
+      ["docker", "docker-run.options"],
+      ["systemd", "carillon@.service.d/20-mine.conf"],
+    ] as const
+  ) {
+    const files = await generated(platform, "--no-tls");
+    files.edit(own, () => "# mine\n");
+    files.edit("carillon.toml", (text) => text.replace("memoryMb = 1024", "memoryMb = 2048"));
+    expect([await files.force("--tls"), files.read(own)]).toEqual([[], "# mine\n"]);
+  }
+});
+
+slow.test("the files of Fly and Prometheus keep their edits, and get the generated changes too", async () => {
+  const files = await generated("fly", "--no-tls --nodes n1,n2,n3 --regions fra");
+  files.edit("n1.toml", (text) => text.replace("10gb", "80gb").replace('memory = "2gb"', 'memory = "8gb"'));
+  files.edit("prometheus.yml", (text) => `${text}alerting: {}\n`);
+  expect(await files.force("--tls")).toEqual([]);
+  expect(files.read("n1.toml")).toMatch(/80gb[^]*"8gb"[^]*protocol = "https"/);
+  expect(files.yaml("prometheus.yml")).toMatchObject({ alerting: {}, scrape_configs: [{ scheme: "https" }] });
+  files.edit("carillon.toml", (text) => `node.memoryMb = 4096\n${text}`);
+  expect(await files.force()).toEqual(['- memory = "8gb"', '+ memory = "4gb"']);
+  expect([files.read("n1.toml"), files.read("n2.toml")].map((text) => /^memory = (.*)/m.exec(text)![1]))
+    .toEqual([
+      '"8gb"',
+      '"4gb"',
+    ]);
+});
+
+slow.test("a configuration that is generated from another file keeps the cluster's id", async () => {
+  const source = join(root, "source.toml");
+  writeFileSync(source, severalOnLoopback([5001, 5002, 5003, 5004, 5005, 5006]).text);
+  const files = await generated("systemd", `--config ${source}`);
+  const before = withClusterId(files.read("carillon.toml"), "ab".repeat(16));
+  files.edit("carillon.toml", () => `${before}# mine\n`);
+  expect([await files.force(`--config ${source}`), files.read("carillon.toml")]).toEqual([
+    ["- # mine"],
+    before,
+  ]);
+});
