@@ -69,7 +69,7 @@ export interface Machine<Command = unknown, Result = unknown, Item = unknown> {
    */
   readonly readableFrom?: number | undefined;
   /**
-   * Names the program's build, such as a commit, in at most 64 characters. A replica warns if it replays commands that another
+   * Names the program's build, such as a commit. Up to 64 characters are recorded with each result. A replica warns if it replays commands that another
    * build has completed under the same version, and nothing has checked their effects.
    */
   readonly build?: string | undefined;

@@ -1,10 +1,13 @@
 /** Appends lists of records within the limits of one request. */
-import type { AppendOptions, AppendResult, Log } from "../../services/api.ts";
+import type { AppendOptions, AppendResult, Log, Value } from "../../services/api.ts";
 
 export interface Text {
   readonly text: string;
+  /** The media type, unless it is that of any text. */
+  readonly type?: string | undefined;
 }
 
+const encoder = new TextEncoder();
 const recordsMax = 1_000;
 /** A character takes at most three bytes, and an append at most 1 MiB. */
 const charactersMax = 300_000;
@@ -14,7 +17,7 @@ export function batchLength(records: readonly Text[]): number {
   const lengthMax = Math.min(records.length, recordsMax);
   let length = 1;
   for (let characters = records[0]!.text.length; length < lengthMax; length++) {
-    characters += records[length]!.text.length;
+    characters += records[length]!.text.length + (records[length]!.type?.length ?? 0);
     if (characters > charactersMax) break;
   }
   return length;
@@ -22,6 +25,10 @@ export function batchLength(records: readonly Text[]): number {
 
 export function appendTexts(log: Log, batch: readonly Text[], options: AppendOptions): Promise<AppendResult> {
   // Over HTTP, a single record is not escaped, so even the largest fits.
-  if (batch.length === 1) return log.append(batch[0]!.text, options);
-  return log.appendAll(batch.map(({ text }) => text), options);
+  if (batch.length === 1) return log.append(valueOf(batch[0]!), options);
+  return log.appendAll(batch.map(valueOf), options);
+}
+
+function valueOf({ text, type }: Text): Value {
+  return type === undefined ? text : { type, bytes: encoder.encode(text) };
 }

@@ -33,6 +33,8 @@ const overhead = 200;
 export class CommandReader {
   /** Notified when records have arrived. */
   readonly changed: Condition;
+  /** It has seen every record that the log had when it began. */
+  hasReachedTail = false;
   /** The values and requests that are searched and not yet taken, by offset. Delete those that need no further attention. */
   readonly exchangesAhead: Map<number, ExchangeRecord> = new Map();
   /** The offsets of the commands of several partitions among those records, by `exchangeId`. */
@@ -160,7 +162,8 @@ export class CommandReader {
     }
   }
 
-  #accept({ records, position }: LogPage): void {
+  #accept({ records, position, next, tail }: LogPage): void {
+    this.hasReachedTail ||= next >= tail;
     if (position > this.#history.position) this.#history = { ...this.#history, position };
     const isKept = records[0]?.offset === this.#buffered && this.#hasRoom;
     this.#buffer = this.#buffer.slice(this.#taken);

@@ -13,6 +13,8 @@ export interface Context {
   /** That of the machine, or 0. */
   readonly version: number;
   readonly earlierVersions: readonly number[];
+  /** See `buildName`. */
+  readonly build?: string | undefined;
   readonly logs: PartitionLogs;
   readonly platform: Platform;
   /** Its reason is what the interrupted work throws. */

@@ -6,6 +6,7 @@ import type { CommandContext, Machine } from "./api.ts";
 import { CommandReader, type Fetched } from "./commands.ts";
 import { Comparison } from "./comparison.ts";
 import { appendNote, type Context } from "./context.ts";
+import { isEffects, typeOf } from "./evidence.ts";
 import { Exchanger, type OpenCommand, sentKey } from "./exchange.ts";
 import { Interruption, isMachineFailure, machineFailed, newerRecord } from "./failures.ts";
 import { toLimitedJson } from "./json.ts";
@@ -24,6 +25,7 @@ export interface ExecutionOptions {
   readonly graceMs?: number;
   /** Only rebuilds the state before this offset, and commits nothing. */
   readonly until?: number;
+  readonly onCommit?: (cursor: string) => void;
 }
 
 const noAcceptance = { until: 0, force: false };
@@ -32,15 +34,20 @@ const commitEveryMs = 1_000;
 const lastResultsMs = 3_000;
 /** How long a stop waits for an open command, since the next version may be unable to repeat its exchanges. */
 const lastCommandMs = 3_000;
+/** How long a replica waits for another's result, before it takes itself for the only one. */
+const aloneAfterMs = 250;
 
 export class Execution {
   /** After `run`: the cursor of the machine's state, if that is whole and its results are recorded. */
   cursor: Cursor | null = null;
   /** After `run`: the offset of the command that has left the state incomplete, if all earlier results are recorded. */
   unfinished: number | null = null;
+  /** After `run`: the offset up to which a snapshot needs another replay, since this one was never checked. */
+  unchecked: number | null = null;
   /** It has applied a command under the machine's own version. */
   hasOwnCommand = false;
   readonly #graceMs: number;
+  readonly #onCommit: ExecutionOptions["onCommit"];
   readonly #context: Context;
   readonly #machine: Machine;
   /** Ends all work but the reading of commands and the recording of results, which `#recording` ends afterwards. */
@@ -80,6 +87,7 @@ export class Execution {
     this.#start = start;
     this.#until = until;
     this.#graceMs = options.graceMs ?? 0;
+    this.#onCommit = options.onCommit;
     this.#twins = twins;
     this.#changed = next;
     this.#extent = { next, bytes };
@@ -90,6 +98,8 @@ export class Execution {
       acceptedUntil: start.accepted?.until ?? 0,
       agree: (ends) => agree(recording, this.#reader, ends, 0),
       check: (end) => this.#exchanger.check(end),
+      onFollowed: (offset, build) => this.#comparison.onFollowed(offset, build),
+      onAppend: () => this.#comparison.onAppend(),
     });
     this.#exchanger = new Exchanger(
       applying,
@@ -103,8 +113,8 @@ export class Execution {
       // Until then, a rollback must find a snapshot of the old version.
       isTentative: () => !this.hasOwnCommand && (start.snapshot?.version ?? 0) < context.version,
       // Changed code can replay to the same results and another state, which must not replace the snapshot.
-      isUnchecked: () => this.#comparison.isUnchecked(this.offset),
-      settle: () => this.#settle(),
+      isUnchecked: () => this.#comparison.delaysSnapshot(this.offset),
+      settle: () => this.#comparison.continueUnchecked().then(() => this.#settle()),
       verify: async (progress) => void await verify(applying, progress, generation),
       onComplete: async (_manifest, previous) => {
         // Notes alone must not lead to further notes.
@@ -188,8 +198,11 @@ export class Execution {
 
   async #applyAll(): Promise<never> {
     const isSnapshotDue = (): boolean => this.snapshotter.isDue(this.#extent, this.#results.isStandby);
-    const hasWork = (): boolean =>
-      !this.#reader.isEmpty || this.#commitTimer?.isDue === true || isSnapshotDue();
+    const isCommitDue = (): boolean =>
+      this.#commitTimer?.isDue === true && !this.#comparison.isUnchecked(this.offset);
+    const hasWork = (): boolean => !this.#reader.isEmpty || isCommitDue() || isSnapshotDue();
+    const takeSnapshot = (): Promise<void> =>
+      this.snapshotter.take({ ...this.#extent }, this.#results.isStandby, this.#last?.timeMs);
     const { signal } = this.#applying;
     for (;;) {
       const { next } = this.#extent;
@@ -203,14 +216,21 @@ export class Execution {
         await this.#results.settle();
         await this.#versions.negotiate(next, this.#graceMs);
       }
-      if (this.#commitTimer?.isDue) await this.#commit();
-      if (isSnapshotDue()) {
-        await this.snapshotter.take({ ...this.#extent }, this.#results.isStandby, this.#last?.timeMs);
-      }
+      if (isCommitDue()) await this.#comparison.continueUnchecked().then(() => this.#commit());
+      if (isSnapshotDue()) await takeSnapshot();
       if (this.#results.isFull) await this.#results.untilRoom();
       const fetched = signal.aborted ? null : this.#reader.take();
       if (fetched === null) await this.#reader.changed.until(hasWork, signal);
       else {
+        if (fetched.record.kind === "command" && next >= this.since) {
+          if (next >= this.#start.tail && this.#versions.precedesSwitch(next)) await this.#chooseRules(next);
+          // An exchange may wait for long, and the comparison that a requested snapshot awaits is behind it.
+          const mayBlock = fetched.record.partitions !== undefined && this.snapshotter.isRequested(next);
+          if (mayBlock && this.#comparison.isUnchecked(next) && await this.#isAlone(next)) {
+            await this.#comparison.continueUnchecked();
+            if (isSnapshotDue()) await takeSnapshot();
+          }
+        }
         const applied = this.#process(fetched);
         if (applied !== undefined) await applied;
         this.#last = fetched;
@@ -218,14 +238,28 @@ export class Execution {
         this.#extent.bytes += fetched.text.length;
         this.#onChange();
         MARK: mark?.("state machine: a record is applied");
-        if (
-          next + 1 === this.since && this.hasOwnCommand && this.#context.version > 0 &&
-          this.#until === Infinity
-        ) {
-          await this.#comparison.afterReplay();
+        if (next < this.since && this.#until === Infinity) {
+          if (next + 1 === this.#start.snapshot?.progress.next) await this.#comparison.withNewestSnapshot();
+          if (next + 1 === this.since) {
+            const hasPeers = this.hasOwnCommand || this.#versions.progress.rules === this.#context.version;
+            await this.#comparison.afterReplay(hasPeers);
+          }
         }
       }
     }
+  }
+
+  /** Whether no other replica completes the command at this offset. */
+  async #isAlone(offset: number): Promise<boolean> {
+    await this.#results.settle();
+    return !await this.#results.awaitResult(offset, aloneAfterMs, this.#applying.signal);
+  }
+
+  /** A call that was made after this replica's start gets its rules, unless an older replica responds. */
+  async #chooseRules(offset: number): Promise<void> {
+    if (this.#results.outcomeAt(offset) !== undefined) return;
+    if (await this.#isAlone(offset)) await this.#versions.claim(offset);
+    else await this.#results.readAhead(offset, this.#applying.signal);
   }
 
   /** The callers of earlier commands still get their results. */
@@ -236,13 +270,27 @@ export class Execution {
     const failure = isSettled || isMachineFailure(reason) ? reason : this.#recording.signal.reason;
     const isStopped = failure === this.#context.signal.reason && this.#context.signal.aborted;
     if (isSettled && !this.#isWrong && !this.#comparison.hasDiffered) {
-      if (!this.#isWhole) this.unfinished = failure instanceof Interruption ? null : this.offset;
-      else if (isStopped || failure instanceof Interruption) {
-        this.cursor = this.#cursorAt(await this.#settle());
-        if (this.#commitTimer !== null) await this.#commit();
-      }
+      const isNeeded = this.#isWhole
+        ? isStopped || failure instanceof Interruption
+        : !(failure instanceof Interruption);
+      if (isNeeded) await this.#keepState();
     }
     if (!isStopped) throw failure;
+  }
+
+  async #keepState(): Promise<void> {
+    const { next, bytes } = this.#extent;
+    const recording = { ...this.#context, signal: this.#recording.signal };
+    const use = this.#until < Infinity
+      ? "save"
+      : await this.#comparison.atEnd(recording, next, bytes).catch(() => "discard");
+    if (use === "discard") return;
+    if (!this.#isWhole) this.unfinished = next;
+    else if (use === "rebuild") this.unchecked = next;
+    else {
+      this.cursor = this.#cursorAt(await this.#settle());
+      if (this.#commitTimer !== null) await this.#commit();
+    }
   }
 
   /** Adds the record's result. */
@@ -251,7 +299,7 @@ export class Execution {
       case "command":
         return this.#onCommand(record, offset, timeMs, stamp);
       case "note":
-        return this.#onNote(record.note, offset).then(() => this.#results.add("{}"));
+        return this.#onNote(record.note, offset, timeMs).then(() => this.#results.add("{}"));
       case "value":
       case "ask":
         this.#exchanger.pass(record, offset);
@@ -331,12 +379,12 @@ export class Execution {
     this.#results.add(JSON.stringify({ id, error: "skipped" }));
   }
 
-  async #onNote(note: Note, offset: number): Promise<void> {
+  async #onNote(note: Note, offset: number, timeMs: number | undefined): Promise<void> {
     switch (note.note) {
       case "snapshot":
         return this.snapshotter.want(Math.min(note.next, offset + 1));
       case "compare":
-        return await this.#comparison.withReplicas(offset, this.#extent.bytes);
+        return await this.#comparison.withReplicas(offset, this.#extent.bytes, timeMs);
       case "left":
         return await this.#comparison.withSnapshot(offset, note, this.#changed);
       case "handover":
@@ -385,9 +433,11 @@ export class Execution {
     };
     const finish = (result: unknown): void => {
       isOpen = false;
+      const effects = this.#effectsAt(offset);
       const end = this.#exchanger.finish(open);
       if (end !== undefined) this.#exchanger.check(end);
-      this.#results.add(this.#recordOf(open, result), end);
+      if (offset < this.since) this.#comparison.onReplayed(offset, version, effects);
+      this.#results.add(this.#recordOf(open, result), end, typeOf(effects, this.#context.build));
       this.#isWhole = true;
     };
     let returned: unknown;
@@ -409,6 +459,22 @@ export class Execution {
       await open.exchanged;
       return open.failure === undefined ? finish(result) : fail(null);
     }, fail);
+  }
+
+  #effectsAt(offset: number): string | undefined {
+    const { partition } = this.#context;
+    if (typeof this.#machine.effects !== "function") return undefined;
+    let effects: unknown;
+    try {
+      effects = this.#machine.effects();
+    } catch (error) {
+      throw machineFailed(partition, `\`effects\` at offset ${offset}`, error, offset);
+    }
+    if (effects === undefined || isEffects(effects)) return effects;
+    const message =
+      `Cannot record the effects of a command of "${partition}", so no replay checks them: \`effects\` must return ` +
+      '1 to 32 letters, digits, "_" or "-", or undefined';
+    return void this.#warn(new CarillonError("bad-request", message));
   }
 
   /** The command is applied even if its result cannot be sent, so that is the caller's error and not the replica's. */
@@ -453,6 +519,7 @@ export class Execution {
     } catch (error) {
       throw machineFailed(partition, "`commit`", error, this.offset);
     }
+    this.#onCommit?.(cursor);
     MARK: mark?.("state machine: the store has committed");
   }
 
@@ -460,7 +527,9 @@ export class Execution {
     await this.#results.settle();
     const last = this.#last === null ? this.#start.cursor.last : digestOf(this.#last.text);
     const readableFrom = this.#machine.readableFrom ?? this.#context.version;
-    return { ...this.#extent, last, readableFrom, ...this.#versions.progress, twins: this.#twins };
+    const { uncheckedUntil: unchecked } = this.#comparison;
+    const progress = { ...this.#extent, last, readableFrom, ...this.#versions.progress, twins: this.#twins };
+    return unchecked === 0 ? progress : { ...progress, unchecked };
   }
 
   #cursorAt(progress: Progress): Cursor {

@@ -59,17 +59,41 @@ export function isMachineFailure(error: unknown): boolean {
   return error instanceof CarillonError && error.facts["reason"] === "machine-failed";
 }
 
-/** `what` names a result or a state that is not that of another replica. */
-export function diverged({ partition, version }: Identity, offset: number, what: string): Interruption {
+/** `what` names a result, an effect or a state that is not that of another replica. `rules`: the version that it was computed under. */
+export function diverged(
+  { partition, version }: Identity,
+  offset: number,
+  what: string,
+  rules: number = version,
+): Interruption {
+  const remedy = rules === version
+    ? `keep its rules in a higher version: \`rulesVersion: ${version + 1}, earlierVersions: [${version}]\``
+    : `correct the rules of version ${rules} in this code`;
   const error = new CarillonError(
     "corrupt",
     `Cannot continue the replica of "${partition}": at offset ${offset}, ${what}. ` +
       "`apply` is not deterministic, the code has changed without a new version, or `snapshot` and `restore` do not reproduce " +
-      "the state; correct that. If the other replica's code is gone for good, let this code replay the commands, which can " +
-      `change their effects: carillon machine accept ${partition} ${version}`,
+      `the state. Start the build that has recorded it, or ${remedy}. If that build is gone for good, let this code ` +
+      `replay the commands, which can change their effects: carillon machine accept ${partition} ${version}`,
     { facts: { reason: "diverged", partition, offset } },
   );
   return new Interruption({ at: offset, version, error });
+}
+
+/** It is only reported, since most builds keep the rules. */
+export function uncheckedReplay(
+  { partition, version }: Identity,
+  offset: number,
+  build: string,
+): CarillonError {
+  return new CarillonError(
+    "config",
+    `Cannot check the replay of "${partition}" from offset ${offset}: build "${build}" has completed commands under version ` +
+      `${version} too, and has recorded no digest that this build can compare. The replica continues. If the rules have changed, ` +
+      "so have the effects of those commands: correct them with new commands, and raise `rulesVersion`. " +
+      "To avoid unchecked replays, give the machine `effects`, or a `rulesVersion` and await `stop()` before a deployment",
+    { facts: { partition, offset, build } },
+  );
 }
 
 /** `begunBy`: the version that has recorded the exchange, if this replica applies the command under another. */

@@ -1,9 +1,10 @@
 /** Reads from the log of results which commands are completed, and under which rules. */
 import { type Context, persistently } from "./context.ts";
+import type { Evidence } from "./evidence.ts";
 import { isNatural } from "./notes.ts";
 import { parseObject } from "./records.ts";
 
-export interface Outcome {
+export interface Outcome extends Evidence {
   /** Absent unless the record is a command. */
   readonly id: unknown;
   readonly version: number;

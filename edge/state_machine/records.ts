@@ -82,6 +82,8 @@ export interface Notice {
   readonly version?: number;
   /** For `machine-failed`: the command at which `apply` has thrown. Absent if another method has. */
   readonly threwAt?: number;
+  /** For `diverged`: the digest of a durable replica's cursor. */
+  readonly store?: string | undefined;
   /** For `version`: the rules that the replica lacks. */
   readonly needs?: number;
   /** For `restoring`: how long lower versions should wait for its first result. */
@@ -193,17 +195,28 @@ export interface Progress {
   readonly unpredicted?: number;
   /** The lowest version that understands the state. */
   readonly readableFrom?: number;
+  /** The end of the last replay that may have changed effects: one that an operator has accepted, or another build's unchecked one. */
+  readonly unchecked?: number;
   readonly twins?: Twins;
 }
 
 export function isProgress(value: unknown): value is Progress {
   if (typeof value !== "object" || value === null) return false;
-  const { next, bytes, last, rules = 0, wanted = 0, unpredicted = 0, readableFrom = 0, twins = [] } =
-    value as Record<
-      string,
-      unknown
-    >;
-  return [next, bytes, rules, wanted, unpredicted, readableFrom].every(isNatural) &&
+  const {
+    next,
+    bytes,
+    last,
+    rules = 0,
+    wanted = 0,
+    unpredicted = 0,
+    readableFrom = 0,
+    unchecked = 0,
+    twins = [],
+  } = value as Record<
+    string,
+    unknown
+  >;
+  return [next, bytes, rules, wanted, unpredicted, readableFrom, unchecked].every(isNatural) &&
     typeof last === "string" &&
     Array.isArray(twins) && twins.every((one) => Array.isArray(one) && typeof one[2] === "string");
 }

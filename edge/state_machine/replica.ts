@@ -10,6 +10,7 @@ import { type Acquirable, acquire, type Acquired, storeFailure } from "./acquire
 import type { Machine, Replica } from "./api.ts";
 import { appendNote, type Context, persistently, postNotice } from "./context.ts";
 import { ensureLogs } from "./create_logs.ts";
+import { DurableStore } from "./durable_store.ts";
 import { Execution } from "./execution.ts";
 import { Interruption, isMachineFailure, type Obstacle, reasonOf } from "./failures.ts";
 import { isDisputed, leaveSnapshot } from "./final_snapshot.ts";
@@ -58,6 +59,7 @@ export async function startReplica(
     const own = cursor === null ? null : parseCursor(partition, cursor);
     // It is not retried, so that a wrong URL or token is an error of `serve`.
     await ensureLogs(context);
+    runner.store.onCommit(cursor);
     await runner.load({ own, isFresh: own === null });
   } catch (error) {
     release();
@@ -94,6 +96,7 @@ export async function startReplica(
 }
 
 class Runner {
+  readonly store: DurableStore;
   readonly #context: Context;
   readonly #machine: Machine;
   readonly #snapshotEvery: number | undefined;
@@ -104,6 +107,8 @@ class Runner {
   #obstacle: Obstacle | null = null;
   /** The records before this offset were in the log before this replica was served. */
   #inherited: number | null = null;
+  /** The execution continues from the machine's own state, and not from a snapshot. */
+  #isResumed = false;
   /** Doubles whenever a lower version takes over, or a slow first command, such as a migration, would lose for ever. */
   #graceMs = 0;
   #recoveredAtMs: number[] = [];
@@ -112,6 +117,7 @@ class Runner {
     this.#context = context;
     this.#machine = machine;
     this.#snapshotEvery = snapshotEvery;
+    this.store = new DurableStore(context, machine);
   }
 
   get offset(): number {
@@ -125,12 +131,15 @@ class Runner {
   async load(origin: Origin): Promise<void> {
     [this.#offset, this.#execution] = [this.offset, null];
     try {
-      const from = await start(this.#context, this.#machine, origin);
+      const { beforeRestore, onCommit } = this.store;
+      const from = await start(this.#context, this.#machine, { ...origin, beforeRestore });
       const options = {
         snapshotEvery: this.#snapshotEvery,
         takesOver: origin.takesOver === true,
         graceMs: this.#graceMs,
+        onCommit,
       };
+      this.#isResumed = !from.isRestored;
       this.#inherited ??= from.tail;
       this.#execution = new Execution(this.#context, this.#machine, from, options);
       this.#obstacle = null;
@@ -147,14 +156,14 @@ class Runner {
     if (hasCode(error, "closed")) return null;
     const isStopped = error === context.signal.reason;
     if (!isStopped && error instanceof CarillonError) {
-      await tellCallers(context, error, this.#execution?.unfinished);
+      await tellCallers(context, error, { threwAt: this.#execution?.unfinished, store: this.store.id });
     }
-    const { cursor = null, unfinished = null } = this.#execution ?? {};
+    const { cursor = null, unfinished = null, unchecked = null } = this.#execution ?? {};
     if (isStopped && unfinished !== null) {
       const message = `A replica of "${context.partition}" was stopped while it waited for an exchange`;
       await postNotice(context, { offset: unfinished, message, reason: "stopped" });
     }
-    const state = isStopped ? cursor ?? unfinished : isMachineFailure(error) ? unfinished : null;
+    const state = isStopped ? cursor ?? unfinished ?? unchecked : isMachineFailure(error) ? unfinished : null;
     // A program without a version may never have needed a correct `snapshot`.
     if (state !== null && (context.version > 0 || await isDisputed(context))) {
       await leaveSnapshot(context, this.#machine, state, this.#execution!.since);
@@ -237,10 +246,17 @@ class Runner {
     const { at } = obstacle;
     if (context.signal.aborted) throw error;
     // Code that cannot replay the log is most likely a wrong deployment. If it is not, its next start finds a snapshot.
-    if (at < this.#inherited! && ((await readLatest(context)).complete?.progress.next ?? 0) <= at) {
-      await appendNote(context, { note: "snapshot", next: at + 1 });
-      throw error;
+    if (at < this.#inherited!) {
+      if (((await readLatest(context)).complete?.progress.next ?? 0) <= at) {
+        await appendNote(context, { note: "snapshot", next: at + 1 });
+        throw error;
+      }
+      if (this.#isResumed && this.store.id !== undefined && !await this.store.wasDisputed()) {
+        const next = "If it is started again, the partition's snapshot replaces its stored state";
+        throw restated(error, `A replica of "${context.partition}" stops. ${next}. ${error.message}`);
+      }
     }
+    this.store.onDisagreement();
     const now = context.platform.clock.mono();
     this.#recoveredAtMs = [...this.#recoveredAtMs.filter((atMs) => now - atMs < recoveriesWindowMs), now];
     const isPassive = this.#recoveredAtMs.length > recoveriesMax;
@@ -253,7 +269,7 @@ class Runner {
         `A replica of "${context.partition}" discards its state, and ${next}. ${error.message}`,
       ),
     );
-    await tellCallers(context, error);
+    await tellCallers(context, error, { store: this.store.id });
   }
 }
 
@@ -261,7 +277,10 @@ class Runner {
 async function tellCallers(
   context: Context,
   error: CarillonError,
-  threwAt: number | null = null,
+  { threwAt = null, store }: {
+    readonly threwAt?: number | null | undefined;
+    readonly store?: string | undefined;
+  } = {},
 ): Promise<void> {
   const results = await context.logs.results.info({ timeoutMs: 2_000 }).catch(() => null);
   const offset = results?.next ?? error.facts["offset"];
@@ -270,6 +289,7 @@ async function tellCallers(
       offset,
       message: error.message,
       reason: reasonOf(error),
+      ...reasonOf(error) === "diverged" && { store },
       ...isMachineFailure(error) && threwAt !== null && !(storeFailure in Object(error.cause)) && { threwAt },
     });
   }

@@ -3,10 +3,11 @@
  * writes it and the others compare theirs with it.
  */
 import { mark } from "../../core/mark.ts";
-import type { LogInfo, LogPage, Version } from "../../services/api.ts";
+import type { LogInfo, LogPage, LogRecord, Version } from "../../services/api.ts";
 import { hasCode } from "../util/errors.ts";
 import { appendTexts, batchLength } from "./batches.ts";
 import { Condition, type Context, persistently } from "./context.ts";
+import { areComparable, parseEvidence } from "./evidence.ts";
 import { diverged, explainLoss, Interruption, rolledBack } from "./failures.ts";
 import type { Statement } from "./notes.ts";
 import { type Outcome, parseOutcome } from "./outcomes.ts";
@@ -16,6 +17,8 @@ import { hasRules } from "./versions.ts";
 
 interface Pending {
   readonly text: string;
+  /** See `typeOf`. */
+  readonly type: string | undefined;
   /** For a command of several partitions: the statement that it has no further exchange. */
   readonly end: Statement | undefined;
 }
@@ -27,6 +30,9 @@ export interface RecorderTerms {
   agree(ends: readonly Statement[]): Promise<void>;
   /** Throws if another statement is known to apply. */
   check(end: Statement): void;
+  /** Another replica has completed this command, and no digest of its effects was compared. `build`: its build, if that is another. */
+  onFollowed?(offset: number, build: string | undefined): void;
+  onAppend?(): void;
 }
 
 /** A replica that lost the last race waits this long for the winner, so that usually only one appends. */
@@ -35,6 +41,8 @@ const pendingMax = 10_000;
 const pendingCharactersMax = 4 << 20;
 
 export class ResultRecorder {
+  /** It may have been the first to record a result. */
+  hasAppended = false;
   readonly #context: Context;
   readonly #generation: number | undefined;
   readonly #changed: Condition;
@@ -114,12 +122,17 @@ export class ResultRecorder {
     const first = next - records.length;
     if (next <= from) throw rolledBack(this.#context.partition, `its results end at offset ${next}`);
     if (first > from) await this.#checkPredictable(from);
-    this.#ahead = { from, first, outcomes: records.map((record) => parseOutcome(record.text())) };
+    this.#ahead = { from, first, outcomes: records.map(outcomeOf) };
+  }
+
+  /** Resolves to whether another replica records a result at this offset in time. The earlier ones must be recorded. */
+  async awaitResult(offset: number, waitMs: number, signal?: AbortSignal): Promise<boolean> {
+    return this.has(offset) || (await this.#read(offset, 1, waitMs, signal)).tail > offset;
   }
 
   /** Adds the result of the next offset. */
-  add(text: string, end?: Statement): void {
-    this.#pending.push({ text, end });
+  add(text: string, end?: Statement, type?: string): void {
+    this.#pending.push({ text, type, end });
     this.#characters += text.length;
     this.#changed.notify();
   }
@@ -156,12 +169,15 @@ export class ResultRecorder {
     if (ends.length > 0) await this.#terms.agree(ends);
     for (const end of ends) this.#terms.check(end);
     const terms = { expect: this.#first, generation: this.#generation };
+    this.hasAppended = true;
     const { ok, next, position } = await this.#request((options) =>
       appendTexts(this.#context.logs.results, batch, { ...options, ...terms })
     );
     this.#learn(terms.expect, next, position);
     this.#isStandby = !ok;
-    if (ok) this.#drop(batch.length);
+    if (!ok) return;
+    this.#drop(batch.length);
+    this.#terms.onAppend?.();
   }
 
   async #compare(): Promise<void> {
@@ -179,11 +195,30 @@ export class ResultRecorder {
     const compared = records.slice(0, this.#pending.length);
     for (const [index, record] of compared.entries()) {
       if (record.offset < this.#terms.acceptedUntil) continue;
-      const [stored, { text: own, end }] = [record.text(), this.#pending[index]!];
+      const [stored, { text: own, type, end }] = [record.text(), this.#pending[index]!];
       if (stored !== own) await this.#explain(record.offset, stored, own);
       else if (end !== undefined) this.#terms.check(end);
+      if (stored === own && type !== record.type && own.startsWith('{"id"')) {
+        this.#compareEffects(record, type);
+      }
     }
     this.#drop(compared.length);
+  }
+
+  #compareEffects(record: LogRecord, type: string | undefined): void {
+    if (type === undefined) return this.#terms.onFollowed?.(record.offset, undefined);
+    const [{ effects, build }, first] = [parseEvidence(type), parseEvidence(record.type)];
+    if (!areComparable(effects, first.effects)) {
+      if (build === undefined || build !== first.build) {
+        this.#terms.onFollowed?.(record.offset, build && first.build);
+      }
+      return;
+    }
+    if (effects === first.effects) return;
+    MARK: mark?.("state machine: a command has other effects than are recorded");
+    const other = first.build === undefined ? "another replica" : `build "${first.build}"`;
+    const what = `the command has changed the state otherwise than at ${other}`;
+    throw diverged(this.#context, record.offset, what, parseOutcome(record.text()).version);
   }
 
   /** Without their results, commands can be applied only if the notes tell their rules. A snapshot follows those where they do not. */
@@ -205,6 +240,7 @@ export class ResultRecorder {
           this.#context,
           offset,
           `it has computed ${excerpt(own)}, and another replica ${excerpt(stored)}`,
+          version,
         );
       }
       MARK: mark?.("state machine: another version has completed a command first");
@@ -260,6 +296,10 @@ export class ResultRecorder {
     return persistently({ ...this.#context, signal }, request)
       .catch((error: unknown) => Promise.reject(explainLoss(this.#context.partition, error)));
   }
+}
+
+function outcomeOf(record: LogRecord): Outcome {
+  return { ...parseOutcome(record.text()), ...parseEvidence(record.type) };
 }
 
 function excerpt(text: string): string {

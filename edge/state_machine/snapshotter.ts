@@ -76,7 +76,7 @@ export class Snapshotter {
   isDue(now: Extent, isStandby: boolean): boolean {
     if (this.#busy !== null || this.#listing !== null || this.#replica.isUnchecked?.()) return false;
     if (this.#isWanted && this.#wanted <= now.next) return true;
-    if (this.#requests.length > 0 && this.#requests.some(({ next }) => next <= now.next)) return true;
+    if (this.isRequested(now.next)) return true;
     const { snapshotEvery } = this.#replica;
     const unit = snapshotEvery === undefined ? "bytes" : "next";
     const interval = snapshotEvery ?? Math.max(intervalBytesMin, this.#known?.bytes ?? 0);
@@ -92,6 +92,16 @@ export class Snapshotter {
     this.#learn(this.#known);
     this.#replica.wake();
     return done;
+  }
+
+  /** Whether a caller waits for a snapshot that the state before `next` would give. */
+  isRequested(next: number): boolean {
+    return this.#requests.length > 0 && this.#requests.some((request) => request.next <= next);
+  }
+
+  /** Null unless the machine is being read. */
+  get listing(): Promise<unknown> | null {
+    return this.#listing;
   }
 
   /** Like `request`, but a failure is reported. */
@@ -119,7 +129,7 @@ export class Snapshotter {
     const latest = await readLatest(this.#context);
     this.#learn(latest.complete);
     if (!this.isDue(now, isStandby)) return;
-    if (this.#isBeingWritten(latest, timeMs)) return this.#wait();
+    if (this.isBeingWritten(latest, timeMs)) return this.#wait();
     const progress = await this.#replica.settle();
     await this.share((resume) => {
       const written = this.#write(latest, progress, resume).catch((error) => this.#onFailure(error, now));
@@ -142,7 +152,8 @@ export class Snapshotter {
     return this.#wanted > (this.#known?.progress.next ?? -1);
   }
 
-  #isBeingWritten({ unfinished, next }: Latest, timeMs: number | undefined): boolean {
+  /** Whether another replica is writing a snapshot. `timeMs` is that of a recent record. */
+  isBeingWritten({ unfinished, next }: Latest, timeMs: number | undefined): boolean {
     if (unfinished === null || unfinished.writer === this.#lastWriter) return false;
     const now = this.#context.platform.clock.mono();
     if (this.#seen.next !== next) this.#seen = { next, atMs: now };

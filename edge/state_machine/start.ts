@@ -37,6 +37,8 @@ export interface Origin {
   readonly hasWaited?: boolean;
   /** The replicas of a higher version seem to be gone. */
   readonly takesOver?: boolean;
+  /** Called before the snapshot with this progress replaces the machine's state. */
+  readonly beforeRestore?: (progress: Progress) => Promise<void>;
 }
 
 export interface Start {
@@ -154,6 +156,7 @@ async function load(
         if (writer > version && !(origin.hasWaited && isReadable)) {
           throw new Interruption({ at: progress.next - 1, version: writer });
         }
+        await origin.beforeRestore?.(progress);
         const adopting = adopt(context, machine, complete, { isFresh, isAccepted });
         await (version > 0 ? withHeartbeats(context, progress.next, adopting) : adopting);
         return [{ ...progress, ...history }, latest];

@@ -6,6 +6,7 @@ import { type Platform, randomId } from "../util/timer.ts";
 import { checkOptions, warnOnce } from "../util/warnings.ts";
 import type * as api from "./api.ts";
 import { Call } from "./call.ts";
+import { buildName } from "./evidence.ts";
 import { toLimitedJson } from "./json.ts";
 import { isNatural } from "./notes.ts";
 import { Receiver } from "./receiver.ts";
@@ -96,6 +97,7 @@ export class LoggedStateMachine<Command, Result> implements api.StateMachine<Com
       partition,
       version,
       earlierVersions: [...machine.earlierVersions ?? []],
+      build: buildName(machine.build),
       logs,
       platform: this.#platform,
       report: onError,

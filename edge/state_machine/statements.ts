@@ -12,16 +12,9 @@ export async function agree(
   own: readonly Statement[],
   deferMs: number,
 ): Promise<void> {
-  const { logs: { commands }, partition, platform: { clock }, signal } = context;
+  const { logs: { commands }, partition } = context;
   const isMissing = (statement: Statement): boolean => reader.firstOf(statement) === undefined;
-  if (deferMs > 0) {
-    let isDue = false;
-    const cancel = clock.after(deferMs, () => {
-      isDue = true;
-      reader.changed.notify();
-    });
-    await reader.search(() => isDue || !own.some(isMissing), signal).finally(cancel);
-  }
+  if (deferMs > 0) await untilStated(context, reader, own, deferMs);
   const records = own.filter(isMissing).map((statement) => ({ text: noteRecord(statement) }));
   const { generation } = reader.history;
   while (records.length > 0) {
@@ -34,3 +27,19 @@ export async function agree(
 }
 
 const repeatMs = 5_000;
+
+/** Resolves when `reader.firstOf` knows all of them, or after `waitMs`. */
+export async function untilStated(
+  { platform: { clock }, signal }: Context,
+  reader: CommandReader,
+  own: readonly Statement[],
+  waitMs: number,
+): Promise<void> {
+  let isDue = false;
+  const cancel = clock.after(waitMs, () => {
+    isDue = true;
+    reader.changed.notify();
+  });
+  await reader.search(() => isDue || own.every((one) => reader.firstOf(one) !== undefined), signal)
+    .finally(cancel);
+}

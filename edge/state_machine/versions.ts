@@ -20,6 +20,8 @@ export class Versions {
   #unpredicted: number;
   /** The offset of this replica's own `switch`. It does not yield to earlier notes. */
   #switchAt = -1;
+  /** It applies the commands before that `switch` under its own version, although it has the previous rules. */
+  #hasClaimed = false;
   /** The replicas of a higher version seem to be gone. */
   #takesOver: boolean;
 
@@ -52,7 +54,7 @@ export class Versions {
       MARK: mark?.("state machine: a replica yields to a higher version");
       throw new Interruption({ at: offset - 1, version: highest, handsOver: this.#wanted > version });
     }
-    this.#takesOver = false;
+    this.#takesOver = this.#hasClaimed = false;
     const competes = !hasRules(this.#context, this.#rules);
     this.#switchAt = await appendNote(this.#context, {
       note: "switch",
@@ -65,6 +67,22 @@ export class Versions {
     await postNotice(this.#context, { offset: this.#switchAt, message, reason: "restoring", graceMs });
   }
 
+  /** Whether a command at this offset would get earlier rules only because it precedes this replica's `switch`. */
+  precedesSwitch(offset: number): boolean {
+    return offset < this.#switchAt && !this.#hasClaimed && this.ofOpen(undefined) !== this.#context.version;
+  }
+
+  /** Competes for the commands from this offset on, like a replica that lacks the previous rules. */
+  async claim(offset: number): Promise<void> {
+    MARK: mark?.("state machine: a new version takes the commands before its switch");
+    this.#switchAt = await appendNote(this.#context, {
+      note: "switch",
+      version: this.#context.version,
+      at: offset,
+    });
+    this.#hasClaimed = true;
+  }
+
   pass(note: Extract<Note, { note: "handover" | "switch" }>): void {
     if (note.note === "handover") this.#wanted = Math.max(this.#wanted, note.version);
     else [this.#rules, this.#wanted] = [note.version, note.at === undefined ? 0 : note.version];
@@ -73,7 +91,7 @@ export class Versions {
   /** The version for a command without a result. `begun`: that of a replica which has begun its exchanges. */
   ofOpen(begun: number | undefined): number {
     if (begun !== undefined && hasRules(this.#context, begun)) return begun;
-    return hasRules(this.#context, this.#rules) ? this.#rules : this.#context.version;
+    return hasRules(this.#context, this.#rules) && !this.#hasClaimed ? this.#rules : this.#context.version;
   }
 
   /** The version for a completed command. `recorded` is absent if its result is lost. */
