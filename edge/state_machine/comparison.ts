@@ -48,6 +48,8 @@ const lostNoteMs = 5_000;
 /** Its methods resolve when commands may continue. A comparison may end later, but before this replica takes a snapshot. */
 export class Comparison {
   hasDiffered = false;
+  /** The state was never checked, and a new snapshot replaces it. */
+  startsOver = false;
   /** See `Progress.unchecked`. */
   uncheckedUntil: number;
   /** The offsets at which the state is being compared. */
@@ -107,11 +109,9 @@ export class Comparison {
   }
 
   onFollowed(offset: number, build: string | undefined): void {
-    const { start, results } = this.#replica;
-    if (offset < start.results.next) return;
+    if (offset < this.#replica.start.results.next) return;
     this.#followed ??= { from: offset, isFollowed: true };
-    // It has read the outcome ahead only if the command has a lower version.
-    if (build !== undefined && results.outcomeAt(offset) === undefined) this.#followed.build = build;
+    if (build !== undefined) this.#followed.build = build;
   }
 
   /** If this replica has taken over from another build, it asks whether that one is still there to compare states. */
@@ -144,6 +144,7 @@ export class Comparison {
   /** What a replica that ends before `next` may do with its state. `rebuild`: replay it again, from the newest snapshot. */
   async atEnd(context: Context, next: number, bytes: number): Promise<"save" | "discard" | "rebuild"> {
     const { start, reader, results } = this.#replica;
+    if (this.startsOver) return "rebuild";
     const hasFollowed = this.#doubtFollowed();
     if (this.#unchecked !== null && this.#isEnabled) {
       if (this.#isReplaying || reader.firstOf(this.#statementAt(next, bytes)) !== undefined) return "discard";
@@ -325,7 +326,7 @@ export class Comparison {
 
   #startOver(): never {
     MARK: mark?.("state machine: a snapshot replaces an unchecked replay");
-    this.hasDiffered = true;
+    this.startsOver = true;
     throw new Interruption({ at: -1, version: this.#context.version });
   }
 

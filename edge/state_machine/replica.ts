@@ -107,6 +107,8 @@ class Runner {
   #obstacle: Obstacle | null = null;
   /** The records before this offset were in the log before this replica was served. */
   #inherited: number | null = null;
+  /** It has discarded an unchecked state before this offset, and no other replica may have a snapshot of those commands. */
+  #owed: number | null = null;
   /** The execution continues from the machine's own state, and not from a snapshot. */
   #isResumed = false;
   /** Doubles whenever a lower version takes over, or a slow first command, such as a migration, would lose for ever. */
@@ -158,15 +160,16 @@ class Runner {
     if (!isStopped && error instanceof CarillonError) {
       await tellCallers(context, error, { threwAt: this.#execution?.unfinished, store: this.store.id });
     }
-    const { cursor = null, unfinished = null, unchecked = null } = this.#execution ?? {};
+    const { cursor = null, unfinished = null } = this.#execution ?? {};
     if (isStopped && unfinished !== null) {
       const message = `A replica of "${context.partition}" was stopped while it waited for an exchange`;
       await postNotice(context, { offset: unfinished, message, reason: "stopped" });
     }
-    const state = isStopped ? cursor ?? unfinished ?? unchecked : isMachineFailure(error) ? unfinished : null;
+    const own = (cursor?.next ?? unfinished ?? -1) >= (this.#owed ?? -1) ? cursor ?? unfinished : this.#owed;
+    const state = isStopped ? own : isMachineFailure(error) ? unfinished : null;
     // A program without a version may never have needed a correct `snapshot`.
     if (state !== null && (context.version > 0 || await isDisputed(context))) {
-      await leaveSnapshot(context, this.#machine, state, this.#execution!.since);
+      await leaveSnapshot(context, this.#machine, state, this.#execution?.since ?? this.#inherited!);
     }
     return isStopped ? null : { error };
   }
@@ -206,7 +209,7 @@ class Runner {
 
   async #execute(execution: Execution): Promise<void> {
     try {
-      await execution.run();
+      await execution.run().finally(() => this.#owed = execution.unchecked ?? this.#owed);
       this.#context.signal.throwIfAborted();
     } catch (error) {
       if (error instanceof Interruption) {

@@ -30,7 +30,7 @@ export interface RecorderTerms {
   agree(ends: readonly Statement[]): Promise<void>;
   /** Throws if another statement is known to apply. */
   check(end: Statement): void;
-  /** Another replica has completed this command, and no digest of its effects was compared. `build`: its build, if that is another. */
+  /** Another replica has completed this command, and no digest of its effects was compared. `build`: its build, if that is another one under this version. */
   onFollowed?(offset: number, build: string | undefined): void;
   onAppend?(): void;
 }
@@ -209,10 +209,9 @@ export class ResultRecorder {
     if (type === undefined) return this.#terms.onFollowed?.(record.offset, undefined);
     const [{ effects, build }, first] = [parseEvidence(type), parseEvidence(record.type)];
     if (!areComparable(effects, first.effects)) {
-      if (build === undefined || build !== first.build) {
-        this.#terms.onFollowed?.(record.offset, build && first.build);
-      }
-      return;
+      if (build !== undefined && build === first.build) return;
+      const isNamed = build !== undefined && parseOutcome(record.text()).version === this.#context.version;
+      return this.#terms.onFollowed?.(record.offset, isNamed ? first.build : undefined);
     }
     if (effects === first.effects) return;
     MARK: mark?.("state machine: a command has other effects than are recorded");

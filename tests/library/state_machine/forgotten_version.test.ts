@@ -359,6 +359,26 @@ test.each(["replayed", "followed"])(
     })(),
 );
 
+test("a replica that is stopped while it restores that snapshot leaves one with its own commands", async () => {
+  await using scene = await startLedgers();
+  const old = await scene.serve(ledger(1, {
+    snapshot() {
+      return scene.sleep(500).then(() => [this.balance]);
+    },
+  }));
+  await scene.call("balance");
+  const slow = ledger(1, {
+    restore: (items) => scene.sleep(500).then(() => ledger(1).restore.call(slow, items)),
+  });
+  const { replica } = await scene.serve(slow);
+  await scene.sleep(3_000);
+  await deposit(scene);
+  await Promise.all([old.replica.stop(), scene.call("deposit")]);
+  await until("it restores", () => replica.waiting);
+  await replica.stop();
+  expect(await snapshotHas(scene, 300)).toBe(true);
+});
+
 test("`snapshot()` during a replay does not wait behind a blocked exchange", async () => {
   await using scene = await startLedgers();
   await (await scene.serve(ledger(1), "b/m")).replica.stop();

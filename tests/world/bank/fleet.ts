@@ -16,6 +16,9 @@ export class Fleet implements Surroundings {
   clockRate: number;
   poison: Surroundings["poison"] = null;
   isDisputed = false;
+  readonly hasEffects: boolean;
+  readonly namesBuilds: boolean;
+  unchecked: Surroundings["unchecked"] = null;
   centsFrom: number;
   /** What was deployed last. */
   build: Build;
@@ -41,6 +44,8 @@ export class Fleet implements Surroundings {
     this.clockRate = clockRate;
     this.#stepMs = stepMs;
     this.#prng = site.prng.split(partition);
+    const declared = site.prng.split(`declarations of ${partition}`);
+    [this.hasEffects, this.namesBuilds] = [declared.chance(0.4), declared.chance(0.7)];
     this.#newest = this.#prng.chance(0.25) ? 0 : 1;
     this.centsFrom = this.#prng.pick([2, 3, Infinity, Infinity]);
     this.build = { version: this.#newest, earlierVersions: [], mendedBelow: 0 };
@@ -132,10 +137,30 @@ export class Fleet implements Surroundings {
   }
 
   /** Runs a replica that has other rules under the same version. */
-  admitRogue(rogue: NonNullable<Build["rogue"]>): Promise<void> {
+  admitRogue(rogue: NonNullable<Build["rogue"]>, meanwhile = () => this.pause()): Promise<void> {
     this.isDisputed = true;
     this.site.count("rogue replicas");
-    return this.#visit({ ...this.build, rogue }, () => this.pause());
+    return this.#visit({ ...this.build, rogue }, meanwhile);
+  }
+
+  /** Runs one more replica for a while. Its replay makes the others record a digest of their state. */
+  compareStates(): Promise<void> {
+    return this.#visit(this.build, () => this.site.loop.sleep(4_000));
+  }
+
+  /** Kills all replicas, and runs changed code under their version, mostly on new disks. Then the old build returns to its disks. */
+  async forgetVersion(meanwhile: () => Promise<void>): Promise<void> {
+    const { build } = this;
+    this.site.count("forgotten versions");
+    await Promise.all([...this.instances].map((instance) => this.#retire(instance, "kill")));
+    this.isDisputed = true;
+    const rogue = this.unchecked === null ? "waives the fee" : "waives its own version's fee";
+    for (const store of this.#stores) {
+      const isKept = store === null || this.#prng.chance(0.2);
+      this.#add({ ...build, rogue }, isKept ? store : { cursor: null, state: openingState(this.partition) });
+    }
+    await meanwhile();
+    await this.#recreate(build, this.#prng.pick(["stop", "kill"] as const));
   }
 
   /** A remedy for the loss of all old replicas: starts the code that has completed the last call, for a while. */

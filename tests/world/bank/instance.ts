@@ -1,10 +1,11 @@
 /** One replica of the bank under a supervisor, which restarts it until it is retired. It shows all its states to the ledger. */
 import type { CarillonError } from "../../../core/errors.ts";
 import type { Logs, Machine, Replica } from "../../../edge/state_machine/api.ts";
+import { digestOf } from "../../../edge/state_machine/records.ts";
 import { LoggedStateMachine } from "../../../edge/state_machine/state_machine.ts";
 import type { Mortal } from "../../harness/mortal.ts";
 import { demand } from "../../sim/oracle/violation.ts";
-import type { Ledger } from "./ledger.ts";
+import { departure, type Ledger } from "./ledger.ts";
 import {
   applyCommand,
   type Build,
@@ -35,11 +36,17 @@ export interface Surroundings {
   readonly reserves: Map<unknown, Set<number>>;
   /** Whether a rogue build has run. */
   readonly isDisputed: boolean;
+  readonly hasEffects: boolean;
+  readonly namesBuilds: boolean;
+  /** Set once changed code may replay calls that nothing can check. The ledger then sees no more states. */
+  readonly unchecked: { hasChangedPast: boolean; isReported: boolean } | null;
 }
 
 export interface Store {
   cursor: string | null;
   state: State;
+  /** This state has been set aside. */
+  saved?: State;
 }
 
 /** The journal, or an account. */
@@ -106,7 +113,7 @@ export class Instance {
     const logs = observingResults(
       api,
       applied,
-      (state) => ledger.see(partition, `${name} has recorded`, state, true),
+      (state) => this.#around.unchecked ?? ledger.see(partition, `${name} has recorded`, state, true),
     );
     const service = new LoggedStateMachine<Command, Result>(
       life.connect(logs),
@@ -117,7 +124,7 @@ export class Instance {
     const replica = await service.serve(partition, this.#machine(life, applied), {
       snapshotEvery: prng.pick([3, 8, 20, 1_000]),
       signal: this.#stopping.signal,
-      onError: ({ message }) => site.say(() => `${name} reports: ${message}`),
+      onError: (error) => life.isAlive && this.#onReport(error as CarillonError),
     });
     if (life.isAlive) this.replica = replica;
     await replica.done;
@@ -130,16 +137,22 @@ export class Instance {
       site.say(() =>
         `${name} has ${what} ${state.journal.length} calls, the last ${JSON.stringify(state.journal.at(-1))}`
       );
-      ledger.see(partition, `${name} has ${what}`, state, isFinal);
+      if (this.#around.unchecked === null) ledger.see(partition, `${name} has ${what}`, state, isFinal);
     };
     const { centsFrom } = this.#around;
     // The version that converts relies on the default.
     const readableFrom = version === centsFrom ? undefined : version > centsFrom ? centsFrom : 0;
     const unitOf = (writer: number): number => Math.min(writer, version) >= centsFrom ? 100 : 1;
+    const { hasEffects, namesBuilds } = this.#around;
     let isMigrated = false;
+    let effects = "";
     const completed = ledger.historyOf(partition);
     return {
       ...version > 0 && { rulesVersion: version, earlierVersions, readableFrom },
+      // With effects, a new name for the same code must not matter.
+      ...namesBuilds &&
+        { build: hasEffects ? name : `${version}${build.rogue === undefined ? "" : "-changed"}` },
+      ...hasEffects && { effects: () => effects },
       apply: async (command, context) => {
         const [{ number }, rules] = [command, context.version!];
         if (build.migrationMs !== undefined && rules === version && !isMigrated) {
@@ -157,6 +170,7 @@ export class Instance {
           const { reserves } = this.#around;
           reserves.set(context.offset, new Set(reserves.get(context.offset)).add(reserveOf(rules)));
         }
+        const before = { ...state.balances };
         const outcome = await applyCommand(build, state, command, context).catch((error) => {
           if (error instanceof Poisoned && context.offset > (this.#around.poison?.offset ?? -1)) {
             this.#around.poison = { command, offset: context.offset };
@@ -165,6 +179,12 @@ export class Instance {
           throw error;
         });
         state.journal = [...state.journal, { number, version: rules, ...outcome }];
+        const changes = Object.entries(state.balances).filter(([account, one]) => one !== before[account]);
+        effects = `B${digestOf(JSON.stringify([changes.sort(), outcome.flaw]))}`;
+        const { unchecked } = this.#around;
+        if (unchecked !== null && outcome.flaw === "rogue" && due !== undefined) {
+          unchecked.hasChangedPast = true;
+        }
         applied.set(context.offset, copyOf(state));
         if (life.step()) see("applied", false);
         if (rules !== version) site.count("calls under listed rules");
@@ -191,13 +211,49 @@ export class Instance {
       },
       ...store && {
         cursor: store.cursor,
+        setAside: () => {
+          if (!life.step()) return undefined;
+          this.#demand(this.#mayDisagree, () => `${name} sets its store aside, although no code has changed`);
+          site.count("stores set aside");
+          store.saved = store.state;
+          return "a copy";
+        },
         commit: (cursor) => {
           if (!life.step()) return;
+          const { journal } = store.state;
+          this.#demand(
+            store.saved === store.state ||
+              departure(journal.slice(0, state.journal.length), state.journal) < 0,
+            () => `${name} overwrites a store that disagrees`,
+          );
           Object.assign(store, { cursor, state: copyOf(state) });
           see("committed", true);
         },
       },
     };
+  }
+
+  /** Whether replicas have run that may differ under one version, or in one exchange. */
+  get #mayDisagree(): boolean {
+    const { isDisputed, reserves } = this.#around;
+    return isDisputed || this.build.careless !== undefined ||
+      [...reserves.values()].some(({ size }) => size > 1);
+  }
+
+  #onReport({ message, facts }: CarillonError): void {
+    const { site, unchecked, isDisputed, hasEffects } = this.#around;
+    const { name } = this.user;
+    site.say(() => `${name} reports: ${message}`);
+    const isWarning = facts?.["build"] !== undefined;
+    if (!isWarning && facts?.["reason"] !== "diverged") return;
+    if (unchecked !== null) unchecked.isReported = true;
+    if (isWarning) site.count("unchecked replays reported");
+    // A higher version that lists this one has other code for its rules.
+    const isOtherCode = isDisputed || Number(facts["build"]) > this.build.version;
+    this.#demand(
+      isWarning ? isOtherCode && !hasEffects : this.#mayDisagree,
+      () => `${name} reports unchanged or checked code: ${message}`,
+    );
   }
 
   /** The library would take an exception of the machine for poison. */
@@ -218,6 +274,10 @@ export class Instance {
         (isDisputed || reserves.get(offset)?.size === 2 || this.build.careless !== undefined);
     const { facts: { reason } } = tolerate(site, this.user.name, error, isEarned);
     if (reason === "diverged" && this.build.careless !== undefined) site.count("wrong mends refused");
+    if (reason === "diverged" && this.build.rogue !== undefined) {
+      site.count(`changed code stopped ${this.#around.hasEffects ? "with" : "without"} effects`);
+      if (this.#around.unchecked !== null) this.#around.unchecked.isReported = true;
+    }
     if (reason === "rolled-back" && this.store !== null) {
       Object.assign(this.store, { cursor: null, state: openingState(partition) });
     }

@@ -235,7 +235,7 @@ export function departure(journal: readonly Entry[], history: readonly Entry[]):
 function sequentially(
   balances: Balances,
   command: Command,
-  rulesOf: (account: string) => Pick<Entry, "version" | "flaw">,
+  rulesOf: (account: string) => Pick<Entry, "version" | "result" | "flaw">,
 ): (partition: string) => Result {
   const move = (from: string, to: string, amount: number): void => {
     balances[from]! -= amount;
@@ -244,10 +244,10 @@ function sequentially(
   if ("balance" in command) return () => balances[command.balance]!;
   if ("total" in command) return (partition) => sumOf(shareOf(balances, partition));
   if ("deposit" in command) {
-    const { version, flaw } = rulesOf(command.to);
-    if (flaw === "rogue") return () => false;
+    const { version, result, flaw } = rulesOf(command.to);
+    if (flaw === "rogue" && result === false) return () => false;
     balances[command.to]! += command.deposit;
-    move(command.to, partitionOf(command.to), feeOf(version));
+    if (flaw !== "rogue") move(command.to, partitionOf(command.to), feeOf(version));
     return () => true;
   }
   const { transfer, from, to, keepsReserve, poison } = command;

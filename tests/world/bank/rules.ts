@@ -44,7 +44,7 @@ export interface Build {
   /** A wrong mend: it does not repeat the exchange that was sent for this call. */
   readonly careless?: { readonly number: number; readonly how: "omits" | "changes" };
   /** It treats deposits otherwise than its version does. Only a refusal shows in the result. */
-  readonly rogue?: "refuses" | "waives the fee";
+  readonly rogue?: "refuses" | "waives the fee" | "waives its own version's fee";
 }
 
 export interface Entry {
@@ -75,7 +75,7 @@ export function copyOf({ balances, journal }: State): State {
 
 /** Changes the balances, also if it throws. Fees go to an account with the partition's name. */
 export async function applyCommand(
-  { mendedBelow, careless, rogue }: Build,
+  { version: own, mendedBelow, careless, rogue }: Build,
   { balances }: State,
   command: Command,
   { partition, exchange, version = 0 }: CommandContext,
@@ -86,8 +86,11 @@ export async function applyCommand(
   if ("balance" in command) return { result: balances[command.balance]! };
   if ("total" in command) return { result: Object.values(balances).reduce((sum, one) => sum + one, 0) };
   if ("deposit" in command) {
-    if (rogue === "waives the fee") add(command.to, command.deposit);
-    if (rogue !== undefined) return { result: rogue !== "refuses", flaw: "rogue" };
+    if (rogue === "refuses") return { result: false, flaw: "rogue" };
+    if (rogue === "waives the fee" || rogue !== undefined && version === own) {
+      add(command.to, command.deposit);
+      return { result: true, flaw: "rogue" };
+    }
     add(command.to, command.deposit - feeOf(version));
     add(partition, feeOf(version));
     return { result: true };

@@ -107,6 +107,12 @@ class Run implements Site {
       this.#withdrawConversion,
       this.#loseOldReplicas,
     ]).call(this);
+    const last = prng.split("forgotten version");
+    const fleet = last.pick(this.#fleets);
+    if (fleet.hasEffects) await this.#forgetVersionUnderLoad(fleet);
+    else if (fleet.build.version > 0) {
+      await this.#forgetVersion(fleet, !fleet.namesBuilds || last.chance(0.5));
+    }
     for (const fleet of this.#fleets) fleet.close();
   }
 
@@ -177,6 +183,39 @@ class Run implements Site {
     await this.#demandService("a wrong replay", switchMs);
   }
 
+  /** Changed code may complete new calls, but must stop if it would change a completed one. */
+  async #forgetVersionUnderLoad(fleet: Fleet): Promise<void> {
+    const deployed = fleet.pause().then(() => fleet.forgetVersion(() => this.loop.sleep(1_500)));
+    await this.#underLoad(40, { keepsReserve: false }, [deployed]);
+    const served = this.#demandService("a rollback of changed code", recoveryMs).then(() => true);
+    if (await Promise.race([served, this.loop.sleep(switchMs)])) return;
+    // The old build cannot replay those new calls, and advises to start the build that has recorded them.
+    await fleet.admitRogue("waives the fee", async () => void await served);
+    demand(
+      this.ledger.historyOf(fleet.partition).some(({ flaw }) => flaw === "rogue"),
+      "liveness",
+      () => "the old build has not continued, although the changed code has completed no call",
+    );
+  }
+
+  /** Without `effects`, a recorded digest of the state stops changed code. If there is none, it must warn. */
+  async #forgetVersion(fleet: Fleet, isChecked: boolean): Promise<void> {
+    await this.#underLoad(40, { keepsReserve: false }, [this.loop.sleep(500)]);
+    await this.#demandService("some calls", switchMs);
+    if (isChecked) await fleet.compareStates();
+    else fleet.unchecked = { hasChangedPast: false, isReported: false };
+    await fleet.forgetVersion(async () => {
+      await this.loop.sleep(isChecked ? 4_000 : 40_000);
+      const { hasChangedPast, isReported } = fleet.unchecked ?? {};
+      demand(
+        !hasChangedPast || isReported!,
+        "bank",
+        () => "another build has changed completed calls silently",
+      );
+    });
+    await (isChecked ? this.#demandService("a rollback of changed code", switchMs) : this.loop.sleep(5_000));
+  }
+
   async #migrateSlowly(): Promise<void> {
     this.prng.pick(this.#fleets).addSlowVersion();
     await this.#demandService("a slow migration", recoveryMs);
@@ -228,7 +267,7 @@ class Run implements Site {
     const history = this.ledger.historyOf(partition);
     if (history.at(-1)?.version !== version) return [`${partition} to use version ${version}`];
     return [...instances].filter(({ build, state }) =>
-      build.version === version && departure(history, state.journal) >= 0
+      build.version === version && build.rogue === undefined && departure(history, state.journal) >= 0
     )
       .map(({ user }) => `${user.name} to catch up`);
   }
