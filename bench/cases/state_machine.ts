@@ -1,11 +1,14 @@
 /** Calls of a state machine compared with plain appends; the memory of a large snapshot; and the disk use over time. */
+import { Database } from "bun:sqlite";
 import { readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
 import process from "node:process";
 import { type Carillon, open } from "../../mod.ts";
 import { type Machine, type StateMachine, stateMachine } from "../../state-machine.ts";
+import { OlderRelease } from "../../tests/harness/older_release.ts";
 import { childCommand, reply, runChild } from "../command/child.ts";
 import { flag, parseFlags } from "../command/flags.ts";
+import { executableOf, lastRelease } from "../compare/builds.ts";
 import { lines } from "../load/measure.ts";
 import { printTable } from "../report/results.ts";
 import { median } from "../report/statistics.ts";
@@ -21,11 +24,15 @@ const flags = parseFlags(
     replicas: flag.count("replicas, each in its own process", 2),
     "snapshot-mb": flag.count("size of the snapshot", 1_000),
     "commands-mb": flag.count("commands for the measurement of disk use", 1_600),
+    against: flag.text("only compare calls with those of a commit, on its nodes and with its library", ""),
     role: flag.internal,
+    source: flag.internal,
+    file: flag.internal,
     url: flag.internal,
   },
   "Runs three nodes that sync, and a caller with the library. Commands and appends have 100 bytes. Exits with 1 if concurrent calls " +
-    "reach less than half the rate of appends, or a lone call takes more than 2.5 appends.",
+    "reach less than half the rate of appends, or a lone call takes more than 2.5 appends. With --against, exits with 1 if a call " +
+    "costs over 10 % more.",
 );
 
 const partitions = ["counter", "large"];
@@ -34,8 +41,100 @@ const itemBytes = 50_000;
 const machineOn = (carillon: Carillon): StateMachine<string, number> =>
   stateMachine(carillon, { partitions });
 
-if (flags.role === undefined) await measure();
+const kinds = ["plain", "sqlite"] as const;
+
+if (flags.role === undefined) await (flags.against === "" ? measure() : measureAgainst(flags.against));
+else if (flags.source !== undefined) await serveFrom(flags.source, flags.role);
 else await serve(await open(flags.url!), flags.role);
+
+async function measureAgainst(against: string): Promise<void> {
+  await using stack = new AsyncDisposableStack();
+  const older = stack.use(
+    await OlderRelease.of(against === lastRelease.version ? lastRelease.commit : against),
+  );
+  const sides = [
+    await startSide(stack, older.directory, [await executableOf(against)]),
+    await startSide(stack, join(import.meta.dir, "../..")),
+  ];
+  const rows = [];
+  for (const kind of kinds) {
+    for (const callers of [1, 64]) {
+      const rates: [number[], number[]] = [[], []];
+      // The first round warms up the compilers.
+      for (let round = 0; round <= flags.rounds; round++) {
+        for (const side of round % 2 === 0 ? [0, 1] : [1, 0]) {
+          const one = await rate(callers, () => sides[side]!.call(kind, payload));
+          if (round > 0) rates[side]!.push(one);
+        }
+      }
+      const costs = rates[0].map((one, round) => one / rates[1][round]!);
+      if (median(costs) > 1.1) process.exitCode = 1;
+      const shown = spread(costs, (cost) => cost.toFixed(2));
+      rows.push([kind, String(callers), ...rates.map((all) => count(median(all))), shown]);
+    }
+  }
+  printTable(["machine", "callers", `calls/s of ${against}`, "of this build", `cost ÷ ${against}`], rows);
+}
+
+/** Starts three nodes and the replicas of both kinds, and returns a caller. `source` is the checkout that has the library. */
+async function startSide(
+  stack: AsyncDisposableStack,
+  source: string,
+  command?: readonly string[],
+): Promise<StateMachine<string, number>> {
+  const directory = stack.adopt(await scratchDirectory(), removeDirectory);
+  const system = await startCarillon(directory, "sync", "auto", 3, {}, {}, command);
+  stack.defer(() => system.stop());
+  const url = `http://127.0.0.1:${system.endpoints[0]!.port}`;
+  for (const role of kinds) {
+    for (let at = 0; at < flags.replicas; at++) {
+      const terms = ["--role", role, "--url", url, "--source", source, "--file", join(directory, `${at}.db`)];
+      const replica = Bun.spawn(childCommand(...terms), { stdio: ["ignore", "pipe", "inherit"] });
+      stack.defer(onExit(() => replica.kill()));
+      stack.defer(() => replica.kill());
+      await lines(replica.stdout).next();
+    }
+  }
+  const library = await libraryOf(source);
+  return library.stateMachine(stack.use(await library.open(url)), { partitions: kinds });
+}
+
+async function libraryOf(source: string): Promise<
+  & typeof import("../../client.ts")
+  & typeof import("../../state-machine.ts")
+  & typeof import("../../sqlite.ts")
+> {
+  const names = ["client.ts", "state-machine.ts", "sqlite.ts"];
+  return Object.assign({}, ...await Promise.all(names.map((name) => import(join(source, name)))));
+}
+
+/** A command counts, and with SQLite also writes one of 1 000 rows. */
+async function serveFrom(source: string, kind: string): Promise<void> {
+  const library = await libraryOf(source);
+  let applied = 0;
+  const plain: Machine<string, number, number> = {
+    rulesVersion: 1,
+    apply: () => ++applied,
+    snapshot: () => [applied],
+    async restore(items) {
+      for await (const item of items) applied = item;
+    },
+  };
+  const stored = (): Machine<string, number> => {
+    const db = new Database(flags.file!);
+    db.exec("PRAGMA journal_mode = WAL");
+    const write =
+      "INSERT INTO items VALUES (?, ?, 1) ON CONFLICT DO UPDATE SET text = excluded.text, writes = writes + 1";
+    return library.sqliteMachine<string, number>(db, {
+      rulesVersion: 1,
+      migrations: { 1: "CREATE TABLE items (id INTEGER PRIMARY KEY, text TEXT, writes INTEGER)" },
+      apply: (text, { offset }) => (db.query(write).run(offset % 1_000, text), offset),
+    });
+  };
+  const service = library.stateMachine<string, number>(await library.open(flags.url!), { partitions: kinds });
+  await service.serve(kind, kind === "plain" ? plain : stored());
+  reply("ready");
+}
 
 async function measure(): Promise<void> {
   const directory = await scratchDirectory();

@@ -186,7 +186,8 @@ export function explainLoss(partition: string, error: unknown): unknown {
 export function unusableLogs(partition: string, why: string): CarillonError {
   return new CarillonError(
     "corrupt",
-    `Cannot start a replica of "${partition}": ${why}. Restore all logs under "${partition}/" from one backup`,
+    `Cannot start a replica of "${partition}": ${why}. Delete its four logs, restore them from one backup ` +
+      `with \`--prefix ${partition}/ --existing keep\`, and start the replicas without their state`,
     { facts: { reason: "rolled-back", partition } },
   );
 }

@@ -67,7 +67,10 @@ export function parseCursor(partition: string, text: string): Cursor {
     isNatural(cursor["version"] ?? 0) && isProgress(cursor);
   if (isValid && own === partition) return cursor as unknown as Cursor;
   const why = isValid ? `is that of "${own}"` : "is not one that `commit` was given";
-  throw new CarillonError("bad-cursor", `Cannot serve "${partition}": the machine's cursor ${why}`);
+  throw new CarillonError(
+    "bad-cursor",
+    `Cannot serve "${partition}": the machine's cursor ${why}. Give the replica its own store, or an empty one`,
+  );
 }
 
 /** Throws an `Interruption` if the replica must stand by first. */

@@ -1,4 +1,4 @@
-// The library of 0.3.0, from its own source, shares partitions with this one.
+// The libraries of 0.3.0 and 0.4.0, from their own source, share partitions with this one.
 import { afterAll, expect } from "bun:test";
 import { join } from "node:path";
 import type { CarillonError } from "../../core/errors.ts";
@@ -14,15 +14,20 @@ import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
 import { startNode } from "../library/state_machine/kit.ts";
 
-const commit = "1c42a026";
-const test = needsRelease(commit);
-const release = OlderRelease.exists(commit) ? await OlderRelease.of(commit) : null;
-const older: typeof import("../../client.ts") & typeof import("../../state-machine.ts") = release && {
-  ...await import(join(release.directory, "client.ts")),
-  ...await import(join(release.directory, "state-machine.ts")),
-};
+type Library = typeof import("../../client.ts") & typeof import("../../state-machine.ts");
+
+async function libraryOf(commit: string): Promise<Library> {
+  const release = OlderRelease.exists(commit) ? await OlderRelease.of(commit) : null;
+  afterAll(() => release?.[Symbol.asyncDispose]());
+  return release && {
+    ...await import(join(release.directory, "client.ts")),
+    ...await import(join(release.directory, "state-machine.ts")),
+  };
+}
+
+const test = needsRelease("1c42a026", "337f80f8");
+const [of030, of040] = [await libraryOf("1c42a026"), await libraryOf("337f80f8")];
 onVirtualTime();
-afterAll(() => release?.[Symbol.asyncDispose]());
 
 /** A number is a deposit, and `move` goes from "a" to "b". The result is the balance. */
 type Command = number | { readonly move: number } | "read" | "poison";
@@ -71,22 +76,27 @@ interface Both extends AsyncDisposable {
   readonly current: Bank;
   /** The errors with which replicas have stopped. */
   readonly failures: CarillonError[];
+  readonly reported: string[];
   readonly serve: (bank: Bank, partition: string, machine?: Account) => Promise<Replica>;
 }
 
-async function startBoth(): Promise<Both> {
+async function startBoth(older: Library = of030): Promise<Both> {
   const cluster = await startNode();
   const client = await older.open(cluster.url("n1"));
   const options = { partitions: ["a", "b", "c", "d"] };
   const replicas: Replica[] = [];
   const failures: CarillonError[] = [];
+  const reported: string[] = [];
   return {
     cluster,
+    reported,
     old: older.stateMachine(client, options),
     current: stateMachine(await cluster.client("n1"), options),
     failures,
     async serve(bank, partition, machine = account()) {
-      const replica = await bank.serve(partition, machine, { onError: () => {} });
+      const replica = await bank.serve(partition, machine, {
+        onError: ({ message }) => reported.push(message),
+      });
       replica.done.catch((error) => failures.push(error));
       replicas.push(replica);
       return replica;
@@ -217,4 +227,75 @@ test("the troubles of replicas of 0.3.0 are listed with their causes", async () 
       cause: "diverged",
       version: 0,
     }]);
+});
+
+/** Like `account`, with the change of the balance as its effects. Its results do not show the balance. */
+function declaring(build: string, fields: Partial<Account> = {}, fee = 0): Account {
+  let change = 0;
+  return account({
+    rulesVersion: 1,
+    build,
+    apply(command) {
+      change = typeof command === "number" ? command - fee : 0;
+      this.balance! += change;
+      return command === "read" ? this.balance! : 0;
+    },
+    effects: () => `A${change}`,
+    ...fields,
+  });
+}
+
+test("under one version, this release and 0.4.0 replay each other's results, and resume each other's stores", async () => {
+  await using both = await startBoth(of040);
+  const { cluster, old, current, serve, failures, reported } = both;
+  const store: Store = { balance: 0, cursor: null };
+  for (const [at, bank] of [old, current, old, current, old].entries()) {
+    const machine: Account = declaring(`build ${at}`, {
+      ...store,
+      commit: (cursor) => void Object.assign(store, { cursor, balance: machine.balance }),
+    });
+    const first = await serve(bank, "a", machine);
+    await Promise.all([old.call("a", 60), current.call("a", 30), current.call("a", 10)]);
+    const replaying = declaring(`replay ${at}`);
+    const second = await serve(bank === old ? current : old, "a", replaying);
+    await cluster.sleep(4_000);
+    await first.stop();
+    expect([await old.call("a", "read"), replaying.balance]).toEqual([100 * (at + 1), 100 * (at + 1)]);
+    await second.stop();
+  }
+  expect([failures, reported]).toEqual([[], []]);
+});
+
+for (const [name, version] of [["0.4.0", 1], ["0.3.0", 0]] as const) {
+  test(
+    `effects are recorded over HTTP, singly and in batches, and ${name} ignores them`,
+    async () => {
+      await using both = await startBoth(version === 0 ? of030 : of040);
+      const { cluster, old, current, serve, failures } = both;
+      const fields = { rulesVersion: version || undefined };
+      await serve(current, "a", declaring("one", fields));
+      await old.call("a", 1);
+      await Promise.all([2, 3, 4].map((amount) => old.call("a", amount)));
+      const { records } = await cluster.node("n1").log("a/results").read();
+      expect(records.map(({ type }) => type)).toEqual(
+        [1, 2, 3, 4].map((amount) => `text/plain;e=A${amount};b=one`),
+      );
+      const replaying = declaring("one", fields);
+      await serve(old, "a", replaying);
+      await serve(current, "a", declaring("two", fields, 1));
+      await cluster.sleep(1_000);
+      expect([replaying.balance, failures.map(({ facts }) => facts["reason"])]).toEqual([10, ["diverged"]]);
+    },
+  );
+}
+
+test("a replica of 0.4.0 contradicts a wrong replay of its own results", async () => {
+  await using both = await startBoth(of040);
+  const { cluster, old, current, serve, reported } = both;
+  await serve(old, "a", declaring("one"));
+  await old.call("a", 100);
+  const changed = declaring("two", {}, 1);
+  await serve(current, "a", changed);
+  await cluster.sleep(2_000);
+  expect([changed.balance, reported]).toEqual([100, [expect.stringContaining("lists other items")]]);
 });

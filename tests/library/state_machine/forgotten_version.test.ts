@@ -1,8 +1,11 @@
 /** Changed code under an unchanged version: a replay is checked against what was recorded, and no correct store is lost. */
 import { expect, test } from "bun:test";
+import { Buffer } from "node:buffer";
+import { writeFileSync } from "node:fs";
 import { acceptReplay } from "../../../edge/state_machine/decisions.ts";
 import { digestOfItems } from "../../../edge/state_machine/items.ts";
 import { findLatest } from "../../../edge/state_machine/snapshots.ts";
+import fixture from "../../data/state_machine_3.json" with { type: "json" };
 import { failure } from "../../harness/failure.ts";
 import { reaching } from "../../harness/marks.ts";
 import { until } from "../../harness/until.ts";
@@ -361,9 +364,10 @@ test.each(["replayed", "followed"])(
 
 test("a replica that is stopped while it restores that snapshot leaves one with its own commands", async () => {
   await using scene = await startLedgers();
+  let listingMs = 0;
   const old = await scene.serve(ledger(1, {
     snapshot() {
-      return scene.sleep(500).then(() => [this.balance]);
+      return scene.sleep(listingMs).then(() => [this.balance]);
     },
   }));
   await scene.call("balance");
@@ -373,6 +377,7 @@ test("a replica that is stopped while it restores that snapshot leaves one with 
   const { replica } = await scene.serve(slow);
   await scene.sleep(3_000);
   await deposit(scene);
+  listingMs = 500;
   await Promise.all([old.replica.stop(), scene.call("deposit")]);
   await until("it restores", () => replica.waiting);
   await replica.stop();
@@ -461,4 +466,34 @@ test("a wrong digest is reported once, and `effects` that throws stops the repli
   );
   await scene.serve(Object.assign(ledger(1), { effects: [], build() {} }) as Ledger);
   expect(await scene.call("balance")).toBe(200);
+});
+
+test("the results and the cursor of 0.5.0 open, with their effects and builds", async () => {
+  await using scene = await startLedgers();
+  for (const [name, { first, records }] of Object.entries(fixture.logs)) {
+    await scene.node.log(name).create({ first });
+    await scene.node.log(name).appendAll(
+      records.map(({ type, text }) => ({ type, bytes: Buffer.from(text) })),
+    );
+  }
+  const { generation, position } = await scene.node.log("a/m/commands").info();
+  const cursor = JSON.stringify({ ...JSON.parse(fixture.store.cursor), generation, position });
+  expect((await errorOf(await scene.serve(withEffects(ledger(1, { fee: 1 }))))).message).toContain(
+    'build "two"',
+  );
+  const resumed = withEffects(onDisk({ ...fixture.store, cursor, copies: [] }));
+  await scene.serve(resumed);
+  expect([await scene.call("balance"), resumed.restored]).toEqual([400, []]);
+});
+
+test("a backup keeps the recorded effects", async () => {
+  await using scene = await startLedgers();
+  await depositAndDie(scene, withEffects(ledger(1)));
+  await using restored = await startLedgers();
+  const file = `${restored.cluster.directory("n1")}.backup`;
+  writeFileSync(file, Buffer.concat(await Array.fromAsync(scene.node.admin.backup())));
+  expect(await restored.cluster.carillon("n1", ["backup", "restore", file])).toMatchObject({ code: 0 });
+  expect((await errorOf(await restored.serve(withEffects(ledger(1, { fee: 1 }))))).facts).toMatchObject({
+    offset: 0,
+  });
 });

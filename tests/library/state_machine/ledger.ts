@@ -45,6 +45,7 @@ export async function startLedgers() {
   const caller = new Process(node);
   const processes = [caller];
   return {
+    cluster,
     node,
     machine: caller.machine,
     sleep: (ms: number) => cluster.sleep(ms),

@@ -18,6 +18,7 @@ export class Fleet implements Surroundings {
   isDisputed = false;
   readonly hasEffects: boolean;
   readonly namesBuilds: boolean;
+  hasWarned = false;
   unchecked: Surroundings["unchecked"] = null;
   centsFrom: number;
   /** What was deployed last. */

@@ -38,6 +38,8 @@ export interface Surroundings {
   readonly isDisputed: boolean;
   readonly hasEffects: boolean;
   readonly namesBuilds: boolean;
+  /** Whether a replica has warned of an unchecked replay. */
+  hasWarned: boolean;
   /** Set once changed code may replay calls that nothing can check. The ledger then sees no more states. */
   readonly unchecked: { hasChangedPast: boolean; isReported: boolean } | null;
 }
@@ -213,7 +215,10 @@ export class Instance {
         cursor: store.cursor,
         setAside: () => {
           if (!life.step()) return undefined;
-          this.#demand(this.#mayDisagree, () => `${name} sets its store aside, although no code has changed`);
+          this.#demand(
+            this.#mayDisagree || this.#around.hasWarned,
+            () => `${name} sets its store aside, although no code has changed`,
+          );
           site.count("stores set aside");
           store.saved = store.state;
           return "a copy";
@@ -247,6 +252,7 @@ export class Instance {
     const isWarning = facts?.["build"] !== undefined;
     if (!isWarning && facts?.["reason"] !== "diverged") return;
     if (unchecked !== null) unchecked.isReported = true;
+    this.#around.hasWarned ||= isWarning;
     if (isWarning) site.count("unchecked replays reported");
     // A higher version that lists this one has other code for its rules.
     const isOtherCode = isDisputed || Number(facts["build"]) > this.build.version;
