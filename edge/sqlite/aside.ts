@@ -10,6 +10,7 @@ export function saveCopy(sql: Connection, file: string): string {
       sql.exec(`VACUUM main INTO ${literal(path)}`);
     } catch (error) {
       if (/already exists|not a database|malformed/.test(String(error))) continue;
+      discard(sql, path);
       throw failed(path, error);
     }
     try {
@@ -18,6 +19,15 @@ export function saveCopy(sql: Connection, file: string): string {
     } catch (error) {
       throw failed(path, error);
     }
+  }
+}
+
+/** Opening an unfinished copy rolls it back, which frees its space. */
+function discard(sql: Connection, path: string): void {
+  try {
+    sql.exec(`ATTACH ${literal(path)} AS carillon_copy`, "DETACH carillon_copy");
+  } catch {
+    // The next attempt reuses the file.
   }
 }
 

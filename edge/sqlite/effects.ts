@@ -9,6 +9,7 @@ import { observe, type Observer, seesTriggers, type Slot, type Traits, volatile 
 import { moduleOf, readSchema, type SchemaObject } from "./schema.ts";
 import { splitStatements } from "./statements.ts";
 import { arm, disarm, log, logDefinition, track, type Tracked } from "./tracking.ts";
+import { orderTest } from "./update_order.ts";
 
 /** Replicas compare only digests of one method. Any change to what is hashed needs a new one. */
 const method = "a";
@@ -28,6 +29,9 @@ interface Plan {
   readonly virtual: readonly (readonly [name: string, query: string])[];
 
   readonly isTrackable: boolean;
+  readonly dependsOnOrder: (sql: string) => boolean;
+  /** The results of `dependsOnOrder`. */
+  readonly verdicts: WeakMap<Traits, boolean>;
 }
 
 export class Effects {
@@ -60,6 +64,8 @@ export class Effects {
     const [foreignKeys = ""] = this.#sql.column("PRAGMA foreign_keys");
     if (foreignKeys !== this.#foreignKeys) [this.#plan, this.#foreignKeys] = [null, foreignKeys];
     this.#slot.wrapsWrites = this.#sql.driver.countsTriggers;
+    // A rollback may have brought the triggers back.
+    if (this.#isDisabled) this.suspend();
   }
 
   /** A rollback undoes triggers, and the schema's version may then be used again. */
@@ -165,15 +171,18 @@ export class Effects {
 
   readonly #onStatement: Observer = (traits, execute, script) => {
     const { driver } = this.#sql;
-    if (traits.isVolatile && !this.#isDisabled) this.disable(usesClock);
-    if (traits.seesTriggers || traits.dropsColumn && this.#namesAllColumns()) {
+
+    if (this.#seesTriggers(traits)) {
       if (this.#isComplete) this.#suspensions++;
       // A savepoint may have brought the triggers back.
       this.suspend();
     }
     if (script && driver.hidesFailures && mayHideFailure(traits.sql)) warnOnce(hiddenFailures);
     const isCounted = driver.countsTriggers && traits.mayWrite && this.#isComplete;
+    const logged = traits.isVolatile && this.#isComplete ? this.#counters()[1] : null;
     const result = isCounted ? this.#armed(execute) : execute();
+    // A local table may have such values.
+    if (logged !== null && this.#counters()[1] > logged) this.disable(usesClock);
     if (traits.skipsInsert) guardRowid(traits, result);
     return result;
   };
@@ -216,9 +225,14 @@ export class Effects {
     return [Number(total), Number(logged)];
   }
 
-  /** SQLite refuses to drop a column that a trigger names. */
-  #namesAllColumns(): boolean {
-    return [...this.#plan?.tables.values() ?? []].some(({ isKeyless }) => isKeyless);
+  #seesTriggers(traits: Traits): boolean {
+    const plan = this.#plan;
+    if (traits.seesTriggers || plan === null) return traits.seesTriggers;
+    // SQLite refuses to drop a column that a trigger names.
+    if (traits.dropsColumn && [...plan.tables.values()].some(({ isKeyless }) => isKeyless)) return true;
+    if (!traits.updates) return false;
+    if (!plan.verdicts.has(traits)) plan.verdicts.set(traits, plan.dependsOnOrder(traits.sql));
+    return plan.verdicts.get(traits)!;
   }
 
   #readLastRows({ virtual }: Plan): string[] {
@@ -273,14 +287,19 @@ export class Effects {
         return [table.name, earlier?.object === object ? earlier : { ...track(this.#sql, table), object }];
       }),
     );
-    const isVolatile = owned.some(({ type, sql }) => type === "trigger" && volatile.test(sql));
+    const triggers = owned.filter(({ type }) => type === "trigger").map(({ sql }) => sql);
+    const isVolatile = triggers.some((sql) => volatile.test(sql));
+    const dependsOnOrder = orderTest(this.#sql);
     if (isVolatile) warnOnce(`replays on a SQLite database are not checked, because ${usesClock}`);
     return {
       schemaVersion,
       objects: new Set(owned.map(textOf)),
       tables,
       virtual: [...tables].flatMap(([name, { last }]) => last === undefined ? [] : [[name, last] as const]),
-      isTrackable: !isVolatile && !owned.some(({ sql }) => seesTriggers.test(sql)) &&
+      dependsOnOrder,
+      verdicts: new WeakMap(),
+      isTrackable: !isVolatile && !triggers.some(dependsOnOrder) &&
+        !owned.some(({ sql }) => seesTriggers.test(sql)) &&
         !this.#reactsToTriggers(),
     };
   }

@@ -11,6 +11,7 @@ export interface Traits {
   /** Triggers would change its result. SQLite copies a whole table with its rowids only if the target has none. */
   readonly seesTriggers: boolean;
   readonly dropsColumn: boolean;
+  readonly updates: boolean;
   readonly isVolatile: boolean;
   /** It may succeed without inserting its row. */
   readonly skipsInsert: boolean;
@@ -52,7 +53,8 @@ export function observe(db: SqliteDatabase): Slot {
     original: { exec: db.exec.bind(db), prepare: db.prepare.bind(db) },
   };
   const wrapped = new WeakSet<object>();
-  Object.defineProperty(handle, mark, { value: slot });
+  // A frozen handle stays as it is.
+  Reflect.defineProperty(handle, mark, { value: slot });
   wrap(handle, ["exec", "run"], (call, [sql, ...values]) => {
     if (slot.observer === null || typeof sql !== "string") return call(sql, ...values);
     return slot.observer(
@@ -64,7 +66,8 @@ export function observe(db: SqliteDatabase): Slot {
   wrap(handle, ["prepare", "query"], (call, values) => {
     const statement = call(...values) as Methods;
     const traits = traitsOf(String(values[0]));
-    const isUnusual = traits.seesTriggers || traits.dropsColumn || traits.isVolatile || traits.skipsInsert;
+    const isUnusual = traits.seesTriggers || traits.dropsColumn || traits.isVolatile || traits.skipsInsert ||
+      traits.updates;
     if (!(isUnusual || slot.wrapsWrites && traits.mayWrite) || wrapped.has(statement)) return statement;
     // Only `query` returns a statement again.
     if (handle["query"] !== undefined) wrapped.add(statement);
@@ -87,7 +90,8 @@ function wrap(
   for (const name of names) {
     const method = target[name];
     if (typeof method !== "function") continue;
-    target[name] = (...values) => around((...passed) => method.apply(target, passed), values);
+    const call = method.bind(target);
+    Reflect.set(target, name, (...values: unknown[]) => around(call, values));
   }
 }
 
@@ -97,6 +101,7 @@ function traitsOf(sql: string): Traits {
     mayWrite: !/^\s*(SELECT|PRAGMA)\b[^;]*(;\s*)?$/i.test(sql),
     seesTriggers: seesTriggers.test(sql),
     dropsColumn: /\bALTER\s[^;]*\bDROP\b/i.test(sql),
+    updates: /\bUPDATE\b(?!\s+SET\b)/i.test(sql),
     isVolatile: volatile.test(sql),
     skipsInsert: /\bOR\s+IGNORE\b|\bON\s+CONFLICT\b/i.test(sql),
   };

@@ -6,13 +6,16 @@ import { createTables, finishLoad, headerOf, itemsOf } from "./snapshot.ts";
 import { splitStatements } from "./statements.ts";
 
 /** The empty database lacks what the program has added to its handle, so these prove nothing. */
-const needsHandle = /no such (function|collation|module)|unknown function|tokenizer|string literal/;
+const needsHandle = /no such (function|collation|module)|unknown function|tokenizer|string literal|is locked/;
 
 /** Why a restore would fail or lose something. Undefined if it would not, or if that is unknown. */
 export function whyNotRestorable(sql: Connection, owned: readonly SchemaObject[]): string | undefined {
   return sql.withScratch((scratch) => {
     const names = new Set(owned.map(({ name }) => name));
-    for (const local of readSchema(sql).filter(({ name }) => !names.has(name))) {
+    const locals = readSchema(sql).filter(({ name }) => !names.has(name));
+    const belongsToLocal = (name: string): boolean =>
+      locals.some((local) => moduleOf(local) && name.startsWith(local.name));
+    for (const local of locals) {
       try {
         scratch.run(local.sql);
       } catch {
@@ -38,7 +41,7 @@ export function whyNotRestorable(sql: Connection, owned: readonly SchemaObject[]
     const omitted = sql.column(
       `SELECT name FROM sqlite_master WHERE name NOT GLOB 'sqlite_*' AND sql NOT GLOB '*_stat?(id INTEGER PRIMARY KEY, value BLOB)'
         AND tbl_name IN (SELECT name FROM pragma_table_list WHERE schema = 'main' AND type = 'shadow')`,
-    ).find((name) => !scratch.has(name));
+    ).find((name) => !scratch.has(name) && !belongsToLocal(name));
     return omitted && `"${omitted}" is left out, because SQLite takes it for a part of a virtual table`;
   });
 }

@@ -111,7 +111,7 @@ export const effectsCases: Record<string, Case> = {
   async "equal changes have equal digests"(open) {
     const groups = [[
       "SELECT 1",
-      "INSERT INTO cache VALUES (1)",
+      "INSERT INTO cache VALUES (random())",
       "INSERT OR IGNORE INTO p VALUES (1, 'a', 5)",
       "SAVEPOINT s; DELETE FROM p; INSERT INTO r VALUES (1, 2, 3); DROP TABLE bag; ROLLBACK TO s; RELEASE s",
       "ANALYZE",
@@ -196,7 +196,7 @@ export const effectsCases: Record<string, Case> = {
       for (const command of commands) {
         // Earlier commands leave other counts, as they always have.
         const all = (one: Db) =>
-          ["UPDATE p SET u = u WHERE 0", ...command].map((sql) => observe(one, sql, how));
+          ["UPDATE p SET u = u WHERE id = 0", ...command].map((sql) => observe(one, sql, how));
         equal((await call(() => all(db)))[0], all(plain), command.join());
         plain.exec("COMMIT; BEGIN");
         await machine.commit!("next");
@@ -210,6 +210,46 @@ export const effectsCases: Record<string, Case> = {
         );
       }
     }
+  },
+
+  async "a row counts although the user's trigger abandons the others"(open) {
+    const migrations = {
+      1: "CREATE TABLE t (a); CREATE TRIGGER quit AFTER INSERT ON t BEGIN SELECT RAISE(IGNORE); END",
+    };
+    const digestOf = (a: number) =>
+      machineOn(open(), { migrations }).effectsOf(`INSERT INTO t VALUES (${a})`);
+    notEqual(await digestOf(1), await digestOf(2));
+  },
+
+  async "an update that may depend on the order of its rows runs without triggers"(open) {
+    const schema = `CREATE TABLE t (id INTEGER PRIMARY KEY, k, u UNIQUE, n); CREATE INDEX i ON t (k);
+    INSERT INTO t VALUES (1, 2, 1, 1), (2, 1, 2, 1)`;
+    const updates: [string, boolean][] = [
+      ["UPDATE t SET u = u + 1 WHERE k BETWEEN 1 AND 2", false],
+      ['UPDATE OR IGNORE main."t" SET [u] = 7 WHERE k BETWEEN 1 AND 2', false],
+      [
+        "UPDATE t SET n = (SELECT sum(n) FROM t AS other WHERE other.id != t.id) + 1 WHERE k BETWEEN 1 AND 2",
+        false,
+      ],
+      ["UPDATE t SET n = t.n + 1 WHERE k BETWEEN 1 AND 2", true],
+      ["UPDATE t SET u = 7 WHERE id = 1", true],
+    ];
+    for (const [sql, isChecked] of updates) {
+      const [plain, machine] = [open(), machineOn(open(), { migrations: { 1: schema } })];
+      plain.exec(`${schema}; ${sql}`);
+      const digest = await machine.effectsOf(sql);
+      equal([rows(machine.db, "SELECT * FROM t"), digest !== undefined], [
+        rows(plain, "SELECT * FROM t"),
+        isChecked,
+      ], sql);
+    }
+  },
+
+  async "a frozen handle works"(open) {
+    const db = open();
+    const frozen = Object.freeze({ exec: db.exec.bind(db), prepare: db.prepare.bind(db), close() {} });
+    await machineOn(frozen, rules).effectsOf("DELETE FROM bag");
+    equal(rows(db, "SELECT * FROM bag"), []);
   },
 
   async "an invalid foreign key does not fail an insert into its parent"(open) {

@@ -96,6 +96,12 @@ export const restoreCases: Record<string, Case> = {
     }
   },
 
+  async "a local full-text index of the state is no reason to refuse"(open) {
+    const machine = machineOn(open(), { migrations: { 1: "CREATE TABLE t (a)" }, local: ["f"] });
+    machine.db.exec("CREATE VIRTUAL TABLE f USING fts4(content=t)");
+    equal((await machine.items()).length, 1);
+  },
+
   async "with generated schemas, a restored copy equals the original, and has the same effects"(open) {
     const digests = [];
     for (const seed of [1, 2, 6]) digests.push(...await checkGenerated(open, seed));
