@@ -205,7 +205,8 @@ export async function checkGenerated(open: () => Db, seed: number): Promise<(str
       equal([await copy.effectsOf(sql), copy.errors.at(-1)], [digest, original.errors.at(-1)], where);
     }
     for (const one of [original, ...copies]) {
-      if (sql.includes(" DROP ") || random.below(8) === 0) await one.commit("cursor");
+      // Several commands without a digest would end the checks until the next commit.
+      if (random.below(8) === 0 || digest === undefined) await one.commit("cursor");
     }
   };
   const compare = async () => {
