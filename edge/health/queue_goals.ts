@@ -2,6 +2,7 @@
 import type { Millis } from "../../core/ids.ts";
 import type { ConsumerInfo } from "../../services/api.ts";
 import { restoreConsumer } from "../../services/machines/log/names.ts";
+import type { DueHolder } from "../../services/queue/schedule/holders.ts";
 import { quoted } from "../cluster/document/refusals.ts";
 import type { UnmetReason } from "../cluster/document/unmet.ts";
 import { count, span } from "../util/units.ts";
@@ -11,6 +12,9 @@ export const overdueMs: Millis = 5 * 60_000;
 
 /** A worker renews the lease of a handler that hangs, so only its age shows it. */
 export const stuckMs: Millis = 5 * 60_000;
+
+/** Many schedules may be due together, as at midnight, so only a lasting backlog is reported. */
+export const backlogMs: Millis = 15_000;
 
 /** The kinds, each with its text for a caller that may not learn the names. */
 export const anonymousQueueTexts: Readonly<Record<string, string>> = {
@@ -97,6 +101,28 @@ export function scheduleGoal(log: string, name: string, dueMs: Millis): UnmetRea
       "it continues when the log accepts appends, so check its quota, and the disks and memory of its group",
     next: `carillon queue schedules ${operands(log)}`,
     ageMs: dueMs - overdueMs,
+  };
+}
+
+/** For a group that has had more due schedules than it serves, for `behindMs`. `holder` has most of the earliest `total`. */
+export function backlogGoal(
+  group: string,
+  holder: Readonly<DueHolder>,
+  total: number,
+  behindMs: Millis,
+): UnmetReason {
+  return {
+    kind: "jobs-overdue",
+    subject: holder.log,
+    key: "schedule backlog",
+    needsOperator: true,
+    text: `group ${group} has been behind with its schedules for ${
+      span(behindMs)
+    }, and ${holder.name} has ${holder.due} of the ${total} that are due first`,
+    outlook:
+      "tenants with few due schedules are served in between; delete some of these, or lengthen their intervals",
+    next: `carillon queue schedules ${operands(holder.log)}`,
+    ageMs: behindMs - backlogMs,
   };
 }
 

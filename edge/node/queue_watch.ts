@@ -1,5 +1,6 @@
 /** Finds the consumers with overdue jobs, stuck jobs or dead letters, and the overdue schedules, among this node's replicas. It reads only memory, in bounded passes. */
-import type { GroupId } from "../../core/ids.ts";
+import type { GroupId, Millis } from "../../core/ids.ts";
+import { groupById } from "../../core/topology.ts";
 import type { NodeView } from "../../core/view.ts";
 import type { ConsumerInfo } from "../../services/api.ts";
 import type { Context } from "../../services/call/context.ts";
@@ -7,9 +8,18 @@ import { plainName } from "../../services/machines/log/command.ts";
 import { progressOf } from "../../services/machines/queue/schedules.ts";
 import { logOfKey } from "../../services/machines/queue/state.ts";
 import { infoOf } from "../../services/queue/info.ts";
+import { DueSchedules } from "../../services/queue/schedule/holders.ts";
 import { scheduleTimeMs } from "../../services/queue/schedule/slots.ts";
 import type { UnmetReason } from "../cluster/document/unmet.ts";
-import { overdueMs, queueGoals, scheduleGoal, stuckGoal, stuckMs } from "../health/queue_goals.ts";
+import {
+  backlogGoal,
+  backlogMs,
+  overdueMs,
+  queueGoals,
+  scheduleGoal,
+  stuckGoal,
+  stuckMs,
+} from "../health/queue_goals.ts";
 import { currentGroups } from "./partitions.ts";
 
 interface Address {
@@ -28,6 +38,10 @@ export interface QueueWatchLimits {
   readonly goalsMax: number;
 }
 
+/** A group is behind while this many of its schedules are late by at least `backlogLateMs`. */
+const backlogSchedules = 1_000;
+const backlogLateMs = 500;
+
 const start: Address = { home: 0, key: "" };
 
 export class QueueWatch {
@@ -37,6 +51,7 @@ export class QueueWatch {
   #troubled: readonly Address[] = [];
   /** Where the walk over all consumers continues. */
   #cursor: Address = start;
+  #behindSince = new Map<GroupId, Millis>();
 
   constructor(context: Context, limits: QueueWatchLimits = { consumersPerPass: 2_000, goalsMax: 100 }) {
     this.#context = context;
@@ -63,7 +78,26 @@ export class QueueWatch {
       ...stuck.map(({ info }) => stuckGoal(info)),
       ...failed.flatMap(({ info }) => queueGoals({ ...info, oldestDueMs: 0 })),
       ...this.#overdueSchedules(current),
+      ...this.#backlogs(current),
     ];
+  }
+
+  #backlogs(current: ReadonlySet<GroupId>): UnmetReason[] {
+    const [{ replicas, quotas, orderer, mono }, nowMs] = [this.#context, scheduleTimeMs(this.#context)];
+    const before = this.#behindSince;
+    this.#behindSince = new Map();
+    return [...current].flatMap((home) => {
+      const due = new DueSchedules(quotas.rules);
+      for (const [log, row] of replicas.queues.get(home)?.machine.rows.schedules() ?? []) {
+        if (progressOf(row).nextMs > nowMs - backlogLateMs || due.total === backlogSchedules) break;
+        due.add(log);
+      }
+      if (due.total < backlogSchedules) return [];
+      const since = before.get(home) ?? mono();
+      this.#behindSince.set(home, since);
+      if (mono() - since < backlogMs) return [];
+      return backlogGoal(groupById(orderer.topology, home).name, due.largest, due.total, mono() - since);
+    });
   }
 
   #overdueSchedules(current: ReadonlySet<GroupId>): UnmetReason[] {

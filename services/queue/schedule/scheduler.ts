@@ -24,6 +24,7 @@ import {
 } from "../../machines/queue/schedules.ts";
 import { consumersOf } from "../../machines/queue/state.ts";
 import { tableOf } from "../../machines/queue/tables.ts";
+import { DueSchedules } from "./holders.ts";
 import { hasRun, withSlot } from "./runs.ts";
 import { scheduleTimeMs, type Slots, slotsOf } from "./slots.ts";
 
@@ -38,6 +39,10 @@ const concurrentSlots = 256;
 /** The work of one tick, in rows that are only read. Evaluating a cron expression costs as much as `slotWork` of them. */
 const workPerTick = 1_000;
 const slotWork = 50;
+/** A backlog is interrupted for the other holders after this many slots, or after a tenth of it if that is more. */
+const slotsPerTurn = 1_000;
+/** How many slots each holder gets in such an interruption. */
+const slotsPerHolder = 64;
 /** If the clocks were set back by more than this, schedules do not wait until their time returns. */
 const setBackMs = 86_400_000;
 const setBackPollMs = 60_000;
@@ -49,6 +54,8 @@ const marksMax = 100_000;
 /** What this node is doing for one replica. */
 interface Work {
   isPassing: boolean;
+  /** The work since the last pause. */
+  spent: number;
   inFlight: number;
   onRoom: () => void;
   /** The schedules that are in flight or were refused, by log and name. */
@@ -110,7 +117,15 @@ export class Scheduler {
     for (const [group, { machine }] of this.#context.replicas.queues) {
       this.#plan(machine, pollMsMin);
       const work: Work = this.#work.get(machine) ??
-        { isPassing: false, inFlight: 0, onRoom() {}, busy: new Set(), first: null, searchedAt: -Infinity };
+        {
+          isPassing: false,
+          spent: 0,
+          inFlight: 0,
+          onRoom() {},
+          busy: new Set(),
+          first: null,
+          searchedAt: -Infinity,
+        };
       this.#work.set(machine, work);
       if (work.isPassing || !this.#isResponsible(group, machine, work)) continue;
       work.isPassing = true;
@@ -143,36 +158,72 @@ export class Scheduler {
       times().trust !== "unknown" && restoreGate.refusal(group, () => "run schedules") === null;
   }
 
-  /** It waits only for room, so a log that is blocked delays no other. */
+  /** Serves the schedules that are due now, earliest first. It waits only for room, so a log that is blocked delays no other. */
   async #pass(group: GroupId, machine: QueueMachine, work: Work): Promise<void> {
     const [context, { rows }] = [this.#context, machine];
     const [nowMs, { trust, shift }] = [scheduleTimeMs(context), context.times()];
     const searches = trust === "confirmed" && shift > 1_000 * setBackMs &&
       context.mono() >= work.searchedAt + setBackPollMs;
     if (searches) work.searchedAt = context.mono();
-    let spent = 0;
+    let turn = slotsPerTurn;
+    work.spent = 0;
     for (const [log, row] of rows.schedules()) {
-      const [{ nextMs, passedMs }, id] = [progressOf(row), `${log} ${row.key}`];
+      const { nextMs, passedMs } = progressOf(row);
       if (nextMs > nowMs && !searches) return;
       const isWanted = nextMs <= nowMs || passedMs > nowMs + setBackMs;
-      if (isWanted && !work.busy.has(id) && context.replicas.logs.get(group)!.machine.refusal(log) === null) {
-        spent += slotWork;
-        work.busy.add(id);
-        work.inFlight++;
-        this.#advance(group, machine, log, row, nowMs).then(() => work.busy.delete(id), (error: unknown) => {
-          this.#refused.add({ work, id, until: context.mono() + retryMs });
-          this.#onFailure(error);
-        }).finally(() => {
-          work.inFlight--;
-          work.onRoom();
-        });
+      if (isWanted && this.#begin(group, machine, work, log, row, nowMs)) turn--;
+      if (++work.spent >= workPerTick) await this.#pause(work);
+      else if (turn > 0) continue;
+      if (turn === 0) {
+        turn = Math.max(slotsPerTurn, Math.ceil(await this.#serveEach(group, machine, work) / 10));
       }
-      if (++spent < workPerTick) continue;
-      spent = 0;
-      await nextTick(context);
-      while (work.inFlight >= concurrentSlots) await new Promise<void>((resolve) => work.onRoom = resolve);
       if (machine.rows !== rows || !this.#mayAppend(group, machine)) return;
     }
+  }
+
+  /** Serves the first few due schedules of every holder, and returns how many are due in all. */
+  async #serveEach(group: GroupId, machine: QueueMachine, work: Work): Promise<number> {
+    const [{ rows }, nowMs] = [machine, scheduleTimeMs(this.#context)];
+    const due = new DueSchedules(this.#context.quotas.rules);
+    if (!this.#mayAppend(group, machine)) return 0;
+    for (const [log, row] of rows.schedules()) {
+      if (progressOf(row).nextMs > nowMs) break;
+      if (due.add(log) <= slotsPerHolder) this.#begin(group, machine, work, log, row, nowMs);
+      if (++work.spent < workPerTick) continue;
+      await this.#pause(work);
+      if (machine.rows !== rows || !this.#mayAppend(group, machine)) break;
+    }
+    return due.total;
+  }
+
+  async #pause(work: Work): Promise<void> {
+    work.spent = 0;
+    await nextTick(this.#context);
+    while (work.inFlight >= concurrentSlots) await new Promise<void>((resolve) => work.onRoom = resolve);
+  }
+
+  /** Returns false if the schedule is in flight, or has to wait. */
+  #begin(
+    group: GroupId,
+    machine: QueueMachine,
+    work: Work,
+    log: string,
+    row: StoredRow,
+    nowMs: number,
+  ): boolean {
+    const [context, id] = [this.#context, `${log} ${row.key}`];
+    if (work.busy.has(id) || context.replicas.logs.get(group)!.machine.refusal(log) !== null) return false;
+    work.spent += slotWork;
+    work.busy.add(id);
+    work.inFlight++;
+    this.#advance(group, machine, log, row, nowMs).then(() => work.busy.delete(id), (error: unknown) => {
+      this.#refused.add({ work, id, until: context.mono() + retryMs });
+      this.#onFailure(error);
+    }).finally(() => {
+      work.inFlight--;
+      work.onRoom();
+    });
+    return true;
   }
 
   async #advance(

@@ -238,6 +238,31 @@ test("a schedule at its quota waits, delays no other, is reported, and can be de
   expect((await cluster.at(1).log(full.name).info()).next).toBeGreaterThan(next);
 });
 
+slow.test("a tenant with more schedules than its group can serve takes no slot from another, and is named", async () => {
+  const topology = withMeta(parseTopology({ nodes: three.nodes }));
+  // At this distance, a group serves about 700 slots a second.
+  await using cluster = await Cluster.start(topology, { delayMs: () => 180 });
+  await cluster.settled();
+  const { admin } = await cluster.client(1);
+  await admin.setQuota("t/*/", { logs: 1_000 });
+  const busy = Array.from({ length: 100 }, (_, n) => cluster.at(1).log(`t/busy/${n}`));
+  const quiet = cluster.at(1).log("t/quiet/jobs");
+  await Promise.all([quiet, ...busy].map((log) => log.create()));
+  await quiet.schedule("s", { everyMs: 3_000 }, "job");
+  const declare = (log: JobLog) => Array.from({ length: 60 }, (_, n) => log.schedule(`s${n}`, second, "job"));
+  await Promise.all(busy.flatMap(declare));
+  await cluster.sleep(25_000);
+  expect(new Set(gapsOf(await slotsIn(quiet)))).toEqual(new Set([3_000]));
+  const { unmet } = await admin.unmet();
+  expect(unmet.map(({ text }) => text)).toEqual([
+    expect.stringMatching(/behind with its schedules .* t\/busy\/ has/),
+  ]);
+  const [, ...advice] = unmet[0]!.next!.split(" ");
+  expect((await cluster.carillon(1, advice)).stdout).toContain("s59");
+  await Promise.all(busy.slice(5).map((log) => log.delete()));
+  await until("the goal is met", async () => (await admin.unmet()).unmet.length === 0);
+});
+
 test("a schedule from the command line continues after a restore", async () => {
   await using cluster = await start();
   const run = async (...args: string[]): Promise<string> => {
