@@ -131,3 +131,45 @@ withMachine(
   },
   600_000,
 );
+
+withMachine("drop-ins follow the directory, and no rollout leaves a node's data behind", async () => {
+  await using machine = await Machine.make();
+  const [folder, directory] = [newFolder(), "/root/deploy"];
+  try {
+    await deployed(folder, ["systemd", "--nodes", "localhost", "--no-tls"]);
+    bring(machine, join(folder, "deploy/systemd"), directory);
+    machine.write("/usr/local/bin/systemctl", systemctl, 0o755);
+    const run = async (script: string): Promise<string> => {
+      const { code, stdout, stderr } = await machine.run(script, { directory });
+      expect(code, stderr).toBe(0);
+      return stdout + stderr;
+    };
+    const [own, installed] = ["carillon@.service.d", "/etc/systemd/system/carillon@.service.d"];
+    await run(
+      `printf '%032d\\n' 1 > /etc/machine-id; mkdir -p ${own} ${installed}; : > ${installed}/admin.conf`,
+    );
+    await run("sh up.sh && sh cli.sh kv put paid yes");
+    expect(await run(`printf '[Service]\\nNice=1\\n' > ${own}/mine.conf; sh up.sh && ls ${installed}`))
+      .toMatch(/restarting localhost[^]*\nadmin.conf\nmine.conf\n$/);
+    expect(await run(`rm ${own}/mine.conf; sh up.sh && ls ${installed}`)).toMatch(
+      /restarting[^]*\nadmin.conf\n$/,
+    );
+
+    const moved =
+      `printf '[Service]\\r\\nExecStart=carillon start --node.data /srv/%%i\\r\\n' > ${own}/data.conf`;
+    expect(await run(`${moved}; ! sh up.sh`)).toContain(
+      "its data is in /var/lib/carillon/localhost, and the unit would start it empty in /srv/localhost.",
+    );
+    expect(await run(`rm ${own}/data.conf; sh up.sh && sh cli.sh kv get paid`)).toMatch(/yes\n?$/);
+
+    const remove =
+      "systemctl stop carillon@localhost; systemctl disable carillon@localhost; rm -r /var/lib/carillon";
+    expect(await run(`${remove}; sh up.sh`)).toContain("gets a new cluster.id");
+    expect(await run(`${remove}; printf '%032d\\n' 2 > /etc/machine-id; ! sh up.sh`)).toContain(
+      "another identity",
+    );
+    await run("sh up.sh --new-cluster && sh cli.sh kv put paid again");
+  } finally {
+    rmSync(folder, { recursive: true, force: true });
+  }
+}, 240_000);

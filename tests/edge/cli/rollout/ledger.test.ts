@@ -215,6 +215,17 @@ test("a node that has missed a rotation is put back without the revoked token", 
   });
 });
 
+test("a node is put back without a new override, unless its receipt is too old to show that it had none", async () => {
+  const { team, mine } = await started();
+  const override = "compose.override.yaml";
+  expect(await team.previousOf(edit(mine, { [override]: "faulty" }), nodes[0]!)).not.toHaveProperty([
+    override,
+  ]);
+  const files = team.files.get(nodes[0]!)!;
+  files.set("receipt", bytesOf(textOf(files.get("receipt")).replace('"hasOverrides":true,', "")));
+  expect(await team.previousOf(edit(mine, setting(2)), nodes[0]!)).toMatchObject({ [override]: "faulty" });
+});
+
 test("a node is not put back on an executable that its data has outgrown", async () => {
   const team = new Team();
   await team.up(edit(team.mine, { carillon: "commands/3", "carillon@.service": "" }));

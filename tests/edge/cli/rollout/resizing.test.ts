@@ -20,7 +20,7 @@ import { Workspace } from "../../../../edge/cli/rollout/workspace.ts";
 import { slow } from "../../../harness/slow.ts";
 import { elapse } from "../../../harness/until.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
-import { deployment, newFolder } from "../deploy/kit.ts";
+import { deployment, filesIn, newFolder } from "../deploy/kit.ts";
 
 onVirtualTime();
 
@@ -129,6 +129,15 @@ test("Compose keeps its edits, its ports, and one service that builds", async ()
   expect(edited).toMatchObject({ services: { "fra-2": { build: ".", ports: ["127.0.0.1:4110:4100"] } } });
   await files.deploy("--force");
   expect(edited).toEqual(Bun.YAML.parse(files.read("compose.yaml").replace("unless-stopped", "always")));
+});
+
+test("the edits for a removed node are kept, and its override no longer applies", async () => {
+  const files = await generated("compose");
+  files.edit("compose.yaml", (text) => text.replace("  fra-3:\n    <<: *node\n", "$&    cpus: 7\n"));
+  writeFileSync(join(files.path, "compose.override.yaml"), "services:\n  fra-3:\n    cpuset: '1'\n");
+  await files.remove("fra-3");
+  expect(files.read("compose.override.yaml")).toBe("services: {}\n#   fra-3:\n#     cpuset: '1'\n");
+  expect(Object.values(filesIn(join(files.path, ".rollout"))).join()).toContain("cpus: 7");
 });
 
 test("a StatefulSet grows and shrinks at its end, and keeps its edits", async () => {
