@@ -11,6 +11,7 @@ import type { Platform } from "../util/timer.ts";
 import type { MirrorChange, MirrorSink, MirrorStatus } from "./api.ts";
 import { digestOf, formatCursor, parseCursor, untrusted, type Witness } from "./cursor.ts";
 import { type Batch, Follower } from "./follower.ts";
+import { checkCopy, loadReasonOf, type Startable } from "./writers.ts";
 
 /** The sink waits this long at most for a new witness. */
 const witnessTimeoutMs = 2_000;
@@ -18,7 +19,7 @@ const witnessTimeoutMs = 2_000;
 export interface Copying {
   readonly kv: Kv;
   readonly range: WatchRange;
-  readonly sink: MirrorSink;
+  readonly sink: MirrorSink & Startable;
   /** Makes a call of the sink, or throws if the mirror has been stopped. */
   readonly enter: <T>(call: () => T | Promise<T>) => Promise<T>;
   readonly platform: Platform;
@@ -175,8 +176,8 @@ export class Copier {
       if (batch.changes.length > 0 || batch.position !== this.position) {
         this.#noteWitness(batch.changes);
         const cursor = await this.#cursorAt(batch.position);
-        await enter(() => sink.apply(batch.changes, cursor));
-      }
+        await enter(() => sink.apply(batch.changes, cursor)).catch(loadOrStop);
+      } else if (sink[checkCopy] !== undefined) await enter(() => sink[checkCopy]!()).catch(loadOrStop);
       this.#committed(batch);
       onCommit(batch.changes);
     }
@@ -283,6 +284,12 @@ export class Copier {
     }
     return formatCursor({ position, witness: this.#witness ?? null }, this.#digest);
   }
+}
+
+/** A value that the sink refuses may have been replaced since, and a load has only the current ones. */
+function loadOrStop(error: unknown): never {
+  const why = loadReasonOf(error);
+  throw why === undefined ? error : new Stale("", { cause: untrusted(why) });
 }
 
 function staleOr(error: unknown): unknown {

@@ -31,6 +31,10 @@ export function parseCursor(text: unknown, digest: string): Cursor {
   return { position, witness: { version, keyBytes } };
 }
 
+export function hasWitness(text: string): boolean {
+  return form.exec(text)?.[3] !== undefined;
+}
+
 export function untrusted(why: string): CarillonError {
   return new CarillonError(
     "bad-cursor",

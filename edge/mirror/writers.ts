@@ -12,8 +12,22 @@ export interface Writer {
 /** A method of the library's own sinks, which gets the stop signal of each mirror before its first call. */
 export const onStart: unique symbol = Symbol.for("carillon.mirror.onStart");
 
+/** Another such method. It throws like `apply` if the committed copy is no longer what its cursor stands for. */
+export const checkCopy: unique symbol = Symbol.for("carillon.mirror.checkCopy");
+const loadReason: unique symbol = Symbol.for("carillon.mirror.loadReason");
+
 export interface Startable {
   [onStart]?(signal: AbortSignal): void;
+  [checkCopy]?(): Promise<void>;
+}
+
+/** Marks an error of a sink that a new load may overcome. If the load throws it too, the mirror stops. */
+export function needingLoad(error: Error, why: string): Error {
+  return Object.defineProperty(error, loadReason, { value: why });
+}
+
+export function loadReasonOf(error: unknown): string | undefined {
+  return (error as { readonly [loadReason]?: string } | null | undefined)?.[loadReason];
 }
 
 /** The writers that have not ended, for a sink or for a handle of Carillon. */
