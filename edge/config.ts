@@ -42,6 +42,7 @@ import { parseToml } from "./config/toml.ts";
 import { unusedSettings } from "./config/unused.ts";
 import { unknownVariables, Values } from "./config/values.ts";
 import type { TokenCredential } from "./security/credentials/record.ts";
+import { regionWarnings } from "./cluster/regions/spelling.ts";
 import { grantWarnings } from "./security/credentials/grant_warnings.ts";
 import { didYouMean } from "./util/suggest.ts";
 
@@ -211,6 +212,7 @@ export function loadConfig(sources: ConfigSources): Config {
       ...unknownVariables(sources.environment),
       ...unusedSettings(values, listed, isLinked),
       ...values.durationWarnings(),
+      ...regionWarnings(topology),
       ...credentials?.flatMap(grantWarnings) ?? [],
       ...sources.environment["CARILLON_LISTEN_TOKEN"] === "" && !values.isGiven("listen.token")
         ? ["CARILLON_LISTEN_TOKEN is empty, so the node has no token and accepts every request"]
