@@ -3,6 +3,7 @@ import { CarillonError } from "../../core/errors.ts";
 import { errorFrom } from "../../core/reasons.ts";
 import { effectsOf } from "../../services/call/effects.ts";
 import { parsePattern } from "../../services/call/quotas/rules.ts";
+import { patternWarnings } from "../../services/call/quotas/slips.ts";
 import type { Services } from "../../services/services.ts";
 import type { StoreCallOptions } from "../security/credentials/store.ts";
 import type { QuotaStore } from "../security/quota_store.ts";
@@ -47,7 +48,8 @@ export function quotaAdmin(
       }
       const rule = { pattern, ...Object.fromEntries(limits) };
       await quotaStore.change(pattern, rule, callOf(options));
-      return { ...rule };
+      const warnings = patternWarnings(pattern);
+      return { ...rule, ...warnings.length > 0 && { warnings } };
     },
     async deleteQuota(pattern, options = {}) {
       parsePattern(pattern);

@@ -84,6 +84,7 @@ function checkedAdmin(admin: Admin, warningsOf: WarningsOf): Admin {
     ...admin,
     createToken: (...args) => admin.createToken(...args).then(warn),
     createIssuer: (...args) => admin.createIssuer(...args).then(warn),
+    setQuota: (...args) => admin.setQuota(...args).then((rule) => (rule.warnings?.forEach(warnOnce), rule)),
   };
 }
 

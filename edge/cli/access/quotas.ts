@@ -26,6 +26,7 @@ export function set(call: Call): Promise<number> {
     const what = `the quota of ${JSON.stringify(rule.pattern)} to ${flagsOf(rule)}`;
     if (call.output.format !== "text") await call.output.json(rule);
     else await call.output.note(dryRun ? `Would set ${what}; nothing was changed` : `Set ${what}`);
+    for (const warning of rule.warnings ?? []) await call.output.note(`warning: ${warning}`);
     const merged = { ...before.find(({ pattern }) => pattern === rule.pattern), ...rule };
     const dropped = flagsOf(Object.fromEntries(Object.entries(merged).filter(([name]) => !(name in rule))));
     if (dropped !== "") {

@@ -2,6 +2,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { Quota, QuotaRule } from "../../api/quota.ts";
 import { textBinary } from "../../memory/text.ts";
+import { meantPattern } from "./slips.ts";
 
 export interface QuotaMatch {
   readonly prefix: string;
@@ -16,7 +17,16 @@ export const patternBytesMax = 512;
 /** Throws `bad-request`. */
 export function parsePattern(pattern: unknown): string {
   const refuse = (why: string): never => {
-    throw new CarillonError("bad-request", `Cannot use ${JSON.stringify(pattern)} as a pattern: ${why}`);
+    const meant = typeof pattern === "string" && pattern.length <= patternBytesMax
+      ? meantPattern(pattern)
+      : "";
+    const isOther = meant !== "" && meant !== pattern && meant !== `${pattern}/` &&
+      !/[^/]\*|\*[^/]/.test(meant);
+    const hint = isOther ? `; did you mean ${JSON.stringify(meant)}?` : "";
+    throw new CarillonError(
+      "bad-request",
+      `Cannot use ${JSON.stringify(pattern)} as a pattern: ${why}${hint}`,
+    );
   };
   if (typeof pattern !== "string" || !pattern.isWellFormed()) return refuse("it is not text");
   if (!pattern.endsWith("/")) refuse('it must end with a slash, as in "tenant/*/"');

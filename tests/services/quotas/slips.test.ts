@@ -1,0 +1,73 @@
+/** A pattern that probably limits nothing is accepted, with a warning. */
+import { expect, spyOn, test } from "bun:test";
+import { open } from "../../../mod.ts";
+import { parsePattern } from "../../../services/call/quotas/rules.ts";
+import { meantPattern } from "../../../services/call/quotas/slips.ts";
+import { runProgram } from "../../harness/program.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
+
+test("placeholders, padding and stray slashes are slips, and unusual names are not", () => {
+  const placeholders = [
+    "{sub}",
+    "${id}",
+    "{{id}}",
+    "org-{id}",
+    ":id",
+    "$TENANT",
+    "<id>",
+    "[id]",
+    "%",
+    "%2A",
+    "+",
+    "...",
+  ];
+  const slips = [" t/*/", "t /*/", "\ufefft/*/", "t\u00a0/*/", "/t/*/", "./t/*/", "t//*/", "t/*//", "'t/*/"];
+  for (const pattern of [...placeholders.map((one) => `t/${one}/`), ...slips]) {
+    expect([parsePattern(pattern), meantPattern(pattern)]).toEqual([pattern, "t/*/"]);
+  }
+  for (
+    const pattern of [
+      "*/t/*/",
+      "t/a b/",
+      "t/auth0|1/",
+      "t/a:b/",
+      "t/a+b@c.d/",
+      "t/größe/",
+      "etcd/keys//app/*/",
+      "/",
+    ]
+  ) {
+    expect(meantPattern(pattern)).toBe(pattern);
+  }
+  for (const pattern of ["t/*/ ", "t/* /", "t/**/", "t/{sub}", "'t/*/'"]) {
+    expect(() => parsePattern(pattern)).toThrow('did you mean "t/*/"?');
+  }
+});
+
+test("the library, HTTP and the command line warn, and the advice gives a rule that limits", async () => {
+  using warn = spyOn(console, "warn").mockImplementation(() => {});
+  await using node = await open({ http: { host: "127.0.0.1", port: 0 } });
+  await using client = await open(node.url!);
+  const run = (...args: string[]) => runProgram(["quota", ...args], { env: { CARILLON_URL: node.url! } });
+  const advice = 'if you meant "t/*/", set that rule, and delete this one';
+  await node.admin.setQuota("t/{sub}/", { keys: 0 });
+  await client.admin.setQuota("t/:id/", { keys: 0 }, { dryRun: true });
+  expect(warn.mock.calls.flat()).toEqual([expect.stringContaining(advice), expect.stringContaining(advice)]);
+  const response = await fetch(`${node.url}/v1/quotas?pattern=%20t/*/&keys=0&dry-run`, { method: "PUT" });
+  expect(await response.json()).toEqual({
+    pattern: " t/*/",
+    keys: 0,
+    warnings: [expect.stringContaining(advice)],
+  });
+  expect(await run("set", "t/{sub}/", "--keys", "0")).toMatchObject({
+    code: 0,
+    stderr: expect.stringContaining(advice),
+  });
+
+  expect((await run("set", "t/*/", "--keys", "0")).stderr).not.toContain("warning");
+  expect((await run("rm", "t/{sub}/")).code).toBe(0);
+  expect(await node.admin.quotas()).toEqual({ quotas: [{ pattern: "t/*/", keys: 0 }] });
+  await expect(node.kv.put("t/1/key", "")).rejects.toThrow("its quota of 0 keys");
+});
