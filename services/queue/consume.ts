@@ -291,7 +291,8 @@ export class JobIterator implements AsyncIterableIterator<LeasedJob> {
             if (!awaitsDeadLetterLog(error)) throw error;
             onError?.(error);
             const { fail, stack: _, ...why } = settlement;
-            return this.#consumer.settle({ ...why, retry: fail!, afterMs: postponeMs });
+            const kind = "quota" in error.facts ? "postpone" : "retry";
+            return this.#consumer.settle({ ...why, [kind]: fail!, afterMs: postponeMs });
           },
         ),
     );

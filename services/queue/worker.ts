@@ -8,8 +8,9 @@ import { reworded } from "../../core/reasons.ts";
 import type { Consumer, LeasedJob, Queue, RunningJob, Worker, WorkerJob, WorkOptions } from "../api.ts";
 import { backoffMs, isTemporary, policies } from "../call/retry.ts";
 import { suspectCrashes, triesWithoutCrashes } from "../machines/queue/crashes.ts";
-import { acknowledgementOf } from "./acknowledgements.ts";
+import { acknowledgementOf, commitErrorOf } from "./acknowledgements.ts";
 import { JobIterator, type WorkerHost } from "./consume.ts";
+import { quotaRefusalIn, QuotaWait } from "./quota_wait.ts";
 import { checkReplaced } from "./replaced.ts";
 import type { JobAction } from "./settler.ts";
 import { type Suspect, SuspectGate } from "./suspects.ts";
@@ -82,6 +83,7 @@ class JobWorker {
   /** The attempts whose leases this worker still has to renew, and to settle. */
   readonly #held: Set<Attempt> = new Set();
   readonly #gate: SuspectGate;
+  readonly #quotaWait: QuotaWait = new QuotaWait();
   /** The suspects that wait at the gate, and those that it has admitted and that are not settled yet. */
   readonly #suspects: Map<LeasedJob, Suspect & { readonly attempt: Attempt; isAdmitted: boolean }> =
     new Map();
@@ -352,6 +354,8 @@ class JobWorker {
     const { job, abort, isWatching } = attempt;
     if (isWatching && abort!.signal.aborted) return await this.#retry(attempt, abort!.signal.reason);
     if (committing === undefined) return await this.#finish(attempt, "done", "");
+    const refusal = quotaRefusalIn(commitErrorOf(job));
+    if (refusal !== undefined) return await this.#retry(attempt, refusal);
     const why = "the transaction with its done() is not known to have committed";
     const message = `Cannot acknowledge record ${job.offset} of log "${this.#log}": ${why}`;
     await this.#retry(
@@ -363,6 +367,12 @@ class JobWorker {
   #retry(attempt: Attempt, thrown: unknown): Promise<void> {
     const { job, abort } = attempt;
     const { taking: { maxTries }, backoff } = this.#settings;
+    const refusal = this.#held.has(attempt) ? quotaRefusalIn(thrown) : undefined;
+    if (refusal !== undefined) {
+      const { afterMs, error } = this.#quotaWait.next(refusal, this.#host.mono());
+      this.#report(error, job);
+      return this.#finish(attempt, "postpone", afterMs);
+    }
     const error = asError(thrown);
     // A handler that ends because its signal has aborted tells nothing new.
     const isAbort = abort?.signal.aborted && [error, error.cause].includes(abort.signal.reason);
