@@ -240,10 +240,12 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     commitsKept: limits.commitsKept,
     readSynced: (replica, read) => readSynced(context, replica, read),
     hasLevel3: () => upgraded.reached(3),
-    refusal: (replica, part, { position, origin }) =>
+    refusal: (replica, part, command, elsewhere) =>
       refusalOfPart(orderer, replica, part) ?? refusalOfGrowth(context, replica, part) ??
         // This node has reserved room for its own commands already.
-        (origin === orderer.origin ? null : refusalOfQuota(context, replica, part, position)),
+        (command.origin === orderer.origin
+          ? null
+          : refusalOfQuota(context, replica, part, command, elsewhere)),
   });
   const feeds = new Set<Endable>();
   const context: StreamContext = {

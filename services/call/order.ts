@@ -18,7 +18,7 @@ import { asFirstAttempt, firstSince, lacksBound } from "./first_attempt.ts";
 import { fewClaims } from "./growth.ts";
 import { refuseGrowth } from "./new_keys.ts";
 import { inTurn } from "./parked_turn.ts";
-import { sendWithinQuotas } from "./quotas/admit.ts";
+import { type Elsewhere, sendOnBalance } from "./quotas/shards.ts";
 import { resendsOf } from "./resends.ts";
 import { resentSince } from "./resent_since.ts";
 import { checkStrict, passedByAll } from "./strict.ts";
@@ -44,6 +44,8 @@ export interface Command {
   readonly identity?: Uint8Array;
   /** A full node must allow it, because it completes a call: it settles a job, or sets up a new log. */
   readonly isAdmitted?: boolean | undefined;
+  /** For the quotas, in the second attempt of a transaction that frees room in another shard. */
+  readonly elsewhere?: Elsewhere | undefined;
   readonly what: () => string;
   readonly options: IdempotentOptions | undefined;
 }
@@ -199,12 +201,12 @@ function sendChecked<T>(context: Context, command: Command, parts: number): Prom
 /** The replicas have memory for the command. */
 function sendFitting<T>(context: Context, command: Command, parts: number): Promise<T> {
   return context.quotas.isActive && context.obeysQuotas
-    ? sendWithinQuotas<T>(context, command, parts, sendAdmitted)
+    ? sendOnBalance<T>(context, command, parts, sendAdmitted)
     : sendAdmitted(context, command, parts);
 }
 
 function sendAdmitted<T>(context: Context, command: Command, parts: number): Promise<T> {
-  const { what, options, service, group, groups, awaited, bytes, partOf } = command;
+  const { what, options, service, group, groups, awaited, bytes, partOf, elsewhere } = command;
   const { orderer, limits, outages, requests, commit, restoreGate } = context;
   let end = null as (() => void) | null;
   const replies = requests.ask<T>({ what, options, write: true, parts }, function start(request): void {
@@ -218,7 +220,7 @@ function sendAdmitted<T>(context: Context, command: Command, parts: number): Pro
     }
     const timeoutMs = options?.timeoutMs ?? limits.timeoutMs;
     if (isMultiGroup(command)) {
-      end = commit.propose({ request, what, service, timeoutMs, groups: groups!, bytes, partOf });
+      end = commit.propose({ request, what, service, timeoutMs, groups: groups!, bytes, partOf, elsewhere });
     } else {
       const refused = (error: CarillonError): void =>
         requests.fail(request, error.code === "timeout" ? reworded(error, { action: what() }) : error);

@@ -20,7 +20,7 @@ import type { Requests } from "../replica/requests.ts";
 import { Courier } from "./courier.ts";
 import { Delegate, type DelegateOptions } from "./delegate.ts";
 import type { Codec } from "./notes.ts";
-import { Proposer } from "./proposer.ts";
+import { type Proposal, Proposer } from "./proposer.ts";
 import { Resolver, type ResolverOptions } from "./resolver.ts";
 import { Tally } from "./tally.ts";
 
@@ -48,6 +48,7 @@ export interface MultiGroupCommand {
   readonly bytes: Uint8Array;
   /** What a group gets instead of `bytes`, so that its log holds no data of the others. */
   readonly partOf?: ((group: GroupId) => Uint8Array) | undefined;
+  readonly elsewhere?: Proposal["elsewhere"];
 }
 
 export class AtomicCommit {
@@ -97,7 +98,9 @@ export class AtomicCommit {
   }
 
   /** Settles the command's request with one reply for each group, or fails it. Call the result when it has ended. */
-  propose({ request, what, service, timeoutMs, groups, bytes, partOf }: MultiGroupCommand): () => void {
+  propose(
+    { request, what, service, timeoutMs, groups, bytes, partOf, elsewhere }: MultiGroupCommand,
+  ): () => void {
     // The last group is part of the command's position.
     assert(
       groups.every((group, index) => group > (groups[index - 1] ?? 0)),
@@ -105,7 +108,14 @@ export class AtomicCommit {
     );
     const parts = new Map(groups.map((group) => [group, stamp(partOf?.(group) ?? bytes, service, request)]));
     const forget = this.#tally.expect(request, groups);
-    const cancel = this.#proposer.propose({ request, what, service: service % keyedBit, timeoutMs, parts });
+    const cancel = this.#proposer.propose({
+      request,
+      what,
+      service: service % keyedBit,
+      timeoutMs,
+      parts,
+      elsewhere,
+    });
     return () => {
       forget();
       cancel();

@@ -36,6 +36,8 @@ export interface DelegateOptions {
     replica: Replica,
     part: Uint8Array,
     command: Pick<MultiGroupId, "position" | "origin">,
+    /** What the command changes in the region's other groups, if the entry node has asked them. */
+    elsewhere: unknown,
   ) => CarillonError | Promise<CarillonError | undefined> | null;
 }
 
@@ -114,7 +116,7 @@ export class Delegate {
     }
     if (timing === null) return results.forEach((result) => this.#sendMissed(result));
     const payloads = part.payloads.map((payload, index) => {
-      const error = refusal(replica, payload, results[index]!.command);
+      const error = refusal(replica, payload, results[index]!.command, part.elsewhere?.[index]);
       if (error instanceof Promise) {
         error.then((found) => this.#options.requests.closed || this.#sendMissed(results[index]!, found))
           .catch((unexpected) => orderer.report(unexpected));

@@ -49,6 +49,8 @@ export interface Proposal {
   readonly timeoutMs: Millis;
   /** In ascending order of groups. */
   readonly parts: ReadonlyMap<GroupId, Uint8Array>;
+  /** Plain data for the delegate of each group; see `DelegateOptions.refusal`. */
+  readonly elsewhere?: ReadonlyMap<GroupId, unknown> | undefined;
 }
 
 interface Command extends Proposal {
@@ -489,6 +491,8 @@ export class Proposer {
         groups,
         at,
         payloads: payloads.get(group)!,
+        ...commands.some(({ elsewhere }) => elsewhere) &&
+          { elsewhere: commands.map(({ elsewhere }) => elsewhere?.get(group) ?? null) },
       } as const;
       courier.send(contacts[index]!.delegate!, part);
     });

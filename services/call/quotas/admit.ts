@@ -1,6 +1,6 @@
 /** Checks a command against the quotas before it is proposed, and keeps its room until the replica has applied it. */
 import type { CarillonError } from "../../../core/errors.ts";
-import type { Millis } from "../../../core/ids.ts";
+import type { GroupId, Millis } from "../../../core/ids.ts";
 import { comparePositions, type Position } from "../../../core/position.ts";
 import { metaId } from "../../../core/topology.ts";
 import { prefixEnd } from "../../machines/keys.ts";
@@ -11,18 +11,20 @@ import {
   keyedBit,
   kvService,
   readKey,
+  txnService,
 } from "../../machines/command.ts";
 import { ifAtVersion, opPut, opPutFor } from "../../machines/kv/command.ts";
 import type { Reply } from "../../machines/machine.ts";
 import { type Claim, keysOf, logOf, rangeClaim } from "../../machines/parking/claims.ts";
-import { positionBytes, Reader } from "../../memory/bytes.ts";
+import type { MultiGroupId } from "../../machines/parking/parking.ts";
+import { binaryString, positionBytes, Reader } from "../../memory/bytes.ts";
 import type { Replica } from "../../replica/replica.ts";
 import { executed } from "../blocked.ts";
 import type { Context } from "../context.ts";
 import { isRetry } from "../new_keys.ts";
 import type { Command } from "../order.ts";
 import { ready } from "../ready.ts";
-import { demandsOf } from "./demands.ts";
+import { demandsOf, withErasedKeys } from "./demands.ts";
 import {
   type Check,
   type Demand,
@@ -34,7 +36,7 @@ import {
   tryReserve,
 } from "./verdict.ts";
 
-type Send<T> = (context: Context, command: Command, parts: number) => Promise<T>;
+export type Send<T> = (context: Context, command: Command, parts: number) => Promise<T>;
 
 /** A replica usually passes a multi-group command within this time, without being asked to. */
 const passedMs: Millis = 50;
@@ -61,14 +63,29 @@ export function refusalOfQuota(
   context: Context,
   replica: Replica,
   part: Uint8Array,
-  position: Position,
+  { position, origin }: Pick<MultiGroupId, "position" | "origin">,
+  elsewhere: unknown,
 ): Promise<CarillonError | undefined> | null {
   if (!context.quotas.isActive) return null;
-  const what = (): string => "write to several groups";
-  const command = { service: part[0]!, group: replica.home, bytes: part.slice(), what, options: undefined };
+  const command = commandOfPart(
+    replica.home,
+    part[0]!,
+    part.slice(),
+    Array.isArray(elsewhere) ? elsewhere : undefined,
+  );
+  // The header names the request. Its earlier attempt has failed, and two delegates could take turns waiting for those.
+  const [{ parts }, id] = [context.quotas, `${origin} ${replica.home} ${binaryString(part, 0, headerBytes)}`];
+  parts.get(id)?.();
   const verdict = tryReserve(context, demandsIn(context, command));
+  if (verdict === nothingReserved) return null;
   if (typeof verdict === "function") {
-    if (verdict !== nothingReserved) releaseAt(context, command, position, verdict);
+    const release = (): void => {
+      if (parts.get(id) !== release) return;
+      parts.delete(id);
+      verdict();
+    };
+    parts.set(id, release);
+    releaseAt(context, command, position, release);
     return null;
   }
   return reserveLater(context, checkOf(context, command), verdict, null).then(
@@ -76,6 +93,23 @@ export function refusalOfQuota(
     // Another delegate may be able to catch up.
     (error: CarillonError) => "quota" in error.facts ? error : undefined,
   );
+}
+
+export function commandOfPart(
+  group: GroupId,
+  service: number,
+  bytes: Uint8Array,
+  elsewhere: readonly Demand[] | undefined,
+): Command {
+  const what = (): string => "write to several groups";
+  return {
+    service,
+    group,
+    bytes,
+    what,
+    options: undefined,
+    elsewhere: elsewhere && new Map([[group, elsewhere]]),
+  };
 }
 
 /** The common case needs no lookup of the key: a put with one quota, which has room even if the key is new. */
@@ -130,7 +164,7 @@ function prefixesOf(context: Context, command: Command): string[] {
   return [...new Set(names.flatMap((name) => context.quotas.rules.matches(name).at(-1)?.prefix ?? []))];
 }
 
-function checkOf(context: Context, command: Command): Check {
+export function checkOf(context: Context, command: Command): Check {
   const { what, options } = command;
   return {
     what,
@@ -160,15 +194,22 @@ function checkOf(context: Context, command: Command): Check {
 }
 
 function demandsIn(context: Context, command: Command): readonly Demand[] {
-  const { service, group, bytes, isAdmitted } = command;
+  const { service, group, bytes, isAdmitted, elsewhere } = command;
   const all: Demand[] = [];
-  for (const replica of replicasOf(context, command)) {
+  const replicas = replicasOf(context, command);
+  for (const replica of replicas) {
     const reader = new Reader().reset(bytes, headerBytes);
     const keyed = service >= keyedBit ? readKey(reader) : null;
     const demands = demandsOf(context, replica.home, service % keyedBit, reader);
     if (demands.length > 0 && (keyed === null || !isRetry(replica, keyed, group))) all.push(...demands);
   }
-  return isAdmitted ? all.map((demand) => ({ ...demand, purpose: "completion" })) : all;
+  if (isAdmitted) return all.map((demand) => ({ ...demand, purpose: "completion" }));
+  if (elsewhere !== undefined) {
+    for (const demand of new Set(replicas.flatMap(({ home }) => elsewhere.get(home) ?? []))) {
+      if (replicas.every(({ home }) => home !== demand.group)) all.push({ ...demand, isElsewhere: true });
+    }
+  }
+  return service % keyedBit === txnService ? withErasedKeys(context, all) : all;
 }
 
 /** A replica that is far behind leaves its part of a multi-group command to a delegate. */

@@ -8,6 +8,7 @@ import { addsRow } from "../../machines/queue/one_job.ts";
 import { countMarks } from "../../machines/queue/schedule_marks.ts";
 import { readMarksMax } from "../../machines/queue/schedules.ts";
 import { tableOf } from "../../machines/queue/tables.ts";
+import type { Operation } from "../../machines/txn/command.ts";
 import type { Reader } from "../../memory/bytes.ts";
 import { orderedKey } from "../../memory/packed_map.ts";
 import type { Context } from "../context.ts";
@@ -54,6 +55,16 @@ export function ofAppend(
   if (!isChecked(context, group, name)) return [];
   const jobs = timing && ofJobs(context, group, name, records, timing);
   return [{ ...jobs, group, name, bytes: payloadBytes + recordHeaderBytes * records }];
+}
+
+/** The transaction fails unless it ends this lease, so no other write can count it too. */
+export function ofAcknowledgement(
+  context: Context,
+  { group, key: name, consumer, offset, lease }: Operation & { readonly kind: "done" },
+): readonly Demand[] {
+  if (!isChecked(context, group, name)) return [];
+  const open = context.replicas.queues.get(group)!.machine.consumer(name, consumer)?.open.get(offset);
+  return open?.lease === lease ? [{ group, name, keyMemory: -leaseBytes }] : [];
 }
 
 export function ofQueue(context: Context, group: GroupId, reader: Reader): readonly Demand[] {

@@ -3,6 +3,7 @@ import type { GroupId, Millis } from "../../../core/ids.ts";
 import { metaId } from "../../../core/topology.ts";
 import type { QuotaRule } from "../../api/quota.ts";
 import type { Context } from "../context.ts";
+import { Credits } from "./credits.ts";
 import { Ledger } from "./ledger.ts";
 import { QuotaRules } from "./rules.ts";
 
@@ -20,6 +21,11 @@ export class Quotas {
   readonly lines: Map<string, Promise<void>> = new Map();
   /** The requests that have failed within `abandonedMs`, with an unknown outcome. */
   readonly abandoned: Set<number> = new Set();
+  /** Ends the reservation of another node's part, by its origin, group and request. */
+  readonly parts: Map<string, () => void> = new Map();
+  readonly credits: Credits = new Credits();
+  /** By prefix: resolves when the last write that uses room from another shard has ended. */
+  readonly balancing: Map<string, Promise<unknown>> = new Map();
   readonly #context: () => Context;
   readonly #ledgers = new Map<GroupId, Ledger>();
   readonly #timers = new Set<() => void>();
@@ -31,6 +37,7 @@ export class Quotas {
   /** Replaces all rules. Their patterns must be valid. */
   setRules(rules: readonly QuotaRule[]): void {
     this.rules = new QuotaRules(rules);
+    this.credits.adopt(this.rules);
     this.isActive = rules.length > 0;
     this.#context().requests.onAbandoned = this.isActive ? (request) => this.#abandon(request) : null;
     this.adopt();

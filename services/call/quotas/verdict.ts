@@ -5,12 +5,13 @@ import { mark } from "../../../core/mark.ts";
 import { errorFrom } from "../../../core/reasons.ts";
 import type { CallOptions } from "../../api.ts";
 import { optional } from "../../machines/kv/entries.ts";
+import type { Footprint } from "../../machines/kv/footprint.ts";
 import { plainName } from "../../machines/log/command.ts";
 import { binaryText } from "../../memory/text.ts";
 import type { Context } from "../context.ts";
 import { waitingOf } from "../new_keys.ts";
 import { type Account, type Resource, resources } from "./account.ts";
-import type { Amounts } from "./measure.ts";
+import { type Amounts, regionOfUsage } from "./measure.ts";
 import { abandonedMs } from "./quotas.ts";
 import { askSiblings, refreshMs, staleMs } from "./siblings.ts";
 
@@ -20,6 +21,12 @@ export interface Demand extends Partial<Readonly<Amounts>> {
   readonly name: string;
   /** These may exceed a limit, so that a full queue or state machine can be drained; see `allowed`. */
   readonly purpose?: "lease" | "back-off" | "completion" | "result" | "snapshot" | undefined;
+  /** For a key: what it takes after the write. */
+  readonly after?: Footprint;
+  /** It stands for the deletion of the keys from `name` to this one, until `withErasedKeys` has listed them. */
+  readonly erasesTo?: string | null;
+  /** Another node checks and reserves it. Here it only counts towards the balance. */
+  readonly isElsewhere?: true;
 }
 
 /** Ends a reservation. */
@@ -46,18 +53,20 @@ export interface Check {
 
 export const nothingReserved: Release = () => {};
 /** How long a write waits for the outcome of those in flight. */
-const pendingMsMax: Millis = 2_000;
+export const pendingMsMax: Millis = 2_000;
 const pollMs: Millis = 5;
 
 /** A dead letter can be made again and again from one record, so even these have a bound. */
 export function allowed(limit: number, resource: Resource, purpose: Demand["purpose"]): number {
   if (purpose === undefined) return limit;
   if (purpose === "lease") return limit + (64 << 10);
-  return 2 * limit + (resource === "logs" ? 8 : resource === "bytes" ? 4 << 20 : 128 << 10);
+  return 2 * limit + (resource === "bytes" ? 4 << 20 : resource === "keyMemory" ? 128 << 10 : 8);
 }
 
 /** What is freed counts for this write only, and for others once it has been applied. */
-export function tryReserve(context: Context, demands: readonly Demand[]): Release | Obstacle {
+export function tryReserve(context: Context, given: readonly Demand[]): Release | Obstacle {
+  const { credits } = context.quotas;
+  const demands = credits.afterOthers(given) ?? given;
   if (!demands.some(grows)) return nothingReserved;
   const charges = chargesOf(context, demands).filter(({ added }) => grows(added));
   const unknown = charges.flatMap(({ account }) =>
@@ -71,8 +80,12 @@ export function tryReserve(context: Context, demands: readonly Demand[]): Releas
       const limit = account.limits[resource];
       if (limit === undefined || added[resource] === 0) continue;
       const needed = net[resource];
+      if (needed <= 0 && acceptsCredit(context, account, resource, limit, needed)) continue;
       const room = allowed(limit, resource, demand.purpose) - account.usage(resource) - needed;
-      if (room < 0) return { kind: "full", account, resource, demand, needed };
+      // The write that has counted the same keys may yet fail.
+      if (room < 0) {
+        return { kind: demands === given ? "full" : "pending", account, resource, demand, needed };
+      }
       if (account.pending[resource] > room) context.quotas.ledgerOf(account.group)?.sweep();
       if (room < account.pending[resource]) obstacle = { kind: "pending", account, resource, demand, needed };
     }
@@ -84,7 +97,21 @@ export function tryReserve(context: Context, demands: readonly Demand[]): Releas
     }
   };
   reserve(1);
-  return () => reserve(-1);
+  const endCredit = credits.spend(given);
+  return () => (reserve(-1), endCredit?.());
+}
+
+/** Concurrent writes through several nodes can count one deletion twice, so this has the margin of dead letters. */
+function acceptsCredit(
+  context: Context,
+  account: Account,
+  resource: Resource,
+  limit: number,
+  net: number,
+): boolean {
+  const region = regionOfUsage(context.orderer.topology, account.group);
+  const rise = context.quotas.credits.rise(region, account.prefix, resource, limit, account.usage(resource));
+  return rise + net <= allowed(limit, resource, "completion") - limit;
 }
 
 /**
@@ -137,7 +164,7 @@ export function releaseFailed({ quotas }: Context, error: CarillonError, release
 interface Charge {
   readonly account: Account;
   readonly added: Amounts;
-  /** In all groups of the region that this node checks. */
+  /** In all groups of the region whose demands this node knows. */
   readonly net: Amounts;
   readonly demand: Demand;
 }
@@ -147,6 +174,7 @@ function chargesOf({ quotas }: Context, demands: readonly Demand[]): Charge[] {
   const zero = (): Amounts => ({ keys: 0, bytes: 0, keyMemory: 0, logs: 0 });
   quotas.evict();
   for (const demand of demands) {
+    if (demand.isElsewhere) continue;
     for (const { prefix } of quotas.rules.matches(demand.name)) {
       const account = quotas.ledgerOf(demand.group)?.accountOf(prefix);
       if (account === undefined) continue;
@@ -163,10 +191,17 @@ function chargesOf({ quotas }: Context, demands: readonly Demand[]): Charge[] {
       }
     }
   }
+  for (const demand of demands) {
+    if (!demand.isElsewhere) continue;
+    for (const { prefix } of quotas.rules.matches(demand.name)) {
+      const net = charges.get(prefix)?.find(({ account }) => account.siblings?.has(demand.group))?.net;
+      if (net !== undefined) { for (const resource of resources) net[resource] += demand[resource] ?? 0; }
+    }
+  }
   return [...charges.values()].flat();
 }
 
-function grows({ keys = 0, bytes = 0, keyMemory = 0, logs = 0 }: Partial<Amounts>): boolean {
+export function grows({ keys = 0, bytes = 0, keyMemory = 0, logs = 0 }: Partial<Amounts>): boolean {
   return keys > 0 || bytes > 0 || keyMemory > 0 || logs > 0;
 }
 
@@ -191,7 +226,7 @@ function exceeded(action: string, { kind, account, resource, demand, needed }: E
     ? ", and unfinished writes may take the rest"
     : needed > 0
     ? `, and this needs ${needed} more`
-    : "";
+    : ", and has grown too far beyond it for a write that also adds something";
   const isTemporary = kind === "pending" || awaitingRoom.includes(demand.purpose);
   return errorFrom(isTemporary ? "overloaded" : "too-large", {
     kind: "quota",

@@ -73,6 +73,11 @@ export class EtcdOperations {
     return this.#typeOf(key, null) !== null;
   }
 
+  /** Null if the replicas do not know it, or have not begun to count revisions. */
+  metadataNow(key: string, known: KnownHead | null): Metadata | null {
+    return this.#kv.revisions.counter === null ? null : this.#metadata(key, known);
+  }
+
   #put(
     position: Position,
     key: string,

@@ -221,4 +221,6 @@ slow.test("localLogs keeps new logs in the region of their prefix", async () => 
     expect([await create("t/1/old", "us"), await create("t/1/near", "shard"), await create("t/2/new", "us")])
       .toEqual(["ok", "ok", "ok"]);
   }
+  // The advice names no group.
+  expect(await outcomeOf(cluster.node("far").log("t/1/new").create())).toBe("ok");
 });
