@@ -26,7 +26,7 @@ export class Refused extends Error {
 
 /** No other row or order would fare better. */
 const ofDatabase =
-  /^\w+: (database (table |schema )?is locked|database or disk is full|disk I\/O error|database disk image|attempt to write a readonly|out of memory|unable to open|interrupted)|connection is busy/;
+  /^[^:]+: (database (table |schema )?is locked|database or disk is full|disk I\/O error|database disk image|attempt to write a readonly|out of memory|unable to open|interrupted)|connection is busy/;
 
 export function isRefusal(error: unknown): error is Error {
   return error instanceof Error && !ofDatabase.test(String(error));
