@@ -60,7 +60,7 @@ const pollMs: Millis = 5;
 export function allowed(limit: number, resource: Resource, purpose: Demand["purpose"]): number {
   if (purpose === undefined) return limit;
   if (purpose === "lease") return limit + (64 << 10);
-  return 2 * limit + (resource === "bytes" ? 4 << 20 : resource === "keyMemory" ? 128 << 10 : 8);
+  return 2 * limit + (resource === "logs" ? 8 : resource === "bytes" ? 4 << 20 : 128 << 10);
 }
 
 /** What is freed counts for this write only, and for others once it has been applied. */
@@ -111,7 +111,8 @@ function acceptsCredit(
 ): boolean {
   const region = regionOfUsage(context.orderer.topology, account.group);
   const rise = context.quotas.credits.rise(region, account.prefix, resource, limit, account.usage(resource));
-  return rise + net <= allowed(limit, resource, "completion") - limit;
+  // Dead letters take no keys.
+  return rise + net <= (resource === "keys" ? limit + 8 : allowed(limit, resource, "completion") - limit);
 }
 
 /**
