@@ -21,7 +21,8 @@ fail() {
 # Sets $node and $url.
 start() {
   : >"$work/log"
-  "$program" dev --port 0 --data "$work/data" --ndjson >>"$work/log" 2>&1 &
+  # Without --host, a node in the image would ask for a token.
+  "$program" dev --port 0 --data "$work/data" --ndjson --host 127.0.0.1 >>"$work/log" 2>&1 &
   node=$!
   for _ in $(seq 600); do
     url=$(sed -n 's/.*"url":"\([^"]*\)".*/\1/p' "$work/log" | head -n 1)
