@@ -71,7 +71,7 @@ begin_run() {
 
 end_run() {
   trap '' HUP INT TERM
-  [ -z "${child:-}" ] || kill -KILL -- "-$child" 2>/dev/null || true
+  [ -z "${child:-}" ] || { kill -KILL -- "-$child" && wait "$child"; } 2>/dev/null || true
   remove_run "$run"
 }
 
@@ -96,7 +96,11 @@ run_isolated() {
       bash "$here/engine/root.sh" "$@"
   ) <&0 &
   child=$!
-  wait "$child"
+  code=0
+  wait "$child" || code=$?
+  # Its id may soon be another process's.
+  child=
+  return "$code"
 }
 
 case ${1:-}:$# in

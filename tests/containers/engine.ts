@@ -37,11 +37,11 @@ export class Engine implements AsyncDisposable {
   readonly environment: Record<string, string> = {};
   readonly #script: Subprocess<"pipe", "pipe", "inherit">;
   /** Of the first process in the engine's namespaces. */
-  readonly #pid: string;
+  readonly pid: string;
 
   private constructor(script: Subprocess<"pipe", "pipe", "inherit">, pid: string, path: string) {
     this.#script = script;
-    this.#pid = pid;
+    this.pid = pid;
     Object.assign(this.environment, { HOME: "/root", PATH: path });
   }
 
@@ -64,7 +64,7 @@ export class Engine implements AsyncDisposable {
 
   /** Where this process finds a file of the engine. Relative paths begin at /w. No part may be an absolute link. */
   path(inside: string): string {
-    return `/proc/${this.#pid}/root${posix.resolve("/w", inside)}`;
+    return `/proc/${this.pid}/root${posix.resolve("/w", inside)}`;
   }
 
   read(path: string): string {
@@ -85,7 +85,7 @@ export class Engine implements AsyncDisposable {
   spawn(script: string): Subprocess<"pipe", "pipe", "pipe"> {
     const namespaces = ["--mount", "--net", "--pid", "--uts", "--ipc", "--cgroup"];
     const shell = ["/bin/bash", "-euo", "pipefail", "-c", `cd /w\n${script}`];
-    return Bun.spawn([Bun.which("nsenter")!, "--target", this.#pid, ...namespaces, ...shell], {
+    return Bun.spawn([Bun.which("nsenter")!, "--target", this.pid, ...namespaces, ...shell], {
       env: this.environment,
       stdin: "pipe",
       stdout: "pipe",

@@ -17,7 +17,7 @@ export interface WriterOptions {
 export class Writer {
   /** The value of each key whose write was acknowledged. */
   readonly acknowledged: Map<string, string> = new Map();
-  /** The errors that the application has seen, despite the client's retries. */
+  /** The errors that the application has seen despite the client's retries, each beginning with its code. */
   readonly failures: string[] = [];
   readonly #engine: Engine;
   readonly #options: WriterOptions;
@@ -54,6 +54,11 @@ export class Writer {
     );
   }
 
+  /** Adds long keys with large values until the nodes refuse one, and returns that error. They are not checked. */
+  async fill(prefix: string): Promise<unknown> {
+    return JSON.parse(await this.#engine.run(this.#command("fill", this.#options.urls, prefix)));
+  }
+
   async stop(): Promise<void> {
     void this.#program.stdin.end();
     await this.#ended;
@@ -79,9 +84,9 @@ export class Writer {
     console.log(`${this.acknowledged.size} acknowledged writes checked, ${this.failures.length} failed`);
   }
 
-  #command(kind: Task["kind"], urls: readonly string[]): string {
+  #command(kind: Task["kind"], urls: readonly string[], prefix: string = this.#prefix): string {
     const { directory, namespace } = this.#options;
-    const task: Task = { kind, urls, directory, prefix: this.#prefix };
+    const task: Task = { kind, urls, directory, prefix };
     const search = namespace === undefined ? "" : `LOCALDOMAIN=${namespace}.svc.cluster.local`;
     // A pod that restarts gets another address.
     return `${search} BUN_CONFIG_DNS_TIME_TO_LIVE_SECONDS=1 exec bun /root/writer.js '${

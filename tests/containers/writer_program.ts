@@ -1,11 +1,11 @@
 /** The process of writer.ts in the engine. It uses the library's client, and prints JSON. */
 import { readFileSync } from "node:fs";
-import { open } from "../../mod.ts";
+import { type CarillonError, open } from "../../mod.ts";
 import { elapse } from "../harness/until.ts";
 
 export interface Task {
   /** `write` continues until its standard input ends. */
-  readonly kind: "write" | "read";
+  readonly kind: "write" | "read" | "fill";
   readonly urls: readonly string[];
   readonly directory: string;
   readonly prefix: string;
@@ -16,20 +16,37 @@ export type Report = { readonly key: string; readonly value: string } | { readon
 const { kind, urls, directory, prefix }: Task = JSON.parse(process.argv[2]!);
 const carillon = await open([...urls], {
   token: readFileSync(`${directory}/secrets/clients/app.token`, "utf8"),
-  ca: `${directory}/secrets/tls/ca.crt`,
+  ca: urls[0]!.startsWith("https:") ? `${directory}/secrets/tls/ca.crt` : undefined,
 });
 
 async function write(key: string): Promise<Report> {
   const value = crypto.randomUUID();
   try {
-    await carillon.kv.put(key, value);
+    // With an idempotency key, the client also retries a write whose connection has broken.
+    await carillon.kv.put(key, value, { idempotencyKey: value });
     return { key, value };
   } catch (error) {
-    return { failure: String(error) };
+    return { failure: `${(error as CarillonError).code}: ${error}` };
   }
 }
 
-if (kind === "write") {
+async function fill(): Promise<unknown> {
+  const value = crypto.getRandomValues(new Uint8Array(16_000));
+  let refusal: CarillonError | undefined;
+  let count = 0;
+  await Promise.all(Array.from({ length: 64 }, async () => {
+    while (refusal === undefined) {
+      await carillon.kv.put(`${prefix}${count++}/`.padEnd(1_000, "k"), value).catch((error) =>
+        refusal ??= error
+      );
+    }
+  }));
+  return { code: refusal!.code, outcome: refusal!.outcome, message: refusal!.message, count };
+}
+
+if (kind === "fill") {
+  await Bun.write(Bun.stdout, JSON.stringify(await fill()));
+} else if (kind === "write") {
   let isWanted = true;
   void Bun.stdin.text().then(() => isWanted = false);
   for (let number = 0; isWanted; number++) {

@@ -3,6 +3,11 @@ import { test } from "bun:test";
 
 export type Test = (title: string, body: () => unknown, timeoutMs?: number) => void;
 
+/** Returns a replacement for `test` that skips visibly, also in CI, because other tests check the same. */
+export function replacedBy(what: string): Test {
+  return (title) => test.skip(`${title} (skipped: replaced by ${what})`, () => {});
+}
+
 /** Returns a replacement for `test`: `needs("curl", Bun.which("curl") !== null)("title", body)`. */
 export function needs(what: string, isPresent: boolean): Test {
   if (isPresent) return (title, body, timeoutMs) => test(title, async () => void await body(), timeoutMs);

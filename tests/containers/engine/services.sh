@@ -54,7 +54,8 @@ END
     --kubelet-preferred-address-types=InternalIP >/var/log/kube-apiserver.log 2>&1 &
   await kubectl get --raw /readyz
   kube-controller-manager --kubeconfig=/run/kubeconfig --leader-elect=false --secure-port=0 \
-    --controllers=statefulset,serviceaccount,pvc-protection,persistentvolume-binder,disruption,resourcequota,garbagecollector \
+    --controllers=statefulset,serviceaccount,root-ca-cert-publisher,garbagecollector --root-ca-file=/run/kube.crt \
+    --controllers=pvc-protection,persistentvolume-binder,disruption,resourcequota \
     >/var/log/kube-controller-manager.log 2>&1 &
   kube-scheduler --kubeconfig=/run/kubeconfig --leader-elect=false --secure-port=0 >/var/log/kube-scheduler.log 2>&1 &
 }

@@ -2,6 +2,7 @@
 import { expect } from "bun:test";
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { unlessEngine } from "../../../containers/available.ts";
 import { freePorts } from "../../../harness/real_cluster.ts";
 import { expectRestorable } from "../rollout/disasters.ts";
 import {
@@ -17,6 +18,8 @@ import {
 import { Machine, withMachine } from "./machine.ts";
 import { Operator } from "./operator.ts";
 import { expectSecured } from "./secured.ts";
+
+const withStandIn = unlessEngine(withMachine);
 
 /**
  * Starts the cluster with the printed commands, gives a node another key, and upgrades the cluster under load.
@@ -66,7 +69,7 @@ async function startAndUpgrade(
   return restarts(done);
 }
 
-withMachine(
+withStandIn(
   "Compose: three nodes are restarted one by one, get other addresses, and users do not notice",
   async () => {
     await using machine = await Machine.make();
@@ -92,7 +95,7 @@ withMachine(
   300_000,
 );
 
-withMachine("Docker: the same for three nodes of a configuration file, which then get TLS", async () => {
+withStandIn("Docker: the same for three nodes of a configuration file, which then get TLS", async () => {
   await using machine = await Machine.make();
   const folder = newFolder();
   try {
@@ -119,7 +122,7 @@ withMachine("Docker: the same for three nodes of a configuration file, which the
   }
 }, 300_000);
 
-withMachine("Compose: a region and the cluster are restored", async () => {
+withStandIn("Compose: a region and the cluster are restored", async () => {
   await using machine = await Machine.make();
   await expectRestorable(
     new Operator(machine, "compose"),
@@ -128,7 +131,7 @@ withMachine("Compose: a region and the cluster are restored", async () => {
   );
 }, 300_000);
 
-withMachine("Docker: a region and the cluster are restored", async () => {
+withStandIn("Docker: a region and the cluster are restored", async () => {
   await using machine = await Machine.make();
   const entries = ["fra", "sin"].map((name, index) =>
     `[[nodes]]\nname = "${name}-1"\nregion = "${name}"\nlink = "127.0.0.1:41${index}1"\nhttp = "http://127.0.0.1:41${index}0"\n[regions.${name}]\n`

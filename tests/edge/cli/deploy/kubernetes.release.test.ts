@@ -4,6 +4,7 @@
  */
 import { expect } from "bun:test";
 import { join } from "node:path";
+import { unlessEngine } from "../../../containers/available.ts";
 import { needs } from "../../../harness/prerequisite.ts";
 import { expectRestorable } from "../rollout/disasters.ts";
 import { expectShareable } from "../rollout/shared_directory.ts";
@@ -113,14 +114,18 @@ withKubernetes("Kubernetes: a deployment is installed, changed, renewed, extende
   expect([...new Set(await operator.starts())]).toEqual(["c-syd-1"]);
 }, 600_000);
 
-withKubernetes("Kubernetes: a team shares a deployment, and rebuilds its directory", async () => {
-  await using machine = await Machine.make();
-  machine.write("/usr/local/bin/kubectl", wrapper, 0o755);
-  const operator = new Operator(machine, "kubernetes");
-  await operator.run(startControlPlane);
-  await operator.install("--name c --nodes one");
-  await expectShareable(operator, "kubernetes", "--via c-0");
-}, 600_000);
+unlessEngine(withKubernetes)(
+  "Kubernetes: a team shares a deployment, and rebuilds its directory",
+  async () => {
+    await using machine = await Machine.make();
+    machine.write("/usr/local/bin/kubectl", wrapper, 0o755);
+    const operator = new Operator(machine, "kubernetes");
+    await operator.run(startControlPlane);
+    await operator.install("--name c --nodes one");
+    await expectShareable(operator, "kubernetes", "--via c-0");
+  },
+  600_000,
+);
 
 withKubernetes(
   "Kubernetes: a region and the cluster are restored after their pods have started empty, and an old image is refused",

@@ -4,6 +4,9 @@ import { builtCommand } from "../../../harness/real_cluster.ts";
 import { dockerOfTheTest } from "./kit.ts";
 import type { Machine } from "./machine.ts";
 
+/** What the stories need that also run on a real engine (tests/containers). */
+export type Shell = Pick<Operator, "install" | "run">;
+
 export class Operator {
   readonly #machine: Machine;
   readonly #platform: string;

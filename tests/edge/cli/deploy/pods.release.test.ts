@@ -2,9 +2,12 @@
 import { expect } from "bun:test";
 import { readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
+import { unlessEngine } from "../../../containers/available.ts";
 import { bring, deployed, dockerOfTheTest, newFolder } from "./kit.ts";
 import { type Done, Machine, withMachine } from "./machine.ts";
 import { expectSecured } from "./secured.ts";
+
+const withStandIn = unlessEngine(withMachine);
 
 const volume = "/var/lib/docker-of-the-test/volumes/data";
 
@@ -30,7 +33,7 @@ interface Pod {
   readonly securityContext: { readonly fsGroup: number };
 }
 
-withMachine(
+withStandIn(
   "a pod starts with a key that Kubernetes lets a group read, on a volume of that group",
   async () => {
     await using machine = await Machine.make();
@@ -78,7 +81,7 @@ withMachine(
   60_000,
 );
 
-withMachine(
+withStandIn(
   "a Fly machine starts as root on a root-owned volume, and switches to the node's user",
   async () => {
     await using machine = await Machine.make();
@@ -106,7 +109,7 @@ withMachine(
   60_000,
 );
 
-withMachine("with --no-tls, a container is healthy over plain HTTP, and doctor warns about it", async () => {
+withStandIn("with --no-tls, a container is healthy over plain HTTP, and doctor warns about it", async () => {
   await using machine = await Machine.make();
   const folder = newFolder();
   try {

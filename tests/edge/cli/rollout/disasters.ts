@@ -1,10 +1,10 @@
 /** The story that every platform's driver must support: a region is lost, and later the cluster. */
 import { expect } from "bun:test";
-import type { Operator } from "../deploy/operator.ts";
+import type { Shell } from "../deploy/operator.ts";
 
 /** `nodes`: the one in fra, and the one in sin. `lose` returns the script that destroys a node with its volume. */
 export async function expectRestorable(
-  operator: Operator,
+  operator: Shell,
   nodes: readonly [string, string],
   lose: (node: string) => string,
   { flags = "--name c --regions fra,sin --nodes-per-region 1", discards = false } = {},

@@ -1,5 +1,6 @@
 /** Outdated, faulty and lost directories with a real node, through the platforms' stand-ins. Kubernetes has them in its own test. */
 import { join } from "node:path";
+import { unlessEngine } from "../../../containers/available.ts";
 import { Machine, withMachine } from "../deploy/machine.ts";
 import { Operator } from "../deploy/operator.ts";
 import { expectShareable } from "./shared_directory.ts";
@@ -19,7 +20,8 @@ for (
     fly: "a",
   })
 ) {
-  withMachine(`${platform}: a team shares a deployment, and rebuilds its directory`, async () => {
+  const register = ["docker", "compose"].includes(platform) ? unlessEngine(withMachine) : withMachine;
+  register(`${platform}: a team shares a deployment, and rebuilds its directory`, async () => {
     await using machine = await Machine.make();
     for (const [name, text] of Object.entries(programs)) {
       machine.write(`/usr/local/bin/${name}`, `#!/bin/sh\n${text}\n`, 0o755);

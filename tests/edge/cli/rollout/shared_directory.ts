@@ -1,9 +1,9 @@
 /** What a team goes through on every platform, after `Operator.install` of the cluster "c". */
 import { expect } from "bun:test";
-import type { Operator } from "../deploy/operator.ts";
+import type { Shell } from "../deploy/operator.ts";
 
 /** `via`: the flags that name a node for `rollout fetch`. */
-export async function expectShareable(operator: Operator, platform: string, via: string): Promise<void> {
+export async function expectShareable(operator: Shell, platform: string, via: string): Promise<void> {
   const mine = `deploy/${platform}`;
   const up = (directory: string): Promise<string> =>
     operator.run(`sh ${directory}/up.sh --wait 60s 2>&1 || echo "exit $?"`);
