@@ -387,6 +387,7 @@ export function kubernetesDriver(workspace: Workspace): Driver {
       };
       const spec = {
         containers: [container],
+        automountServiceAccountToken: false,
         imagePullSecrets,
         serviceAccountName,
         securityContext,
