@@ -144,9 +144,10 @@ export class Fleet implements Surroundings {
     return this.#visit({ ...this.build, rogue }, meanwhile);
   }
 
-  /** Runs one more replica for a while. Its replay makes the others record a digest of their state. */
-  compareStates(): Promise<void> {
-    return this.#visit(this.build, () => this.site.loop.sleep(4_000));
+  /** Adds a replica, whose replay makes the others record a digest of their state. */
+  async compareStates(): Promise<void> {
+    this.#add(this.build, null);
+    await this.site.loop.sleep(4_000);
   }
 
   /** Kills all replicas, and runs changed code under their version, mostly on new disks. Then the old build returns to its disks. */
@@ -161,7 +162,8 @@ export class Fleet implements Surroundings {
       this.#add({ ...build, rogue }, isKept ? store : { cursor: null, state: openingState(this.partition) });
     }
     await meanwhile();
-    await this.#recreate(build, this.#prng.pick(["stop", "kill"] as const));
+    // Only a snapshot of the changed past can overwrite the old disks.
+    await this.#recreate(build, this.unchecked === null && this.#prng.chance(0.5) ? "kill" : "stop");
   }
 
   /** A remedy for the loss of all old replicas: starts the code that has completed the last call, for a while. */

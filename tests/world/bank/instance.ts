@@ -216,7 +216,7 @@ export class Instance {
         setAside: () => {
           if (!life.step()) return undefined;
           this.#demand(
-            this.#mayDisagree || this.#around.hasWarned,
+            this.#mayDisagree,
             () => `${name} sets its store aside, although no code has changed`,
           );
           site.count("stores set aside");
@@ -238,10 +238,10 @@ export class Instance {
     };
   }
 
-  /** Whether replicas have run that may differ under one version, or in one exchange. */
+  /** Whether different code has run under one version, or in one exchange. */
   get #mayDisagree(): boolean {
-    const { isDisputed, reserves } = this.#around;
-    return isDisputed || this.build.careless !== undefined ||
+    const { isDisputed, hasWarned, reserves } = this.#around;
+    return isDisputed || hasWarned || this.build.careless !== undefined ||
       [...reserves.values()].some(({ size }) => size > 1);
   }
 
