@@ -113,6 +113,11 @@ const keys = byOp({ ...kv, ...moves }, {
   // It changes no entry.
   opPurge: () => null,
   opPurgeThrough: () => null,
+  opPurgeEntries: (reader) => {
+    reader.skip(1 + positionBytes);
+    const ranges = kv.readRanges(reader);
+    return ranges === null ? null : { kind: "delete-range", ranges: ranges.map(rangeOf) };
+  },
   // To an observer, it is a read-only transaction.
   opReadLock: (reader) => {
     reader.skip(1);
@@ -456,6 +461,7 @@ export function freesSpace(command: Uint8Array): boolean {
   }
   if (service === header.kvService && command[reader.at] === kv.opReadLock) return true;
   if (service === header.kvService && command[reader.at] === kv.opPurge) return true;
+  if (service === header.kvService && command[reader.at] === kv.opPurgeThrough) return true;
   if (service === header.kvService && command[reader.at] === opAnnounce) return true;
   if (service === header.kvService && endingMoves.has(reader.u8())) return true;
   if (service === header.logMoveService) return !copyingLogs.has(reader.u8());

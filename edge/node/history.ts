@@ -3,13 +3,16 @@
  * and less if space is short (docs/design/store.md). It also reports how far each history reaches.
  */
 import type { GroupId, Micros, Millis } from "../../core/ids.ts";
-import { comparePositions, formatPosition } from "../../core/position.ts";
+import { comparePositions, formatPosition, start } from "../../core/position.ts";
 import type { Times } from "../../core/timekeeper.ts";
 import { groupName, metaId, type Topology } from "../../core/topology.ts";
 import type { HistoryStatus } from "../../services/api/status.ts";
+import type { QuotaRules } from "../../services/call/quotas/rules.ts";
 import { stampBefore } from "../../services/call/time.ts";
 import { timeOfStamp } from "../../services/kv/as_of.ts";
 import type { History } from "../../services/machines/kv/history.ts";
+import { largestHolder, leadingSegments, type TenantOf } from "../../services/machines/kv/holders.ts";
+import { binaryText } from "../../services/memory/text.ts";
 import type { Happening } from "../health/event.ts";
 import type { Clock, Disk, DiskSpace } from "../runtime.ts";
 
@@ -18,6 +21,8 @@ export interface HistoryKeeperOptions {
   readonly clock: Clock;
   readonly timekeeping: { now(): Micros; times(): Times };
   readonly histories: () => ReadonlyMap<GroupId, History>;
+  /** They define the tenants. */
+  readonly quotas?: () => QuotaRules;
   /** `store.history`; null if it is not set. */
   readonly keepMs: number | null;
   /** Null if the node's files are in memory. All histories together then get `memoryBytes`. */
@@ -44,6 +49,8 @@ const reclaimMs: Millis = 20_000;
 const floorBytes = 64 << 10;
 /** Without a time to compare with, a history counts as cut short for this long after some was dropped. */
 const cutShortMs: Millis = 3_600_000;
+/** Finding the largest holder takes a pass over the index. */
+const holderKeptMs: Millis = 10_000;
 
 export class HistoryKeeper {
   readonly #options: HistoryKeeperOptions;
@@ -60,6 +67,10 @@ export class HistoryKeeper {
   /** While the last step takes effect, the next waits, unless free space falls below this. */
   #waitsAbove = Infinity;
   readonly #reported = new Map<string, HistoryStatus["cutShortBy"]>();
+  readonly #holders = new WeakMap<
+    History,
+    { readonly at: Millis; readonly largest: HistoryStatus["largest"] }
+  >();
 
   constructor(options: HistoryKeeperOptions) {
     this.#options = options;
@@ -77,7 +88,9 @@ export class HistoryKeeper {
 
   /** Call it for each new replica before it applies commands, which would otherwise evict by size. */
   retain(): void {
-    const { keepMs, topology, timekeeping, histories } = this.#options;
+    const { keepMs, topology, timekeeping, histories, quotas } = this.#options;
+    const tenantOf = quotas?.().all.length ? this.#tenantOf : null;
+    for (const [group, history] of histories()) if (group !== metaId) history.share(tenantOf);
     if (keepMs === null || topology.order.merge !== "ts") return;
     const after = timekeeping.times().trust === "unknown" ? 0 : this.#stampBefore(keepMs);
     for (const [group, history] of histories()) if (group !== metaId) history.retain({ after });
@@ -115,14 +128,15 @@ export class HistoryKeeper {
     history.shed(spareIn(history) - bytes);
   }
 
-  status(): HistoryStatus[] {
+  status({ namesHolders = false } = {}): HistoryStatus[] {
     const { topology, timekeeping, histories, keepMs } = this.#options;
     return [...histories()].filter(([group]) => group !== metaId).map(([group, history]) => {
-      const { oldest } = history;
+      const oldest = history.oldestOfAll;
       const { bytes, indexBytes, changes } = history.stats();
       const isDated = topology.order.merge === "ts" && oldest.major > 0;
       const oldestAtMs = isDated ? timeOfStamp(oldest.major, timekeeping.times()) : null;
       const cutShortBy = this.#cutShortBy(history);
+      const largest = namesHolders && comparePositions(oldest, start) > 0 && this.#largestIn(history);
       const movedIn = history.movedInAt("", null);
       return {
         group: groupName(topology, group),
@@ -137,15 +151,40 @@ export class HistoryKeeper {
         indexBytes,
         ...keepMs !== null && { keepMs },
         ...cutShortBy && { cutShortBy },
+        ...largest && { largest },
       };
     });
+  }
+
+  /** The shortest prefix whose quota has a wildcard, or else the longest with a quota. */
+  readonly #tenantOf: TenantOf = (key) => {
+    const rules = this.#options.quotas?.();
+    const matches = rules?.matches(key) ?? [];
+    const match = matches.find(({ pattern }) => pattern.includes("*")) ?? matches.at(-1);
+    if (match !== undefined) return match.prefix;
+    // A key beside the tenants, such as `tenant/index`, must not stand for all of them.
+    const prefix = leadingSegments(key);
+    return prefix !== null && rules?.covers(`${prefix}\0/`) ? null : prefix;
+  };
+
+  #largestIn(history: History): HistoryStatus["largest"] {
+    const at = this.#options.clock.now().mono;
+    const known = this.#holders.get(history);
+    if (known !== undefined && at < known.at + holderKeptMs) return known.largest;
+    const of = history.stats().evictedBy === "index" ? "indexBytes" : "bytes";
+    const holder = largestHolder(history.changes, this.#tenantOf, of);
+    const largest = holder === null
+      ? undefined
+      : { prefix: binaryText(holder.prefix), percent: Math.round(100 * holder.share) };
+    this.#holders.set(history, { at, largest });
+    return largest;
   }
 
   #cutShortBy(history: History): HistoryStatus["cutShortBy"] {
     const { clock, topology, keepMs, disk } = this.#options;
     const { evictedBy } = history.stats();
     const isShort = keepMs !== null && topology.order.merge === "ts"
-      ? history.oldest.major > this.#stampBefore(keepMs)
+      ? history.oldestOfAll.major > this.#stampBefore(keepMs)
       : evictedBy === "shed" && clock.now().mono < this.#shedAt + cutShortMs;
     if (!isShort || evictedBy === null || evictedBy === "bytes") return undefined;
     return evictedBy === "damage" ? "damage" : evictedBy === "shed" && disk !== null ? "disk" : "memory";

@@ -159,6 +159,7 @@ export class LocalNode implements LocalCarillon, Extensions {
       clock: runtime.clock,
       timekeeping: node.orderer.timekeeping,
       histories: () => this.#services.histories(),
+      quotas: () => this.#services.context.quotas.rules,
       keepMs: resolved.historyMs,
       disk: node.checkpointing.disk,
       memoryBytes: budget.historyBytes,
@@ -421,7 +422,7 @@ export class LocalNode implements LocalCarillon, Extensions {
       ...this.#status(),
       blocked: this.#services.blocked(),
       memory: this.#memory.status(),
-      history: this.#history.status(),
+      history: this.#history.status({ namesHolders: true }),
       ...backupState(this.#resolved.backups, this.#resolved.topology),
     });
   }

@@ -105,7 +105,7 @@ export interface StateBytes {
 /** What one replica retains for watches, reads at a position, and reverts. */
 export interface HistoryStatus {
   readonly group: string;
-  /** The earliest position that can be read. All zeros if no change has been evicted. */
+  /** The earliest position at which all keys can be read. All zeros if no change has been evicted. */
   readonly oldest: string;
   /** Its time in Unix milliseconds, and how long ago that is. Absent then, and with `cluster.merge = "rr"`. */
   readonly oldestAtMs?: number;
@@ -120,6 +120,8 @@ export interface HistoryStatus {
   readonly keepMs?: number;
   /** Present if the history is shorter than its settings ask for. */
   readonly cutShortBy?: "memory" | "disk" | "damage";
+  /** Once changes are evicted: the tenant, or else the prefix, with the largest part of it. Only for a caller that may read those keys. */
+  readonly largest?: { readonly prefix: string; readonly percent: number };
 }
 
 export interface ClusterStatus {

@@ -7,7 +7,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { Position } from "../../core/position.ts";
 import type { CallOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
-import { opErase } from "../machines/kv/command.ts";
+import { opErase, opPurgeEntries } from "../machines/kv/command.ts";
 import { until } from "../call/blocked.ts";
 import { type Claim, keysOf, logOf } from "../machines/parking/claims.ts";
 import type { Parked } from "../machines/parking/parked.ts";
@@ -118,5 +118,6 @@ export function writtenBy({ claims }: Parked): readonly Claim[] {
 
 /** A move step changes which group owns a range, which must be consistent across all views. */
 function isMoveStep({ service, claims, bytes, bodyAt }: Parked): boolean {
-  return service === kvService && bytes[bodyAt] !== opErase && claims.some(({ to }) => to !== null);
+  return service === kvService && ![opErase, opPurgeEntries].includes(bytes[bodyAt]!) &&
+    claims.some(({ to }) => to !== null);
 }

@@ -53,7 +53,7 @@ export async function firstChange(
 ): Promise<Replacement | null> {
   const arrival = firstArrival(machine, lookup);
   if (arrival === undefined) {
-    const { oldest } = machine.history;
+    const oldest = machine.history.retainedAfter({ from: lookup.key, to: `${lookup.key}\0` });
     if (comparePositions(oldest, lookup.after) > 0) throw compactedError(lookup.after, oldest);
     return firstChangeIn(machine, lookup.key, lookup.after);
   }

@@ -330,10 +330,12 @@ export class Changes {
         : [];
     });
     const oldest = formatPosition(bounds.reduce(latest, position));
-    const isErased = [...owned.keys()].some((group) => {
-      const through = this.#context.replicas.kvs.get(group)?.machine.history.changes.erased.through(keys);
-      return comparePositions(through ?? start, this.#merger.emitted) > 0;
-    });
+    const isErased = [...owned.keys()].some((group) =>
+      this.#context.replicas.kvs.get(group)?.machine.history.changes.erased.isPurgedAfter(
+        keys,
+        this.#merger.emitted,
+      )
+    );
     const why = `changes up to ${oldest} have been ${
       isErased ? "purged, or erased after a move" : "compacted"
     }`;

@@ -6,6 +6,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import { mark } from "../../../core/mark.ts";
 import type { Erased, Page } from "../../../services/api.ts";
 import type { DeletionOptions } from "../../../services/dispatch/logs/delete.ts";
+import { purgeEntries } from "../../../services/dispatch/gather/purge_entries.ts";
 import { generationOf, plainName } from "../../../services/machines/log/command.ts";
 import { binaryString } from "../../../services/memory/bytes.ts";
 import { selectedLogs } from "../../../services/move/logs/selected_logs.ts";
@@ -50,7 +51,7 @@ async function sweepLogs({ services, prefix, signal, confirm }: Sweep): Promise<
 }
 
 async function sweepKeys(terms: Sweep): Promise<void> {
-  const { services: { kv }, prefix, signal, confirm } = terms;
+  const { services: { context, kv }, prefix, signal, confirm } = terms;
   // Without this bound, a writer of ascending keys could keep the sweep from ending.
   const [last] = (await kv.scan({ prefix, reverse: true, limit: 1, keysOnly: true, signal })).entries;
   if (last === undefined) return;
@@ -60,13 +61,17 @@ async function sweepKeys(terms: Sweep): Promise<void> {
     if (page.entries.length === 0) return;
     await confirm();
     MARK: mark?.("erase: has listed keys");
-    await deletePage(terms, page);
+    if (await context.upgraded.isRecorded(6)) await purgeEntries(context, page.entries, { signal });
+    else await deletePage(terms, page);
     start = page.entries.at(-1)!.keyBytes;
     if (page.cursor === null || binaryString(start) >= binaryString(last.keyBytes)) return;
   }
 }
 
-/** One command deletes all but the last key, unless some have changed or no transaction can span their groups. */
+/**
+ * Below command level 6, the values pass through the history. One command deletes all but the last key, unless some have changed
+ * or no transaction can span their groups.
+ */
 async function deletePage({ services, signal }: Sweep, { entries, position }: Page): Promise<void> {
   const range = { start: entries[0]!.keyBytes, end: entries.at(-1)!.keyBytes };
   const isDeleted = entries.length > deletionsInFlight &&

@@ -9,12 +9,21 @@
  * A parked command is executed after later ones. It leaves a placeholder at its position, where cursors over its keys
  * stop until it is released. Its changes are then appended, marked as late, and read only through the placeholder.
  */
-import { before, comparePositions, formatPosition, type Position } from "../../../core/position.ts";
+import {
+  before,
+  comparePositions,
+  formatPosition,
+  latest,
+  type Position,
+  start,
+} from "../../../core/position.ts";
 import { positionBytes, Writer } from "../../memory/bytes.ts";
 import type { KeyRange } from "../keys.ts";
+import { rangeFrom } from "../sorted_ranges.ts";
 import type { DataFile } from "../store/data_file.ts";
 import { type DataFiles, itemsMax } from "../store/data_files.ts";
-import { Erased } from "./erased.ts";
+import { Erased, hullOf } from "./erased.ts";
+import { PurgedKeys } from "./purged_keys.ts";
 import { type Found, RecordLog } from "./record_log.ts";
 import { noAddress, placeholderKind, type Run } from "./run.ts";
 
@@ -49,6 +58,7 @@ export class Changes extends RecordLog {
   readonly held = new Map<string, Held>();
   /** The changes of released commands, by the number of their placeholder. */
   readonly lates = new Map<number, Late>();
+  readonly purged = new PurgedKeys();
 
   constructor(oldest: Position, files: DataFiles) {
     super(oldest);
@@ -61,7 +71,7 @@ export class Changes extends RecordLog {
   account(run: Run, record: number): void {
     const previous = run.previous(record);
     if (previous !== noAddress) this.files.retain(previous);
-    this.bytes += this.#weight(run, record);
+    this.bytes += this.weight(run, record);
   }
 
   /** Takes over the item that the record has written. */
@@ -76,9 +86,12 @@ export class Changes extends RecordLog {
     const run = this.runs[0]!;
     const record = this.first - run.first;
     const previous = run.previous(record);
-    this.bytes -= this.#weight(run, record);
+    this.bytes -= this.weight(run, record);
     if (previous !== noAddress) this.files.free(this.files.follow(previous));
-    else if (run.kind(record) === placeholderKind) this.lates.delete(this.first);
+    else if (run.kind(record) === placeholderKind) {
+      this.lates.delete(this.first);
+      this.purged.delete(this.first);
+    }
     if (run.ownsWritten(record)) this.files.free(this.files.follow(run.written(record)));
     super.shift();
   }
@@ -92,6 +105,34 @@ export class Changes extends RecordLog {
     return records;
   }
 
+  /** The position of the last retained change in each of these sorted ranges that has one. Yields after each run. */
+  *lastChanges<Range extends KeyRange>(ranges: readonly Range[]): Generator<void, Map<Range, Position>> {
+    const last = new Map<Range, Position>();
+    if (ranges.length === 0) return last;
+    const hull = hullOf(ranges);
+    for (const run of [...this.runs]) {
+      run.each(Math.max(this.first - run.first, 0), hull, (record) => {
+        const key = run.key(record);
+        const range = ranges[rangeFrom(ranges, key)]!;
+        if (key < range.from || run.kind(record) === placeholderKind) return;
+        last.set(range, latest(run.position(record), last.get(range) ?? start));
+      });
+      yield;
+    }
+    return last;
+  }
+
+  /** The keys of those of these records that are erased. */
+  erasedKeys({ from, count }: Late): KeyRange[] {
+    const keys: KeyRange[] = [];
+    for (let number = Math.max(from, this.first); number < from + count; number++) {
+      const run = this.runOf(number);
+      const key = run.key(number - run.first);
+      if (this.isErased(run, number - run.first)) keys.push({ from: key, to: `${key}\0` });
+    }
+    return keys;
+  }
+
   isErased(run: Run, record: number): boolean {
     return !this.erased.isEmpty && run.kind(record) !== placeholderKind &&
       this.erased.covers(run.key(record), run.position(record));
@@ -103,13 +144,13 @@ export class Changes extends RecordLog {
    */
   strip(run: Run, record: number): void {
     const { files } = this;
-    this.bytes -= this.#weight(run, record);
+    this.bytes -= this.weight(run, record);
     const [previous, written] = [run.previous(record), run.written(record)];
     if (previous !== noAddress) files.free(files.follow(previous));
     run.addresses[2 * record + 1] = noAddress;
     if (run.ownsWritten(record)) files.free(files.follow(written));
     if (!this.#isCurrent(run, record)) run.dropWritten(record);
-    this.bytes += this.#weight(run, record);
+    this.bytes += this.weight(run, record);
   }
 
   /** Whether the value of a put has been erased, or is about to be. */
@@ -131,9 +172,14 @@ export class Changes extends RecordLog {
   }
 
   /** A run is the head of an item, and the table of its file has every head again. */
-  #weight(run: Run, record: number): number {
+  weight(run: Run, record: number): number {
+    return 2 * run.size(record) + this.valueBytes(run, record);
+  }
+
+  /** What `strip` would free. */
+  valueBytes(run: Run, record: number): number {
     const written = run.ownsWritten(record) ? this.#itemWeight(run, record, run.written(record)) : 0;
-    return 2 * run.size(record) + this.#itemWeight(run, record, run.previous(record)) + written;
+    return this.#itemWeight(run, record, run.previous(record)) + written;
   }
 
   #itemWeight(run: Run, record: number, address: number): number {

@@ -10,6 +10,7 @@ import {
   opErase,
   opExpire,
   opPurge,
+  opPurgeEntries,
   opPurgeThrough,
   opPut,
   opPutFor,
@@ -27,8 +28,8 @@ export function claimsOf(position: Position, reader: Reader): readonly Claim[] {
   if (op === opExpire || op === opRemember || op === opRememberScoped || op === opCancel) return [];
   // The loss may be the reason why commands are parked.
   if (op === opAnnounce) return [];
-  if (op === opPurgeThrough) reader.skip(positionBytes);
-  if (op === opErase || op === opPurge || op === opPurgeThrough) {
+  if (op === opPurgeThrough || op === opPurgeEntries) reader.skip(positionBytes);
+  if (op === opErase || op === opPurge || op === opPurgeThrough || op === opPurgeEntries) {
     return readRanges(reader)?.map((range) => rangeClaim(range, true)) ?? [];
   }
   if (op === opReadLock) return readRanges(reader)?.map((range) => rangeClaim(range)) ?? [];

@@ -9,7 +9,7 @@
  *   add with bounds (level 4): condition 4 · prefix · from length u16 · from · to length u16 · to · the rest of an add
  *   renew: condition 3 · … · key · time to live u53
  *   erase, purge, and read lock: ranges u16 · each: from length u16 · from · has end u8 · to length u16 · to
- *   purge through: position 10 bytes · ranges, as for purge
+ *   purge through, and purge entries: position 10 bytes · ranges, as for purge
  *   expire: until u53, a timestamp; absent: the command's own timestamp
  */
 import type { Micros } from "../../../core/ids.ts";
@@ -41,6 +41,8 @@ export const opReadLock = 19;
 export const opPurge = 30;
 /** A purge that leaves the history after a position alone. Command level 5. */
 export const opPurgeThrough = 31;
+/** Deletes the entries of one range up to a version, and ends the history of that range. Command level 6. */
+export const opPurgeEntries = 32;
 export const ttlBytes = 7;
 
 /** The values of a module's `op…` constants. */
@@ -127,6 +129,10 @@ export function encodeErase(ranges: readonly KeyRange[]): Uint8Array {
 
 export function encodePurge(range: KeyRange, through?: Position): Uint8Array {
   return encodeRanges(through === undefined ? opPurge : opPurgeThrough, [range], through);
+}
+
+export function encodePurgeEntries(range: KeyRange, through: Position): Uint8Array {
+  return encodeRanges(opPurgeEntries, [range], through);
 }
 
 export function encodeReadLock(ranges: readonly KeyRange[]): Uint8Array {

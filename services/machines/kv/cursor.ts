@@ -1,7 +1,8 @@
 /** A reader's place in a history. It gets the changes of its keys in the order of their positions. */
 import { before, comparePositions, latest, type Position } from "../../../core/position.ts";
-import { type KeyRange, overlap } from "../keys.ts";
+import { contains, type KeyRange, overlap } from "../keys.ts";
 import type { Changes, Late } from "./changes.ts";
+import type { Changed } from "./cursor_values.ts";
 import { type Found, hashOfKey } from "./record_log.ts";
 import { mayHaveKeepAlives, type Renewals } from "./renewals.ts";
 import { isLate, keepAliveKind, placeholderKind, putKind } from "./run.ts";
@@ -22,6 +23,8 @@ export class Cursor implements KeyRange {
   item: Uint8Array | null = null;
   /** The next change, if it is a keep-alive. Its run outlasts an eviction. */
   keepAlive: Found | null = null;
+  /** The next change, if it is one of `Changes.purged`. */
+  purged: Changed | null = null;
   #changes: Changes;
   /** The number of the next record to examine. */
   #at: number;
@@ -29,6 +32,8 @@ export class Cursor implements KeyRange {
   #after: Position | null;
   /** The unread changes of the placeholder at `#at`. */
   #late: Late | null = null;
+  /** The index of the next purged key of that placeholder. */
+  #purgedAt = 0;
   /** Null unless the range is a single key. */
   readonly #hash: number | null;
   /** The cursor's place among the renewals; null if its range has no keep-alives. */
@@ -51,7 +56,7 @@ export class Cursor implements KeyRange {
     this.#renewed = mayHaveKeepAlives(this) ? { log: renewals, at: renewals.firstAfter(after), after } : null;
   }
 
-  /** The number of the record that `seek` has found, unless that is a keep-alive. */
+  /** The number of the record that `seek` has found, unless that is a keep-alive or purged. */
   get next(): number {
     return this.#late?.from ?? this.#at;
   }
@@ -85,7 +90,7 @@ export class Cursor implements KeyRange {
       this.#pass();
       found = this.#seekChange(step);
     }
-    if (found !== null && !changes.erased.isEmpty && this.#lacksValue()) {
+    if (this.#isErased || found !== null && !changes.erased.isEmpty && this.#lacksValue()) {
       this.#isErased = true;
       return "lost";
     }
@@ -112,13 +117,15 @@ export class Cursor implements KeyRange {
   }
 
   #lacksValue(): boolean {
+    if (this.purged !== null) return false;
     const run = this.#changes.runOf(this.next);
     const record = this.next - run.first;
     return run.kind(record) === putKind && this.#changes.lacksValue(run, record);
   }
 
   #pass(): void {
-    if (this.#late === null) this.#at++;
+    if (this.purged !== null) [this.purged, this.#purgedAt] = [null, this.#purgedAt + 1];
+    else if (this.#late === null) this.#at++;
     else {
       this.#late.from++;
       this.#late.count--;
@@ -143,7 +150,7 @@ export class Cursor implements KeyRange {
           continue;
         }
         const position = this.#seekLate(run.position(record));
-        if (position !== null || this.heldAt !== null) return position;
+        if (position !== null || this.heldAt !== null || this.#isErased) return position;
       }
     }
     this.step = step;
@@ -164,8 +171,27 @@ export class Cursor implements KeyRange {
       const run = changes.runOf(late.from);
       if (run.isIn(late.from - run.first, this)) return position;
     }
-    this.#late = null;
+    if (this.#seekPurged(position)) return position;
+    [this.#late, this.#purgedAt] = [null, 0];
     return null;
+  }
+
+  /** Whether the placeholder has another purged key in range. The cursor is lost if those are evicted. */
+  #seekPurged(position: Position): boolean {
+    const page = this.#changes.purged.at(this.#at);
+    if (page === undefined || !overlap(page, this)) return false;
+    const { keys } = page;
+    this.#isErased = keys === null;
+    if (keys === null) return false;
+    for (let end = keys.length; this.#purgedAt < end && keys[this.#purgedAt]! < this.from;) {
+      const middle = (this.#purgedAt + end) >>> 1;
+      if (keys[middle]! < this.from) this.#purgedAt = middle + 1;
+      else end = middle;
+    }
+    const key = keys[this.#purgedAt];
+    if (key === undefined || !contains(this, key)) return false;
+    this.purged = { key, position, content: null };
+    return true;
   }
 
   /** The position of the next keep-alive, if that is before `end`. */
@@ -197,7 +223,10 @@ export class Cursor implements KeyRange {
     this.#repeats = isWithin ? this.#taken : 0;
     this.#changes = changes;
     this.#after = passed;
-    this.#late = this.item = null;
+    this.#late = this.item = this.purged = null;
+    this.#purgedAt = 0;
+    // A checkpoint has no record of the keys that `opPurgeEntries` has deleted.
+    if (passed !== null && comparePositions(changes.erased.through(this), passed) > 0) this.#isErased = true;
     this.#at = passed === null || comparePositions(changes.oldest, passed) > 0
       ? -1
       : changes.firstAfter(passed);

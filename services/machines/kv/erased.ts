@@ -17,6 +17,8 @@ export const purgesMax = 256;
 export class Erased {
   /** The latest purges and cancelled moves, oldest first. They outlast eviction, because a node that installs a checkpoint has their values too. */
   purges: readonly ErasedRange[] = [];
+  /** The latest position through which a tenant's values were evicted ahead of their records; see holders.ts. */
+  evictedThrough: Position = start;
   /** Sorted, without overlap. Each has a retained record, or lies next to one that has, so the history's bounds limit them. */
   #ranges: ErasedRange[] = [];
 
@@ -59,6 +61,16 @@ export class Erased {
     this.#ranges.splice(first, end - first, ...next);
   }
 
+  evict(range: ErasedRange): void {
+    this.add(range);
+    this.evictedThrough = latest(this.evictedThrough, range.through);
+  }
+
+  /** Whether a purge or a move, and not the bounds, ends the history of these keys after this position. */
+  isPurgedAfter(range: KeyRange, position: Position): boolean {
+    return comparePositions(this.through(range), latest(position, this.evictedThrough)) > 0;
+  }
+
   addPurge(purge: ErasedRange): void {
     this.purges = [...this.purges, purge];
     if (this.purges.length <= purgesMax) return;
@@ -79,14 +91,17 @@ export class Erased {
   /** Null if there is nothing to store. */
   write(): Uint8Array | null {
     if (this.isEmpty && this.purges.length === 0) return null;
-    return new TextEncoder().encode(JSON.stringify({ ranges: this.#ranges, purges: this.purges }));
+    const { purges, evictedThrough } = this;
+    const evicted = comparePositions(evictedThrough, start) > 0 && { evictedThrough };
+    return new TextEncoder().encode(JSON.stringify({ ranges: this.#ranges, purges, ...evicted }));
   }
 
   static read(bytes: Uint8Array): Erased {
-    const { ranges, purges } = JSON.parse(new TextDecoder().decode(bytes));
+    const { ranges, purges, evictedThrough = start } = JSON.parse(new TextDecoder().decode(bytes));
     const erased = new Erased();
     erased.#ranges = ranges;
     erased.purges = purges;
+    erased.evictedThrough = evictedThrough;
     return erased;
   }
 

@@ -5,46 +5,25 @@
  *
  * This is not replicated state: replicas may retain different amounts, and no command's effect depends on it.
  */
-import { assert } from "../../../core/assert.ts";
 import type { Micros, Millis } from "../../../core/ids.ts";
 import { comparePositions, formatPosition, latest, type Position, start } from "../../../core/position.ts";
 import { kvService } from "../command.ts";
 import { binaryBytes, binaryString, Reader } from "../../memory/bytes.ts";
-import { readType } from "../../memory/content.ts";
 import type { KeyRange } from "../keys.ts";
-import { rangeFrom } from "../sorted_ranges.ts";
 import type { DataFiles } from "../store/data_files.ts";
 import { type Arrival, Arrivals } from "./arrivals.ts";
 import { Changes, type Late } from "./changes.ts";
 import { Cursor } from "./cursor.ts";
-import { type Entries, keyAt as itemKeyAt } from "./entries.ts";
+import { type Changed, itemAt, loadValue, takeChange } from "./cursor_values.ts";
+import type { Entries } from "./entries.ts";
 import { type ErasedRange, hullOf } from "./erased.ts";
+import type { TenantOf } from "./holders.ts";
 import { Listeners } from "./listeners.ts";
-import { isKeepAlive, keepAliveContent, Renewals } from "./renewals.ts";
+import { isKeepAlive, Renewals } from "./renewals.ts";
 import { Evictor, type HistoryStats, type Large, type Retention } from "./retention.ts";
-import {
-  deadlineKind,
-  deleteKind,
-  isLate,
-  keepAliveKind,
-  noAddress,
-  placeholderKind,
-  putKind,
-  recordsMax,
-} from "./run.ts";
+import { deadlineKind, deleteKind, isLate, keepAliveKind, noAddress, putKind, recordsMax } from "./run.ts";
 
-export type { Cursor };
-
-/** An immutable copy. */
-export interface Changed {
-  /** Binary string. */
-  readonly key: string;
-  readonly position: Position;
-  /** Null for a deletion. */
-  readonly content: { readonly type: string; readonly bytes: Uint8Array } | null;
-  /** The entry's expiry time as of this change. */
-  readonly deadline?: Micros;
-}
+export type { Changed, Cursor };
 
 /** What a checkpoint has of a history. */
 export interface StoredHistory {
@@ -104,6 +83,8 @@ export class History {
   constructor(files: DataFiles, bounds: Retention) {
     this.#changes = this.#attach(new Changes(start, files));
     this.#evictor = new Evictor(this.#changes, bounds);
+    // A cursor may have found one of the evicted values already.
+    this.#evictor.onHolders = (ranges) => this.#listeners.eachOverlapping(ranges, this.#schedule);
   }
 
   get changes(): Changes {
@@ -125,6 +106,11 @@ export class History {
   /** All changes after this position are retained, with the versions that they replaced, unless they are erased. */
   get oldest(): Position {
     return this.#changes.oldest;
+  }
+
+  /** Like `oldest`, also for the tenants whose values were evicted first. */
+  get oldestOfAll(): Position {
+    return latest(this.oldest, this.#changes.erased.evictedThrough);
   }
 
   /** The position of the group's first change; null if it has none, and `start` if that is no longer known. */
@@ -157,11 +143,11 @@ export class History {
   }
 
   stats(): HistoryStats {
-    const { bytes, indexBytes, first, end } = this.#changes;
+    const { bytes, indexBytes, first, end, purged } = this.#changes;
     const { evictedBy, owedBytes } = this.#evictor;
     return {
       bytes: bytes - owedBytes,
-      indexBytes: indexBytes + this.#renewals.indexBytes,
+      indexBytes: indexBytes + this.#renewals.indexBytes + purged.bytes,
       changes: end - first,
       evictedBy,
     };
@@ -169,6 +155,12 @@ export class History {
 
   retain(bounds: Partial<Retention>): void {
     this.#evictor.retain(bounds);
+    this.#listeners.callDue();
+  }
+
+  /** Keeps a reserve beyond the bound on bytes, from which the largest tenant's values are evicted first. */
+  share(tenantOf: TenantOf | null): void {
+    this.#evictor.tenantOf = this.storesErased ? tenantOf : null;
   }
 
   /** Keeps the changes after a position beyond the bound on bytes, until the returned function is called. Erasures of `keys` wait too. */
@@ -180,6 +172,7 @@ export class History {
   shed(bytes: number): number {
     const freed = this.#evictor.shed(bytes);
     this.#remindOfEviction();
+    this.#listeners.callDue();
     return freed;
   }
 
@@ -194,22 +187,9 @@ export class History {
     this.remains.push({ from, to, cause: "purged", since });
   }
 
-  /** The position of the last retained change in each of these sorted ranges that has one. Yields after each run. */
-  *lastChanges<Range extends KeyRange>(ranges: readonly Range[]): Generator<void, Map<Range, Position>> {
-    const changes = this.#changes;
-    const last = new Map<Range, Position>();
-    if (ranges.length === 0) return last;
-    const hull = hullOf(ranges);
-    for (const run of [...changes.runs]) {
-      run.each(Math.max(changes.first - run.first, 0), hull, (record) => {
-        const key = run.key(record);
-        const range = ranges[rangeFrom(ranges, key)]!;
-        if (key < range.from || run.kind(record) === placeholderKind) return;
-        last.set(range, latest(run.position(record), last.get(range) ?? start));
-      });
-      yield;
-    }
-    return last;
+  /** See `Changes.lastChanges`. */
+  lastChanges<Range extends KeyRange>(ranges: readonly Range[]): Generator<void, Map<Range, Position>> {
+    return this.#changes.lastChanges(ranges);
   }
 
   /** What keeps these changes from being erased after a move: `store.history`, or `keep`. */
@@ -265,7 +245,39 @@ export class History {
       this.#unpurged = hullOf([purge, this.#unpurged ?? purge]);
       this.#changes.isPurging = true;
     } else for (const _ of this.#strip(purge));
-    // Open watches must learn a position from which they can resume.
+    this.#publishPurge();
+  }
+
+  /** Deletes these sorted keys of a range, and erases its history. Neither their values nor their names take room in it. */
+  purgeEntries(entries: Entries, position: Position, range: KeyRange, keys: readonly string[]): void {
+    const changes = this.#changes;
+    const { index, files } = entries;
+    // As retained items, they are no longer current for the records that wrote them.
+    const items = keys.map((key) => {
+      index.find(key);
+      const { address } = index;
+      files.retain(address);
+      entries.delete();
+      return address;
+    });
+    this.storesErased = true;
+    this.#refuse([{ ...range, through: position }]);
+    for (const _ of this.#strip(range));
+    for (const address of items) files.free(address);
+    if (this.#late === null) this.#addPlaceholder(position);
+    const placeholder = this.#late === null ? changes.end - 1 : changes.heldAt(position)?.placeholder ?? -1;
+    let isWatched = false;
+    this.#listeners.eachOverlapping([range], (listener) => {
+      isWatched = true;
+      if (this.#late === null) this.#tell(listener);
+    });
+    const page = { ...range, keys: isWatched ? keys : null };
+    if (placeholder >= changes.first) changes.purged.add(placeholder, page, this.#evictor.purgedBytes);
+    this.#publishPurge();
+  }
+
+  /** Open watches must learn a position from which they can resume. */
+  #publishPurge(): void {
     this.#steps += quietSteps;
     this.#remind();
     this.publish();
@@ -273,7 +285,7 @@ export class History {
 
   /** Steps assume a history as long as its bounds, so a quiet watch may no longer be able to resume from its last position. */
   #remindOfEviction(): void {
-    if (comparePositions(this.oldest, this.#remindedAt) <= 0) return;
+    if (comparePositions(this.oldestOfAll, this.#remindedAt) <= 0) return;
     this.#remindedAt = this.newest;
     this.#steps += quietSteps;
     this.#remind();
@@ -284,7 +296,9 @@ export class History {
   poll(now: Millis, unreadMs: Millis): void {
     const isShedding = this.#evictor.owedBytes > 0;
     this.#evictor.poll(now, unreadMs);
+    this.#changes.purged.poll(now, unreadMs);
     if (isShedding) this.#remindOfEviction();
+    this.#listeners.callDue();
     if (this.#changes.isPurging) this.#continuePurge();
   }
 
@@ -419,6 +433,11 @@ export class History {
     const late = this.#late = { from: changes.end, count: 0 };
     act();
     this.#late = null;
+    // Its tenant's values may have been evicted beyond this position meanwhile.
+    const evicted = comparePositions(position, changes.erased.evictedThrough) > 0
+      ? []
+      : changes.erasedKeys(late);
+    if (evicted.length > 0) { for (const _ of this.#strip(hullOf(evicted))); }
     const held = changes.heldAt(position);
     if (held !== undefined) {
       changes.held.delete(formatPosition(position));
@@ -542,57 +561,20 @@ export class History {
    * afterwards, seek and load again. The cursor must not be lost.
    */
   load(cursor: Cursor): Promise<void> | null {
-    if (cursor.keepAlive !== null || cursor.item !== null) return null;
-    const changes = this.#changes;
-    const { next } = cursor;
-    const run = changes.runOf(next);
-    if (run.kind(next - run.first) === deleteKind) return null;
-    const address = changes.files.follow(run.written(next - run.first));
-    if (changes.files.locate(address)) return null;
-    const item = changes.files.read(address);
-    if (!(item instanceof Promise)) {
-      cursor.item = item;
-      return null;
-    }
-    const isWanted = (): boolean => changes === this.#changes && cursor.next === next && !cursor.isLost;
-    return item.then((bytes) => {
-      if (isWanted()) cursor.item = bytes;
-    }, (error) => {
-      if (isWanted()) throw error;
-    });
+    return loadValue(this.#changes, cursor, this.#isCurrent);
   }
 
+  readonly #isCurrent = (changes: Changes): boolean => changes === this.#changes;
+
   /** The stored size of the change that `seek` has found. */
-  sizeAt({ keepAlive, next }: Cursor): number {
-    if (keepAlive !== null) return 0;
-    const { files } = this.#changes, run = this.#changes.runOf(next);
-    return run.kind(next - run.first) === deleteKind
-      ? 0
-      : files.size(files.follow(run.written(next - run.first)));
+  sizeAt(cursor: Cursor): number {
+    const address = itemAt(this.#changes, cursor);
+    return address === noAddress ? 0 : this.#changes.files.size(address);
   }
 
   /** Returns the change that `seek` has found and `load` has made ready, and moves the cursor past it. */
   take(cursor: Cursor): Changed {
-    const { keepAlive, next, item } = cursor;
-    const run = keepAlive?.run ?? this.#changes.runOf(next);
-    const record = keepAlive?.record ?? next - run.first;
-    const [key, position] = [run.key(record), run.position(record)];
-    cursor.advance(position);
-    if (keepAlive !== null) return { key, position, content: keepAliveContent(run, record) };
-    this.#evictor.noteRead(next);
-    if (run.kind(record) === deleteKind) return { key, position, content: null };
-    const reader = item === null ? this.#readerOf(run.written(record)) : this.#reader.reset(item);
-    reader.skip(itemKeyAt + key.length);
-    const content = { type: readType(reader), bytes: reader.slice(reader.left) };
-    const deadline = run.deadline(record);
-    return deadline === null ? { key, position, content } : { key, position, content, deadline };
-  }
-
-  #readerOf(written: number): Reader {
-    const { files } = this.#changes;
-    const address = files.follow(written);
-    const isHere = files.locate(address);
-    assert(isHere, "Cannot take a change: its value has not been loaded");
-    return this.#reader.reset(files.bytes, files.at, files.at + files.size(address));
+    if (cursor.keepAlive === null && cursor.purged === null) this.#evictor.noteRead(cursor.next);
+    return takeChange(this.#changes, cursor);
   }
 }

@@ -23,6 +23,7 @@ import { Erased } from "./erased.ts";
 import type { StoredHistory } from "./history.ts";
 import { RetainedItems } from "./retained_items.ts";
 import {
+  hasChecksum,
   hasPrevious,
   isLate,
   keyAt,
@@ -200,6 +201,7 @@ export class KvHistoryLoader implements HistoryLoader {
           addresses[2 * (writer - first)] = address;
         }
       }
+      if (isErased && run.has(record, hasChecksum)) this.#freeErased(run, record);
       changes.account(run, record);
       const kind = run.kind(record);
       if (kind === putKind && !isErased) {
@@ -215,6 +217,21 @@ export class KvHistoryLoader implements HistoryLoader {
       changes.lates.set(placeholder, late);
     }
     return damagedUpTo;
+  }
+
+  /**
+   * An erasure in steps may have left the item that a command has written and replaced itself. A later record could claim that
+   * in place of the command's last item, which has the same key and version. So only a single one may remain.
+   */
+  #freeErased(run: Run, record: number): void {
+    const { files } = this.#entries;
+    const items = this.#items;
+    const first = items.find(run.bytes, run.keyEnd(record), run.start(record) + keyAt, run.keyLength(record));
+    let unclaimed = 0;
+    items.claim(first, () => ++unclaimed < 0);
+    if (unclaimed < 2) return;
+    const address = items.claim(first, (one) => files.checksum(one) === run.checksum(record));
+    if (address !== noAddress) files.free(address);
   }
 
   /** Like `#linkReplaced`, for the puts that no record has replaced. */

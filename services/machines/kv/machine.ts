@@ -27,13 +27,13 @@ import {
   opErase,
   opExpire,
   opPurge,
+  opPurgeEntries,
   opPurgeThrough,
   opPut,
   opPutFor,
   opReadLock,
   opRenew,
   readBounds,
-  readRanges,
   ttlBytes,
 } from "./command.ts";
 import { claimsOf } from "./claims.ts";
@@ -50,7 +50,7 @@ import { type MoveOp, Moves } from "./moves.ts";
 import { kvOutcomes, type KvResult, type Stored } from "./outcome.ts";
 import { type Former, HistoricalEntries } from "./historical_entries.ts";
 import { applyPurge } from "./purge.ts";
-import { eraseRange } from "./range_deletion.ts";
+import { applyErase, applyPurgeEntries, eraseRange } from "./range_deletion.ts";
 import { KvLoader, type KvState, OldKvLoader } from "./restore.ts";
 import { KvItems } from "./snapshot.ts";
 import { refuseUnretained } from "./unretained.ts";
@@ -64,8 +64,8 @@ const absent: KvResult = { kind: "deleted", existed: false };
 const moved: KvResult = { kind: "moved" };
 const locked: KvResult = { kind: "locked" };
 
+export { erasedPerCommand } from "./range_deletion.ts";
 /** Bounds the deletions of one command, so that it does not block others. */
-export const erasedPerCommand = 10_000;
 export const expiredPerCommand = 500;
 
 /** The entries copy a change, so small ones need no array of their own. */
@@ -286,7 +286,9 @@ export class KvMachine implements Machine {
       case opRenew:
         return this.#renew(position, reader, reply);
       case opErase:
-        return this.#erase(position, reader);
+        return applyErase(this, position, reader);
+      case opPurgeEntries:
+        return applyPurgeEntries(this, this.#entries, position, reader);
       case opPurge:
       case opPurgeThrough:
         return applyPurge(this.history, op, position, reader);
@@ -342,17 +344,6 @@ export class KvMachine implements Machine {
     deadlines.noteRenewal(key, position.major);
     if (deadline > before) this.publish();
     return { kind: "renewed", deadline };
-  }
-
-  #erase(position: Position, reader: Reader): KvResult {
-    reader.skip(1);
-    const ranges = readRanges(reader);
-    if (ranges === null) return badRequest;
-    if (ranges.some((range) => this.moves.leftOf(range) !== null)) return moved;
-    let count = 0;
-    for (const { from, to } of ranges) count += this.eraseRange(position, from, to, erasedPerCommand - count);
-    this.publish();
-    return { kind: "erased", count, more: count === erasedPerCommand };
   }
 
   /**

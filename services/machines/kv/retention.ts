@@ -4,6 +4,7 @@ import { comparePositions, type Position } from "../../../core/position.ts";
 import { type KeyRange, overlap } from "../keys.ts";
 import type { Changes } from "./changes.ts";
 import type { ErasedRange } from "./erased.ts";
+import { evictLargest, holdsAll, leadingSegments, type Reserve, type TenantOf } from "./holders.ts";
 
 export interface Retention {
   /** For what only the history keeps in the data files: replaced values, and the records of the changes. */
@@ -43,6 +44,8 @@ const renewalsShare = 1 / 8;
 const renewalsBytesMax = 4 << 20;
 /** Eviction frees this part of a bound at a time, but at most 1 MiB. */
 const evictedShare = 1 / 64;
+/** With tenants, a history may exceed its bound on bytes by this part. A quarter of that is freed at a time. */
+export const reserveShare = 1 / 4;
 /** The records evicted in one step, beyond those that make room for its commands. It exceeds what 1 MiB holds. */
 export const evictedPerStep = 65_536;
 /** Half of what the smallest record counts, so that eviction outpaces the commands. */
@@ -54,6 +57,10 @@ export class Evictor {
   evictedBy: EvictedBy | null = null;
   /** What `shed` has yet to free. */
   owedBytes = 0;
+  /** Null unless the cluster has tenants. */
+  tenantOf: TenantOf | null = null;
+  /** Called with the ranges whose values were evicted ahead of their records. */
+  onHolders: (ranges: readonly KeyRange[]) => void = () => {};
   /** How many records may be evicted now. Commands and polls raise it. */
   #allowance = evictedPerStep;
   #changes: Changes;
@@ -76,6 +83,11 @@ export class Evictor {
 
   get renewalsBytes(): number {
     return Math.min(this.bounds.indexBytes * renewalsShare, renewalsBytesMax);
+  }
+
+  /** For `Changes.purged`. */
+  get purgedBytes(): number {
+    return Math.min(this.bounds.indexBytes, this.bounds.deletionIndexBytes ?? Infinity);
   }
 
   get large(): Large | null {
@@ -159,6 +171,7 @@ export class Evictor {
     const changes = this.#changes;
     const before = changes.bytes - this.owedBytes;
     this.owedBytes = Math.min(this.owedBytes + bytes, changes.bytes);
+    this.#shedHolders();
     this.#evictOwed(changes.end);
     this.#mark();
     return before - (changes.bytes - this.owedBytes);
@@ -185,21 +198,75 @@ export class Evictor {
   #evict(end: number, next: Large | null): void {
     const { bytes } = this.bounds;
     const indexBytes = this.bounds.indexBytes - this.renewalsBytes;
-    const changes = this.#changes;
     this.#evictOwed(end);
-    if (this.#counted("bytes") > bytes) {
-      const kept = this.#keptAfter();
-      for (const low = lowOf(bytes); this.#mayShift(end) && this.#counted("bytes") > low;) {
-        const run = changes.runs[0]!;
-        if (kept !== null && run.isAfter(changes.first - run.first, kept)) break;
-        this.#shift("bytes", next);
-      }
-    }
+    if (this.#counted("bytes") > bytes) this.#evictBytes(end, next);
     if (this.#counted("indexBytes") > indexBytes) {
       const low = lowOf(indexBytes);
       while (this.#mayShift(end) && this.#counted("indexBytes") > low) this.#shift("index", next);
     }
     this.#mark();
+  }
+
+  /** After a restart, a reserve that is in use must last until the node knows the tenants again. */
+  get #tenants(): TenantOf | null {
+    if (this.tenantOf !== null) return this.tenantOf;
+    const { erased, oldest } = this.#changes;
+    return comparePositions(erased.evictedThrough, oldest) > 0 ? leadingSegments : null;
+  }
+
+  #evictBytes(end: number, next: Large | null): void {
+    const { bytes } = this.bounds;
+    const changes = this.#changes;
+    const reserve = this.#tenants === null ? 0 : bytes * reserveShare;
+    if (this.#counted("bytes") <= bytes + reserve) return;
+    const low = reserve === 0 ? lowOf(bytes) : bytes + reserve * 3 / 4;
+    const until = this.#keptAfter();
+    const isDue = (): boolean => {
+      const run = changes.runs[0]!;
+      return this.#mayShift(end) && this.#counted("bytes") > low &&
+        (until === null || !run.isAfter(changes.first - run.first, until));
+    };
+    // While an eviction takes several steps, a search for each command would cost too much.
+    while (reserve > 0 && isDue() && this.#allowance >= evictedPerStep / 2) {
+      const counted = this.#counted("bytes");
+      if (this.#evictHolders("bytes", { bytes: counted - bytes, until, end }, counted - low).length === 0) {
+        break;
+      }
+    }
+    while (isDue()) this.#shift("bytes", next);
+  }
+
+  /** With a shortage, the reserve is the oldest quarter of what remains. */
+  #shedHolders(): void {
+    const changes = this.#changes;
+    const { owedBytes } = this;
+    if (owedBytes === 0 || owedBytes >= changes.bytes) return;
+    const bytes = owedBytes + (changes.bytes - owedBytes) * reserveShare;
+    const [range] = this.#evictHolders("shed", { bytes, until: null, end: changes.end }, owedBytes);
+    if (range === undefined || !holdsAll(changes, range)) return;
+    // The only tenant needs no reserve, which would shorten its history.
+    for (let run = changes.runs[0]!; this.#mayShift(changes.end); run = changes.runs[0]!) {
+      if (run.isAfter(changes.first - run.first, changes.erased.evictedThrough)) return;
+      this.#shift("shed", null);
+    }
+  }
+
+  /** See `evictLargest`. */
+  #evictHolders(cause: EvictedBy, reserve: Omit<Reserve, "tenantOf">, bytes: number): KeyRange[] {
+    const [changes, tenantOf, large] = [this.#changes, this.#tenants, this.#large];
+    if (tenantOf === null) return [];
+    const before = changes.bytes;
+    changes.erased.trim(changes.oldest);
+    const ranges = evictLargest(changes, { ...reserve, tenantOf }, bytes);
+    if (ranges.length === 0) return ranges;
+    this.owedBytes = Math.max(this.owedBytes - (before - changes.bytes), 0);
+    this.evictedBy = cause;
+    if (large !== null && large.from >= changes.first) {
+      const run = changes.runOf(large.from);
+      if (!run.isAfter(large.from - run.first, changes.erased.evictedThrough)) this.#large = null;
+    }
+    this.onHolders(ranges);
+    return ranges;
   }
 
   #evictOwed(end: number): void {

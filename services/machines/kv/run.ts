@@ -82,6 +82,7 @@ export class Run implements RunName {
   /** Two for each record: the item that it wrote, and the item that it replaced. */
   addresses: Float64Array;
   hasPlaceholders = false;
+  hasLateRecords = false;
   #starts: Uint16Array;
   /** A Bloom filter of the keys. */
   readonly #filter = new Int32Array(filterWords);
@@ -123,6 +124,7 @@ export class Run implements RunName {
     const hash = hashOf(bytes, used + keyAt, bytes[used + keyAt - 2]! | bytes[used + keyAt - 1]! << 8);
     this.#filter[hash & filterWords - 1]! |= bitsOf(hash);
     if ((bytes[used]! & kindMask) === placeholderKind) this.hasPlaceholders = true;
+    if (bytes[used]! >= isLate) this.hasLateRecords = true;
   }
 
   /** Releases unused memory. No record may be added afterwards. */

@@ -24,8 +24,12 @@ export function refuseUnretained(
   const oldest = ranges.map((range) => history.retainedAfter(range)).reduce(latest, arrival);
   const loss = losses.between(at, until);
   if (loss !== undefined) throw lostError(`read at position ${formatPosition(at)}`, loss, oldest);
-  if (ranges.some((range) => comparePositions(history.changes.erased.through(range), at) > 0)) {
-    throw erasedError(at, oldest);
+  const { erased } = history.changes;
+  if (ranges.some((range) => comparePositions(erased.through(range), at) > 0)) {
+    throw (ranges.some((range) => erased.isPurgedAfter(range, at)) ? erasedError : compactedError)(
+      at,
+      oldest,
+    );
   }
   if (comparePositions(oldest, since) > 0) {
     throw compactedError(at, oldest, comparePositions(oldest, history.oldest) > 0);

@@ -8,7 +8,6 @@ import { open } from "../../../../mod.ts";
 import { stateMachine } from "../../../../state-machine.ts";
 import { Cluster } from "../../../harness/cluster.ts";
 import { failure } from "../../../harness/failure.ts";
-import { reaching } from "../../../harness/marks.ts";
 import { slow } from "../../../harness/slow.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 import { hurried, kindsWith } from "../../storage/checkpoints/erasure_kit.ts";
@@ -16,45 +15,42 @@ import { amounts, fill, prefix, start } from "./kit.ts";
 
 onVirtualTime();
 
-test(
-  "a standalone node erases keys, history, queues and state machines, and no neighbour's",
-  reaching(["erase: deletes a page in one command"], async () => {
-    await using db = await open();
-    await fill(db, prefix, 5_200);
-    await db.kv.put(new Uint8Array([...new TextEncoder().encode(prefix), 255]), "binary", { ttlMs: 60_000 });
-    await db.kv.put(prefix, "itself");
-    for (const other of ["tenant/4", "tenant/42/"]) await fill(db, other);
-    const at = (await db.kv.get("tenant/42/k0"))!.version;
-    await db.kv.put("tenant/42/k0", "new");
-    await db.log(`${prefix}events-failed`).create();
-    const partition = `${prefix}bank`;
-    const bank = stateMachine<number, number>(db, { partitions: [partition] });
-    const replica = await bank.serve(partition, {
-      rulesVersion: 1,
-      apply: (sum) => sum,
-      snapshot: () => [],
-      restore: () => {},
-    });
-    const stopped = failure(replica.done);
-    await bank.call(partition, 1);
+test("a standalone node erases keys, history, queues and state machines, and no neighbour's", async () => {
+  await using db = await open();
+  await fill(db, prefix, 5_200);
+  await db.kv.put(new Uint8Array([...new TextEncoder().encode(prefix), 255]), "binary", { ttlMs: 60_000 });
+  await db.kv.put(prefix, "itself");
+  for (const other of ["tenant/4", "tenant/42/"]) await fill(db, other);
+  const at = (await db.kv.get("tenant/42/k0"))!.version;
+  await db.kv.put("tenant/42/k0", "new");
+  await db.log(`${prefix}events-failed`).create();
+  const partition = `${prefix}bank`;
+  const bank = stateMachine<number, number>(db, { partitions: [partition] });
+  const replica = await bank.serve(partition, {
+    rulesVersion: 1,
+    apply: (sum) => sum,
+    snapshot: () => [],
+    restore: () => {},
+  });
+  const stopped = failure(replica.done);
+  await bank.call(partition, 1);
 
-    const found = {
-      prefix,
-      keys: 5_202,
-      logs: 6,
-      left: { keys: 0, logs: 0 },
-      hasGlobalData: false,
-      returnedTo: null,
-    };
-    expect(await db.erase(prefix, { dryRun: true })).toEqual({ ...found, erasure: null });
-    expect(await amounts(db)).toEqual([5_202, 6]);
-    expect(await db.erase(prefix)).toMatchObject(found);
-    await stopped;
-    expect([await amounts(db), await amounts(db, "tenant/")]).toEqual([[0, 0], [2, 2]]);
-    expect((await failure(db.kv.get(`${prefix}k0`, { at }))).code).toBe("compacted");
-    expect((await db.kv.get("tenant/42/k0", { at }))?.text()).toBe("old");
-  }),
-);
+  const found = {
+    prefix,
+    keys: 5_202,
+    logs: 6,
+    left: { keys: 0, logs: 0 },
+    hasGlobalData: false,
+    returnedTo: null,
+  };
+  expect(await db.erase(prefix, { dryRun: true })).toEqual({ ...found, erasure: null });
+  expect(await amounts(db)).toEqual([5_202, 6]);
+  expect(await db.erase(prefix)).toMatchObject(found);
+  await stopped;
+  expect([await amounts(db), await amounts(db, "tenant/")]).toEqual([[0, 0], [2, 2]]);
+  expect((await failure(db.kv.get(`${prefix}k0`, { at }))).code).toBe("compacted");
+  expect((await db.kv.get("tenant/42/k0", { at }))?.text()).toBe("old");
+});
 
 slow.test("every entrance refuses a prefix that may take more than one tenant", async () => {
   await using cluster = await start({ fra: 1, sin: 1 });

@@ -9,12 +9,14 @@ import { headerBytes } from "../../../../services/machines/command.ts";
 import {
   encodeDelete,
   encodePurge,
+  encodePurgeEntries,
   encodePut,
   encodePutFor,
   encodeRenew,
 } from "../../../../services/machines/kv/command.ts";
 import { type KeyRange, overlap } from "../../../../services/machines/keys.ts";
 import type { Changed, Cursor } from "../../../../services/machines/kv/history.ts";
+import { leadingSegments } from "../../../../services/machines/kv/holders.ts";
 import {
   encodeAdopt,
   encodeStep,
@@ -24,7 +26,7 @@ import {
   opYield,
 } from "../../../../services/machines/kv/moves.ts";
 import type { Stored } from "../../../../services/machines/kv/outcome.ts";
-import { keyClaim } from "../../../../services/machines/parking/claims.ts";
+import { keyClaim, rangeClaim } from "../../../../services/machines/parking/claims.ts";
 import { Reader } from "../../../../services/memory/bytes.ts";
 import { sample } from "../../../harness/exhaustive.ts";
 import { slow } from "../../../harness/slow.ts";
@@ -55,6 +57,8 @@ class Trial {
   /** The remaining steps of an erasure at `node`. */
   erasing: Iterator<void> = [].values();
   erases = false;
+  /** It has tenants, large values, and commands that purge entries. */
+  hasTenants = false;
   major = 0;
   moves = 0;
   /** Renewals up to here are no longer known. */
@@ -80,7 +84,8 @@ class Trial {
   }
 
   value(): Uint8Array {
-    return Uint8Array.from({ length: this.random.pick([0, 4, 4, 90]) }, () => this.random.int(256));
+    const length = this.random.pick([0, 4, 4, this.hasTenants ? 700 : 90]);
+    return Uint8Array.from({ length }, () => this.random.int(256));
   }
 
   each(act: (node: Written) => void): void {
@@ -183,13 +188,43 @@ class Trial {
     expect(this.node.kv.history.open(at(this.major - 1), from, to)).toBeNull();
   }
 
+  /** Purges the entries of a range that are older than a recent position. It may be parked while another key is written. */
+  purgeEntries(): void {
+    const [from, to] = this.random.pick([["a/", "b"], ["a", "c"], ["m/", "m0"]] as const);
+    const isIn = (key: string): boolean => key >= from && key < to;
+    if ([...this.parked.values()].flat().some(isIn)) return;
+    const through = at(this.major - this.random.int(Math.min(this.major, 12) + 1));
+    const gone = this.stateAt(at(this.major)).filter(({ key, version }) =>
+      isIn(key) && version.major <= through.major
+    );
+    const [position, bytes] = [at(++this.major), encodePurgeEntries({ from, to }, through)];
+    const apply = ({ kv }: Written): void =>
+      void kv.apply(position, new Reader().reset(bytes, headerBytes), false);
+    const other = this.freeKey;
+    if (isIn(other) || this.random.chance(0.5)) this.each(apply);
+    else {
+      this.each(({ kv }) => kv.hold(position, [rangeClaim({ from, to }, true)], false));
+      this.transact(at(++this.major), [other], (_, act) => act());
+      this.each((node) => node.kv.release(position, [], () => apply(node)));
+    }
+    for (const { key } of gone) this.events.push({ key, position, content: null });
+    if (gone.length > 0) this.erased.push([position.major, { from, to }]);
+  }
+
   finishErasing(): void {
     while (!this.erasing.next().done);
   }
 
   /** Whether the model allows a reader of this range to be refused. */
   mayBeErased(range: KeyRange, { major }: Position): boolean {
-    return this.erased.some(([through, erased]) => through > major && overlap(erased, range));
+    return this.erased.some(([through, erased]) => through > major && overlap(erased, range)) ||
+      this.isEvicted(range, major);
+  }
+
+  /** Whether a tenant's values have left the reserve. */
+  isEvicted(range: KeyRange, major: number): boolean {
+    const { history } = this.node.kv;
+    return major < history.oldestOfAll.major && major < history.retainedAfter(range).major;
   }
 
   async restore(from: Written): Promise<void> {
@@ -211,6 +246,7 @@ class Trial {
     const roll = random.int(100);
     this.erasing.next();
     if (this.erases && random.chance(0.04)) return this.erase();
+    if (this.hasTenants && random.chance(0.03)) return this.purgeEntries();
     if (roll < 28) {
       this.events.push({
         key,
@@ -271,7 +307,7 @@ class Trial {
       expect(seen).toEqual(cursor.isLost ? expected.slice(0, seen.length) : expected);
       if (this.historyBytes > 1e6 && !this.mayBeErased(cursor, after)) expect(cursor.isLost).toBe(false);
     }
-    if (this.historyBytes > 1e6) expect(history.oldest).toEqual(start);
+    if (this.historyBytes > 1e6) expect(history.oldestOfAll).toEqual(start);
     for (let round = 0; round < 8; round++) {
       const position = at(
         round === 0 ? history.oldest.major : this.random.between(history.oldest.major, this.major),
@@ -280,7 +316,11 @@ class Trial {
       const cursor = history.open(position, from, to);
       if (cursor === null) {
         expect(this.mayBeErased({ from, to }, position)).toBe(true);
-        expect(() => kv.at(position, { from, to })).toThrow("were purged, or erased after a move");
+        expect(() => kv.at(position, { from, to })).toThrow(
+          this.isEvicted({ from, to }, position.major)
+            ? "Cannot read at"
+            : "were purged, or erased after a move",
+        );
         continue;
       }
       expect(await changesOf(history, cursor)).toEqual(this.expected(position, cursor));
@@ -300,9 +340,9 @@ class Trial {
       entry && position.major < this.restoredAt
         ? { ...entry, deadline: entry.deadline !== undefined }
         : entry;
-    const key = this.random.pick(
-      keys.filter((key) => !this.mayBeErased({ from: key, to: `${key}\0` }, position)),
-    );
+    const readable = keys.filter((key) => !this.mayBeErased({ from: key, to: `${key}\0` }, position));
+    if (readable.length === 0) return;
+    const key = this.random.pick(readable);
     const then = state.find((entry) => entry.key === key) ?? null;
     const isChanged = this.events.some((one) =>
       "content" in one && one.key === key && one.position.major > position.major
@@ -333,11 +373,17 @@ class Trial {
   }
 }
 
-const seeds = Array.from({ length: 90 }, (_, seed) => seed);
+/** The first three have parked commands behind an eviction, and a restore during an erasure. */
+const seeds = [163, 250, 286, ...Array.from({ length: 180 }, (_, seed) => seed)];
 
-slow.test.each(sample(6, seeds))("watches and reads equal the model, with seed %d", async (seed) => {
+slow.test.each(sample(15, seeds))("watches and reads equal the model, with seed %d", async (seed) => {
   const trial = new Trial(seed, [1_500, 12_000, 1 << 24][seed % 3]!);
   trial.erases = seed % 6 >= 3;
+  trial.hasTenants = seed % 12 >= 6;
+  for (const { kv: { history } } of trial.hasTenants ? trial.both : []) {
+    history.storesErased = true;
+    history.share(leadingSegments);
+  }
   for (let step = 1; step <= 400; step++) {
     await trial.step();
     if (step % 50 === 0) await trial.check();
