@@ -10,6 +10,8 @@ export type ErrorKind =
   | "not-placed-yet"
   | "not-erased-yet"
   | "erase-suspended"
+  | "evicts-history"
+  | "has-partners"
   | "no-separator"
   | "several-tenants"
   | "unknown-node"

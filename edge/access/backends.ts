@@ -14,8 +14,10 @@ import {
   type Allows,
   logVisibility,
   visibleBlocked,
+  visibleErased,
   visibleEvent,
   visibleGoal,
+  visibleHistory,
   visibleLogs,
 } from "./filters.ts";
 import type { Policy } from "./policy.ts";
@@ -63,11 +65,13 @@ export function callerBackends(
           const telemetry = await data.telemetry();
           return { ...telemetry, shares: telemetry.shares?.map(withoutSubject) ?? [] };
         },
+        erase: async (...args) => visibleErased(allows, await localErase(sources, identity)(...args)),
         async status() {
           const status = await data.status();
           return {
             ...status,
             ...status.blocked && { blocked: status.blocked.map((one) => visibleBlocked(allows, one)) },
+            ...status.history && { history: status.history.map((one) => visibleHistory(allows, one)) },
           };
         },
       },

@@ -1,7 +1,10 @@
 /** Removes from lists and diagnostics the names of keys and logs that a caller must not learn. */
-import type { Blocked, LogInfo, LogsOptions } from "../../services/api.ts";
+import type { Blocked, Erased, LogInfo, LogsOptions } from "../../services/api.ts";
+import type { HistoryStatus } from "../../services/api/status.ts";
 import { parseCount } from "../../services/call/parse.ts";
 import type { LogVisibility } from "../../services/dispatch/inventory/inventory.ts";
+import { prefixEnd } from "../../services/machines/keys.ts";
+import { textBinary } from "../../services/memory/text.ts";
 import type { UnmetGoal } from "../admin/api.ts";
 import { describe, type NodeEvent } from "../health/event.ts";
 import { anonymousQueueTexts } from "../health/queue_goals.ts";
@@ -10,7 +13,7 @@ import type { Need } from "./needs.ts";
 export type Allows = (need: Need) => boolean;
 
 const pageLogs = 1_000;
-const allKeys: Need = { resource: "keys", right: "read", from: "", to: null };
+const allKeys = { resource: "keys", right: "read", from: "", to: null } as const satisfies Need;
 
 function seesLog(allows: Allows, name: string): boolean {
   return allows({ resource: "log", right: "read", name }) ||
@@ -52,6 +55,17 @@ export function visibleGoal(allows: Allows, goal: UnmetGoal): UnmetGoal {
 export function visibleBlocked<T extends Blocked>(allows: Allows, blocked: T): T {
   const logs = blocked.logs.filter((name) => seesLog(allows, name));
   return { ...blocked, keys: allows(allKeys) ? blocked.keys : [], logs };
+}
+
+/** Its warning still counts the hidden partners. */
+export function visibleErased(allows: Allows, { partners = [], ...erased }: Erased): Erased {
+  const visible = partners.filter((partition) => seesLog(allows, `${partition}/commands`));
+  return { ...erased, ...visible.length > 0 && { partners: visible } };
+}
+
+export function visibleHistory(allows: Allows, { largest, ...history }: HistoryStatus): HistoryStatus {
+  const from = textBinary(largest?.prefix ?? "");
+  return largest && allows({ ...allKeys, from, to: prefixEnd(from) }) ? { ...history, largest } : history;
 }
 
 /** Null for an event that only administrators may see. */

@@ -4,8 +4,17 @@ import type { Log, LogInfo, LogSettings } from "../../services/api.ts";
 import { hasCode } from "../util/errors.ts";
 import type { Context } from "./context.ts";
 
-/** An existing partition needs only its own region. Callers can append once the last log exists. */
-export async function ensureLogs({ logs, partition, signal }: Context): Promise<void> {
+/**
+ * An existing partition needs only its own region. Callers can append once the last log exists. `hasCursor`: the machine has the
+ * state of earlier logs, which new ones could not continue.
+ */
+export async function ensureLogs({ logs, partition, signal }: Context, hasCursor = false): Promise<void> {
+  if (hasCursor) {
+    await logs.commands.info({ signal })
+      .catch((error: unknown) =>
+        Promise.reject(hasCode(error, "not-found") ? logsAreGone(partition, error) : error)
+      );
+  }
   const ensure = (log: Log, settings: LogSettings): Promise<LogInfo> =>
     log.info({ signal }).catch((error: unknown) =>
       hasCode(error, "not-found") ? log.create({ ...settings, signal }) : Promise.reject(error)
@@ -23,4 +32,14 @@ export async function ensureLogs({ logs, partition, signal }: Context): Promise<
         `remove it: carillon log retain ${name} --everything`,
     );
   }
+}
+
+function logsAreGone(partition: string, cause: unknown): CarillonError {
+  return new CarillonError(
+    "compacted",
+    `Cannot serve "${partition}": its logs no longer exist, but the machine has a state from them. ` +
+      "If its tenant was erased, delete that state too. To begin again under this name, start the replica without its state and " +
+      "cursor, such as on a new database file. If the logs are being restored, start it again afterwards",
+    { cause, facts: { reason: "rolled-back", partition } },
+  );
 }

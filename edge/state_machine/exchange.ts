@@ -9,6 +9,7 @@ import { policies } from "../../services/call/retry.ts";
 import { hasCode } from "../util/errors.ts";
 import type { CommandReader } from "./commands.ts";
 import { type Context, persistently, postNotice } from "./context.ts";
+import { ErasedPartners } from "./erased_partners.ts";
 import { Interruption, otherExchange } from "./failures.ts";
 import { toLimitedJson } from "./json.ts";
 import type { Statement } from "./notes.ts";
@@ -57,6 +58,7 @@ export class Exchanger {
   readonly #context: Context;
   readonly #reader: CommandReader;
   readonly #results: ResultRecorder;
+  readonly #erased: ErasedPartners;
   readonly #end: (reason: unknown) => void;
   /** The rounds of the latest commands of several partitions, by `exchangeId`. It only saves time. */
   readonly #finished = new Map<string, number>();
@@ -72,6 +74,7 @@ export class Exchanger {
     this.#context = context;
     this.#reader = reader;
     this.#results = results;
+    this.#erased = new ErasedPartners(reader);
   }
 
   /** Exchanges run one after the other, in the order of these calls. */
@@ -147,12 +150,13 @@ export class Exchanger {
     const others = command.partitions.filter((name) => name !== partition);
     const missing = new Set(others);
     const values = new Map<string, unknown>([[partition, json === undefined ? undefined : JSON.parse(json)]]);
-    const stopAsking = this.#askWhileWaiting(command.offset, sentTo, missing);
+    const absent = new Set<string>();
+    const stopAsking = this.#askWhileWaiting(command.offset, sentTo, missing, absent);
     const stopWatching = this.#watchForSkip(command);
     try {
       if (others.length > 0 && await this.#record(command, round, json)) {
         await Promise.all(
-          others.map((to) => this.#send(to, exchangeRecord(sentTo(to), json), sentTo(to), command)),
+          others.map((to) => this.#send(to, exchangeRecord(sentTo(to), json), sentTo(to), command, absent)),
         );
       }
       MARK: mark?.("state machine: values are sent");
@@ -173,6 +177,7 @@ export class Exchanger {
   /** The awaited partition may itself wait in an earlier command, whose exchange this one has left out. Its request is behind the open one. */
   #passAhead({ id, offset, timeMs, twins, stamp }: OpenCommand): void {
     const open = exchangeId(id, timeMs);
+    this.#erased.collect();
     for (const [at, record] of this.#reader.exchangesAhead) {
       const { of, from, twin = Infinity } = record;
       const isFinished = stamp !== undefined && record.stamp !== undefined
@@ -202,12 +207,16 @@ export class Exchanger {
     return !isFinished;
   }
 
-  /** All replicas use one idempotency key, so the value is usually stored once, and a different one is refused. */
+  /**
+   * All replicas use one idempotency key, so the value is usually stored once, and a different one is refused. `absent` has the
+   * receiver while its log does not exist.
+   */
   async #send(
     to: string,
     text: string,
     { of, round, from, twin, stamp }: ExchangeRecord,
     command: OpenCommand,
+    absent: Set<string>,
   ): Promise<void> {
     const { commands } = logsOf(this.#context.carillon, to);
     // A replica of 0.4.0 sends the same value without the stamp, which is another request.
@@ -220,10 +229,15 @@ export class Exchanger {
     let tries = 0;
     try {
       await persistently(this.#context, async (options) => {
+        if (this.#erased.has(to, command.offset)) return;
         // A replica that lags must not wait for a lost region which another has reached in time.
         if (tries++ > 0 && await this.#isFinished(command)) return;
-        await commands.append(text, { ...options, idempotencyKey });
+        await commands.append(text, { ...options, idempotencyKey }).catch((error: unknown) => {
+          if (hasCode(error, "not-found")) absent.add(to);
+          throw error;
+        });
       }, policy);
+      absent.delete(to);
     } catch (error) {
       if (!hasCode(error, "key-reused")) throw error;
       if (command.isAccepted) return;
@@ -256,34 +270,85 @@ export class Exchanger {
     };
   }
 
-  /** A partition that has restarted does not remember what it has left out, but responds when asked. */
+  /**
+   * A partition that has restarted does not remember what it has left out, but responds when asked. For one that was erased, this
+   * replica appends that response itself. The first value in the log applies, so all replicas and replays agree.
+   */
   #askWhileWaiting(
     offset: number,
     sentTo: (to: string) => ExchangeRecord,
     missing: ReadonlySet<string>,
+    absent: Set<string>,
   ): () => void {
-    const { partition, platform: { clock }, report } = this.#context;
+    const { partition, platform: { clock }, report, signal } = this.#context;
+    const isErased = (to: string): boolean => this.#erased.has(to, offset);
+    const respondFor = (to: string): void => {
+      MARK: mark?.("state machine: a partner was erased");
+      this.#tell(partition, { ...sentTo(to), from: to });
+    };
+    let isOver = false;
+    let notice = "";
     const ask = (afterMs: number): void => {
-      const names = [...missing].map((name) => `"${name}"`).join(", ");
-      const message =
-        `The command at offset ${offset} of "${partition}" waits for an exchange with ${names}, ` +
-        "which has no running replica, is behind, or cannot be reached. Later commands wait for it";
-      if (afterMs === askAfterMs) {
-        void postNotice(this.#context, { offset, message, reason: "exchange", partitions: [...missing] });
-      } else if (afterMs > 4 * askAfterMs) {
+      const awaited = [...missing].filter((to) => !isErased(to));
+      const message = describeWait(partition, offset, awaited, absent);
+      if (awaited.length > 0 && message !== notice) {
+        void postNotice(this.#context, {
+          offset,
+          message: notice = message,
+          reason: "exchange",
+          partitions: awaited,
+        });
+      }
+      if (awaited.length > 0 && afterMs > 4 * askAfterMs) {
         report(new CarillonError("timeout", message, { retryable: true, facts: { partition, offset } }));
       }
-      for (const to of missing) this.#tell(to, { ...sentTo(to), kind: "ask" });
+      for (const to of missing) {
+        if (isErased(to)) respondFor(to);
+        else this.#tell(to, { ...sentTo(to), kind: "ask" }, absent);
+      }
+      // The report of an erase may be beyond the reader's buffer.
+      for (const to of afterMs === askAfterMs ? awaited : []) {
+        const isSettled = (): boolean => {
+          this.#erased.collect();
+          return isOver || isErased(to);
+        };
+        this.#reader.search(isSettled, signal).then(
+          () => !isOver && missing.has(to) && respondFor(to),
+          () => {},
+        );
+      }
       const nextMs = Math.min(2 * afterMs, askEveryMsMax);
       cancel = clock.after(nextMs, () => ask(nextMs));
     };
+    for (const to of missing) if (isErased(to)) respondFor(to);
     let cancel = clock.after(askAfterMs, () => ask(askAfterMs));
-    return () => cancel();
+    return () => {
+      isOver = true;
+      cancel();
+      if (notice !== "") this.#reader.changed.notify();
+    };
   }
 
   /** Best effort, since the waiting partition asks again. */
-  #tell(to: string, record: ExchangeRecord): void {
+  #tell(to: string, record: ExchangeRecord, absent?: Set<string>): void {
     const { carillon, signal } = this.#context;
-    logsOf(carillon, to).commands.append(exchangeRecord(record), { signal }).catch(() => {});
+    logsOf(carillon, to).commands.append(exchangeRecord(record), { signal })
+      .then(() => absent?.delete(to), (error: unknown) => hasCode(error, "not-found") && absent?.add(to));
   }
+}
+
+function describeWait(
+  partition: string,
+  offset: number,
+  awaited: readonly string[],
+  absent: ReadonlySet<string>,
+): string {
+  const gone = awaited.filter((name) => absent.has(name));
+  const names = (gone.length > 0 ? gone : awaited).map((name) => `"${name}"`).join(", ");
+  const wait = `The command at offset ${offset} of "${partition}" waits for an exchange with ${names}, `;
+  if (gone.length === 0) {
+    return `${wait}which has no running replica, is behind, or cannot be reached. Later commands wait for it`;
+  }
+  return `${wait}whose logs do not exist. Later commands wait for it. Restore those logs. If they are gone for good, start a ` +
+    `new replica there, which lets the command continue without its value, or skip the command: carillon machine skip ${partition} ${offset} --force`;
 }

@@ -58,7 +58,7 @@ export async function startReplica(
     const cursor = (store ?? machine).cursor ?? null;
     const own = cursor === null ? null : parseCursor(partition, cursor);
     // It is not retried, so that a wrong URL or token is an error of `serve`.
-    await ensureLogs(context);
+    await ensureLogs(context, own !== null);
     runner.store.onCommit(cursor);
     await runner.load({ own, isFresh: own === null });
   } catch (error) {

@@ -1,4 +1,5 @@
 /** Erasing everything under a prefix, such as a tenant's. */
+import type { Reason } from "../../core/reasons.ts";
 
 /** A method of the handle that `open` returns, besides those of `Carillon`. */
 export interface PrefixErasing {
@@ -39,4 +40,11 @@ export interface Erased {
   readonly returnedTo: string | null;
   /** The id for `erasure`, which tells when the values have left all disks. Null in a dry run. */
   readonly erasure: string | null;
+  /**
+   * The partitions of state machines outside the prefix that have an unfinished command with one under it, if there are any.
+   * It names up to 100, and only those whose logs the caller may read or manage.
+   */
+  readonly partners?: readonly string[];
+  /** Present if the erase affects others than the tenant. */
+  readonly warnings?: readonly Reason[];
 }

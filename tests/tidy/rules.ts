@@ -79,6 +79,7 @@ const layers: readonly (readonly [from: string, to: readonly string[]])[] = [
   ["edge/state_machine/", [
     "edge/state_machine/",
     ...publicInterface,
+    "edge/formats/erased_partition.ts",
     "edge/util/errors.ts",
     "edge/util/warnings.ts",
     "services/call/activities.ts",

@@ -24,6 +24,8 @@ export function erase(call: Call): Promise<number> {
       (returnedTo === null ? "" : `, and ${dryRun ? "return" : "returned"} the prefix to ${returnedTo}`);
     if (output.format !== "text") await output.json(erased);
     else await output.line(dryRun ? `Would erase ${what}; nothing was changed` : `Erased ${what}`);
+    for (const { text } of erased.warnings ?? []) await output.note(`Warning: ${text}`);
+    if (erased.partners) await output.note(`Partners: ${erased.partners.map(quote).join(", ")}`);
     const isPartial = left.keys + left.logs > 0;
     if (isPartial) {
       await output.note(

@@ -7,7 +7,9 @@ import { checkDuration } from "../../../services/call/duration.ts";
 import { carrying, Effects, effectsOf } from "../../../services/call/effects.ts";
 import { policies, retry } from "../../../services/call/retry.ts";
 import { quote } from "../document/refusals.ts";
+import { describeImpact, type Impact, withPartners } from "./impact.ts";
 import { callIdOf, type Job, Jobs, type StoredJob, superseding } from "./jobs.ts";
+import { forecastPartners } from "./partners.ts";
 import { JobRunner, type RunnerOptions } from "./runner.ts";
 import { checkOneTenant, checkPrefix, hasGlobalData, refuseWildcard } from "./scope.ts";
 import { countUnder } from "./sweep.ts";
@@ -74,11 +76,11 @@ export class Eraser {
     const { prefix, signal } = call;
     const { context } = this.#services;
     await context.upgraded.check(() => `erase ${quote(prefix)}`, { signal }, 5);
-    if (options.dryRun) return await this.#plan(call, options);
+    if (options.dryRun) return (await this.#plan(call, options)).found;
     const calls = options.idempotencyKey === undefined ? [] : [callIdOf(options.idempotencyKey)];
     const known = await this.#jobs.read(prefix, { signal });
     if (!isRepeat(known, calls)) {
-      const [found, forcedEpoch] = await Promise.all([
+      const [{ found, impact }, forcedEpoch] = await Promise.all([
         this.#plan(call, options),
         this.#runner.forcedEpoch(signal),
       ]);
@@ -93,16 +95,17 @@ export class Eraser {
         sinceMs,
         forcedEpoch,
         unplace: options.unplace === true,
+        impact,
         calls,
       };
       await audit(found, () => this.#record(call, known, job));
-    } else if (known!.job.result !== undefined) return await this.#reported(known!.job.result, call);
+    } else if (known!.job.result !== undefined) return await this.#reported(known!.job, call);
     call.hasBegun = true;
     for (;;) {
       await this.#runner.finish(prefix, signal);
       const read = (): Promise<StoredJob | null> => this.#jobs.read(prefix, { signal });
       const stored = await retry(context.platform, policies.replica, read, { signal });
-      if (stored?.job.result !== undefined) return await this.#reported(stored.job.result, call);
+      if (stored?.job.result !== undefined) return await this.#reported(stored.job, call);
       if (stored !== null && stored.job.forcedEpoch >= await this.#runner.forcedEpoch(signal)) continue;
       throw errorFrom("bad-request", {
         kind: "erase-suspended",
@@ -113,20 +116,26 @@ export class Eraser {
   }
 
   /** A recovery may have decided the result, which the old quorum then lacks. */
-  async #reported(result: Erased, call: Call): Promise<Erased> {
+  async #reported({ result, impact }: Job, call: Call): Promise<Erased> {
     call.hasBegun = true;
     await this.#runner.untilUncontested(call.signal);
-    return result;
+    return { ...result!, ...describeImpact(impact) };
   }
 
-  async #plan({ prefix, signal }: Call, { severalTenants, unplace }: EraseOptions): Promise<Erased> {
+  async #plan(
+    { prefix, signal }: Call,
+    { severalTenants, unplace }: EraseOptions,
+  ): Promise<{ found: Erased; impact: Impact }> {
     const services = this.#services;
     const document = await this.#runner.document(signal);
     const patterns = services.context.quotas.rules.all.map(({ pattern }) => pattern);
     if (!severalTenants) checkOneTenant(document, patterns, prefix);
     const { keys, logs } = await countUnder({ services, prefix, signal });
     if (keys === 0 && prefix.includes("*")) refuseWildcard(prefix);
-    return {
+    const { hasPartitions, partners, isComplete } = await forecastPartners({ services, prefix, signal });
+    const evictsHistory = keys > 0 && !await services.context.upgraded.isRecorded(6);
+    const impact = withPartners({ evictsHistory, hasPartitions, partners: [], partnerCount: 0 }, partners);
+    const found = {
       prefix,
       keys,
       logs,
@@ -134,7 +143,9 @@ export class Eraser {
       hasGlobalData: hasGlobalData(document, prefix),
       returnedTo: unplace ? await this.#runner.unplace(document, prefix, { signal, dryRun: true }) : null,
       erasure: null,
+      ...describeImpact(impact, isComplete),
     };
+    return { found, impact };
   }
 
   async #record(call: Call, known: StoredJob | null, job: Job): Promise<void> {

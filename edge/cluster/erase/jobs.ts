@@ -2,6 +2,7 @@
 import type { CallOptions, Entry, Erased, Kv, Version } from "../../../services/api.ts";
 import { Hash } from "../../../services/memory/hash.ts";
 import { errorFrom } from "../../../core/reasons.ts";
+import { type Impact, withPartners } from "./impact.ts";
 
 export const jobKeys = { from: "erase/", to: "erase0" } as const;
 
@@ -18,6 +19,8 @@ export interface Job extends Pick<Erased, "prefix" | "keys" | "logs"> {
   /** The configuration group's last forced epoch when it began, or 0. A later recovery may have lost its end, and suspends it. */
   readonly forcedEpoch: number;
   readonly unplace: boolean;
+  /** Absent if a node before 0.5.0 has accepted it. */
+  readonly impact?: Impact;
   /** Hashes of the latest idempotency keys. */
   readonly calls: readonly string[];
   /** Present once it has finished. */
@@ -83,5 +86,16 @@ export function superseding(before: Job | undefined, job: Job): Job {
     logs: Math.max(before.logs, job.logs),
     sinceMs: before.sinceMs,
     unplace: before.unplace || job.unplace,
+    ...before.impact && { impact: joined(before.impact, job.impact ?? before.impact) },
   };
+}
+
+/** The earlier call may have deleted what the later one no longer finds. */
+function joined(before: Impact, next: Impact): Impact {
+  return withPartners({
+    evictsHistory: before.evictsHistory || next.evictsHistory,
+    hasPartitions: before.hasPartitions || next.hasPartitions,
+    partners: before.partners,
+    partnerCount: Math.max(before.partnerCount, next.partnerCount),
+  }, next.partners);
 }

@@ -23,7 +23,9 @@ import { namesOf, quote } from "../document/refusals.ts";
 import type { ReportUnmet, UnmetReason } from "../document/unmet.ts";
 import { forcedGroups, groupsAtSurvivors, recoverCommand } from "../recovery/recovery.ts";
 import type { ConfigStore } from "../store/config_store.ts";
+import { withPartners } from "./impact.ts";
 import { type Job, jobKeys, type Jobs, resultKeptMs, type StoredJob } from "./jobs.ts";
+import { releasePartners } from "./partners.ts";
 import { hasGlobalData, surroundingGroup } from "./scope.ts";
 import { countUnder, inBatches, type Sweep, sweep } from "./sweep.ts";
 
@@ -278,6 +280,11 @@ export class JobRunner {
     const { groups } = this.#context.orderer.topology;
     const syncs = await Promise.all(groups.map(({ id }) => beginSync(this.#context, id, { signal })));
     await sweep(terms);
+    let { impact } = stored.job;
+    if (impact?.hasPartitions) {
+      const { partners, hasUntold } = await releasePartners(terms);
+      impact = withPartners({ ...impact, ...hasUntold && { hasUntold } }, partners);
+    }
     await terms.confirm();
     MARK: mark?.("erase: has deleted");
     const { erasure = null } = await services.kv.purge({ prefix }, { signal, insist: true });
@@ -302,7 +309,8 @@ export class JobRunner {
       returnedTo,
       erasure,
     };
-    return await this.#jobs.replace(stored, { ...stored.job, sinceMs: this.nowMs, result }, { signal });
+    const job = { ...stored.job, ...impact && { impact }, sinceMs: this.nowMs, result };
+    return await this.#jobs.replace(stored, job, { signal });
   }
 
   /** Null if the job is finished or suspended. */

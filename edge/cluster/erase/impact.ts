@@ -1,0 +1,63 @@
+/** What an erase costs others than its tenant, as fields of its result. The warnings name no partition, since any caller gets them. */
+import type { Reason } from "../../../core/reasons.ts";
+import type { Erased } from "../../../services/api.ts";
+
+export interface Impact {
+  /** The cluster is below command level 6. */
+  readonly evictsHistory: boolean;
+  /** The prefix had a partition of a state machine. */
+  readonly hasPartitions: boolean;
+  /** The first few, and the number of all. */
+  readonly partners: readonly string[];
+  readonly partnerCount: number;
+  /** The log of a partner had no room for the report of the erase. */
+  readonly hasUntold?: boolean;
+}
+
+const partnersMax = 100;
+
+export function withPartners(impact: Impact, more: readonly string[]): Impact {
+  const all = [...new Set([...impact.partners, ...more])].sort();
+  const partnerCount = Math.max(impact.partnerCount, all.length);
+  return { ...impact, partners: all.slice(0, partnersMax), partnerCount };
+}
+
+/** `isComplete`: all partitions have been searched for partners. */
+export function describeImpact(
+  impact: Impact | undefined,
+  isComplete = true,
+): Pick<Erased, "partners" | "warnings"> {
+  const { evictsHistory, partners = [], partnerCount = 0, hasUntold } = impact ?? {};
+  const warnings: Reason[] = [];
+  if (evictsHistory) {
+    warnings.push({
+      kind: "evicts-history",
+      text:
+        "until the upgrade to 0.5.0 is finished, erased keys pass through the history, so other tenants of " +
+        "their groups may lose theirs; to avoid that, finish the upgrade before an erase",
+    });
+  }
+  if (partnerCount > 0) {
+    warnings.push({
+      kind: "has-partners",
+      text: `${partnerCount} ${partnerCount === 1 ? "partition" : "partitions"} outside the prefix ` +
+        `${partnerCount === 1 ? "has" : "have"} an unfinished command with one under it; ` +
+        "after the erase, such a command gets undefined for the values that have not arrived",
+    });
+  }
+  if (hasUntold) {
+    warnings.push({
+      kind: "has-partners",
+      text:
+        "a node of one of them lacks disk space or memory, so it still waits; make room there, and follow the advice that its calls get",
+    });
+  }
+  if (!isComplete) {
+    warnings.push({
+      kind: "has-partners",
+      text:
+        "some partitions outside the prefix could not be read in time, and may have an unfinished command with one under it",
+    });
+  }
+  return { ...partners.length > 0 && { partners }, ...warnings.length > 0 && { warnings } };
+}

@@ -1,0 +1,177 @@
+/** State machines and `erase`: the partners of an erased partition, and its own replicas. */
+import { expect, test } from "bun:test";
+import type { Carillon } from "../../../../mod.ts";
+import { type Machine, stateMachine } from "../../../../state-machine.ts";
+import { failure } from "../../../harness/failure.ts";
+import { reaching } from "../../../harness/marks.ts";
+import { slow } from "../../../harness/slow.ts";
+import { onVirtualTime } from "../../../harness/virtual_time.ts";
+import { amounts, prefix, start } from "./kit.ts";
+
+onVirtualTime();
+
+const [leaving, staying] = [`${prefix}bank`, "tenant/5/bank"];
+const both = [leaving, staying];
+const quiet = { onError: () => {} };
+
+/** Remembers what each command has got from the other partition, in two rounds. */
+function recorder(): Machine<string, unknown[]> & { seen: unknown[] } {
+  return {
+    rulesVersion: 1,
+    seen: [],
+    async apply(_, { exchange, partitions }) {
+      if (partitions.length === 1) return this.seen;
+      for (const round of [1, 2]) this.seen.push((await exchange(round))[leaving] ?? "none");
+      return this.seen;
+    },
+    snapshot() {
+      return this.seen;
+    },
+    async restore(items) {
+      this.seen = await Array.fromAsync(items);
+    },
+  };
+}
+
+/** Both partitions complete one command, and are stopped before the second. */
+async function interrupted(db: Carillon) {
+  const bank = stateMachine<string, unknown[]>(db, { partitions: both });
+  const replicas = await Promise.all(both.map((partition) => bank.serve(partition, recorder(), quiet)));
+  await bank.call(both, "transfer");
+  await Promise.all(replicas.map((replica) => replica.stop()));
+  expect((await failure(bank.call(both, "transfer", { timeoutMs: 1_000 }))).outcome).toBe("applied");
+  return bank;
+}
+
+slow.test.each(["before", "after"])(
+  "a partner that starts %s the erase continues, and all its replicas agree",
+  (when) =>
+    reaching(["erase: tells a partner", "state machine: a partner was erased"], async () => {
+      await using cluster = await start({ fra: 1, sin: 1 });
+      const db = await cluster.client(1);
+      await db.place(prefix, "sin");
+      const bank = await interrupted(db);
+      const machines = [recorder(), recorder(), recorder()];
+      const serve = (at: number) => bank.serve(staying, machines[at]!, { ...quiet, snapshotEvery: 1e9 });
+      const early = when === "before" ? await serve(0) : null;
+      // More than a replica reads ahead.
+      for (let count = 0; count < 4; count++) {
+        await failure(bank.call(staying, "x".repeat(700_000), { timeoutMs: 500 }));
+      }
+      await cluster.sleep(120_000);
+      const named = { partners: [staying], warnings: [{ kind: "has-partners" }] };
+      expect(await db.erase(prefix, { dryRun: true })).toMatchObject(named);
+      expect(await db.erase(prefix)).toMatchObject(named);
+      await using _first = early ?? await serve(0);
+      await using _second = await serve(1);
+      expect(await bank.call(staying, "own", { timeoutMs: 6_000 })).toEqual([1, 2, "none", "none"]);
+      await using _replay = await serve(2);
+      await cluster.sleep(2_000);
+      expect(machines.map(({ seen }) => seen)).toEqual(machines.map(() => [1, 2, "none", "none"]));
+      expect(await amounts(db)).toEqual([0, 0]);
+
+      // The report does not apply to the next tenant of that name.
+      await failure(bank.call(both, "transfer"));
+      await (await bank.serve(leaving, recorder(), quiet)).stop();
+      await failure(bank.call(both, "transfer", { timeoutMs: 5_000 }));
+      await using _next = await bank.serve(leaving, recorder(), quiet);
+      expect((await bank.call(staying, "own", { timeoutMs: 30_000 })).slice(4)).toEqual([1, 2]);
+    })(),
+);
+
+test("only a caller that may see a partner learns its name", async () => {
+  await using cluster = await start({ fra: 1 }, { options: () => ({ token: "root" }) });
+  const node = cluster.node(1);
+  await interrupted(node);
+  const dryRun = async (name: string, logs: string) => {
+    const grants = [{ kind: "keys", prefix, rights: ["erase"] }, {
+      kind: "logs",
+      prefix: logs,
+      rights: ["read"],
+    }] as const;
+    const { token } = await node.admin.createToken(name, { grants });
+    return await (await cluster.client(1, token!)).erase(prefix, { dryRun: true });
+  };
+  const hidden = await dryRun("own", prefix);
+  expect([JSON.stringify(hidden).includes("tenant/5"), hidden.warnings?.[0]?.text]).toEqual([
+    false,
+    expect.stringContaining("1 partition outside the prefix has an unfinished command"),
+  ]);
+  expect((await dryRun("all", "tenant/")).partners).toEqual([staying]);
+});
+
+slow.test("a dry run does not wait for another region, and says what it could not check", async () => {
+  await using cluster = await start({ fra: 2, sin: 1 });
+  const db = cluster.node(1);
+  await db.place("tenant/5/", "sin");
+  await interrupted(db);
+  cluster.kill("sin-1");
+  expect((await db.erase(prefix, { dryRun: true })).warnings).toMatchObject([
+    { text: expect.stringContaining("could not be read in time") },
+  ]);
+});
+
+slow.test.each(["a new replica", "a skip"])(
+  "without an erase, a missing log releases no partner, but %s does",
+  async (remedy) => {
+    await using cluster = await start({ fra: 1 });
+    const db = cluster.node(1);
+    const bank = await interrupted(db);
+    for (const name of ["commands", "results", "snapshots", "notices"]) {
+      await db.log(`${leaving}/${name}`)
+        .delete();
+    }
+    await using _replica = await bank.serve(staying, recorder(), quiet);
+    const { message } = await failure(bank.call(staying, "own", { timeoutMs: 60_000 }));
+    expect(message).toContain("whose logs do not exist");
+    await using _new = remedy === "a skip" ? null : await bank.serve(leaving, recorder(), quiet);
+    if (remedy === "a skip") {
+      const command = /carillon (machine skip .* --force)/.exec(message)![1]!;
+      expect((await cluster.carillon(1, command.split(" "))).code).toBe(0);
+    }
+    expect(await bank.call(staying, "own", { timeoutMs: 300_000 }))
+      .toEqual(remedy === "a skip" ? [1, 2] : [1, 2, "none", "none"]);
+  },
+);
+
+slow.test("a partner on a full disk does not block the erase, which says that it still waits", async () => {
+  await using cluster = await start({ fra: 1 });
+  const db = cluster.node(1);
+  const bank = await interrupted(db);
+  const { disks, orderer } = cluster.running(1);
+  disks.setFull(orderer.full = true);
+  await cluster.sleep(2_000);
+  expect((await db.erase(prefix)).warnings?.at(-1)?.text).toContain("still waits; make room there");
+  disks.setFull(orderer.full = false);
+  await cluster.sleep(2_000);
+  await using _replica = await bank.serve(staying, recorder(), quiet);
+  expect((await failure(bank.call(staying, "own"))).message).toContain("start a new replica there");
+  await using _new = await bank.serve(leaving, recorder(), quiet);
+  expect(await bank.call(staying, "own", { timeoutMs: 60_000 })).toEqual([1, 2, "none", "none"]);
+});
+
+test("a replica with the state of an erased tenant creates nothing, and one without it begins again", async () => {
+  await using cluster = await start({ fra: 1 });
+  const db = cluster.node(1);
+  const bank = stateMachine<string, unknown[]>(db, { partitions: both });
+  let cursor: string | null = null;
+  const durable = (from: string | null) => ({
+    ...recorder(),
+    cursor: from,
+    commit: (next: string) => void (cursor = next),
+  });
+  const replica = await bank.serve(leaving, durable(null), quiet);
+  await bank.call(leaving, "own");
+  await replica.stop();
+  await db.erase(prefix);
+  const old = cursor;
+  const error = await failure(bank.serve(leaving, durable(old), quiet));
+  expect([error.facts["reason"], error.message, await amounts(db)]).toEqual([
+    "rolled-back",
+    expect.stringContaining("To begin again under this name, start the replica without its state and cursor"),
+    [0, 0],
+  ]);
+  await using _new = await bank.serve(leaving, durable(null), quiet);
+  expect(await bank.call(leaving, "own")).toEqual([]);
+  expect((await failure(bank.serve(leaving, durable(old), quiet))).facts["reason"]).toBe("rolled-back");
+});
