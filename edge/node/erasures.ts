@@ -11,10 +11,16 @@ import type {
 } from "../../services/api.ts";
 import { sleep } from "../../services/call/activities.ts";
 import type { Context } from "../../services/call/context.ts";
-import { type ErasureId, type MoveId, parseErasureId } from "../../services/call/erasure_id.ts";
+import {
+  type ErasureId,
+  formatErasureId,
+  type MoveId,
+  parseErasureId,
+} from "../../services/call/erasure_id.ts";
 import { partitionsOf } from "../../services/call/partitions.ts";
 import { peerCall } from "../../services/call/peers/operations.ts";
 import { ready } from "../../services/call/ready.ts";
+import { isTemporary } from "../../services/call/retry.ts";
 import { areShards, leavesRegion } from "../../services/call/residency.ts";
 import { clusterKv } from "../../services/dispatch/objects.ts";
 import { defaultFailures } from "../../services/log/names.ts";
@@ -25,6 +31,7 @@ import { type FormerRoles, mayStore } from "../cluster/document/former_roles.ts"
 import { isGlobal } from "../cluster/document/policy.ts";
 import { binaryRange } from "../cluster/document/ranges.ts";
 import { isInvited } from "../cluster/document/refusals.ts";
+import { Receipts } from "../cluster/erase/receipts.ts";
 import { readLayout } from "../cluster/store/shared_layout.ts";
 import { checkErasure } from "../library/erasure.ts";
 import type { Disk } from "../runtime.ts";
@@ -46,6 +53,15 @@ export interface ErasuresOptions {
 interface NodeReport extends ErasureReport {
   /** The names of the files and directories that were set aside. */
   readonly copies: readonly string[];
+}
+
+interface Gathered {
+  readonly remaining: readonly ErasureRemainder[];
+  /** Those of them that also apply to an erasure which has been complete. */
+  readonly returned: readonly ErasureRemainder[];
+  /** Some node is known to have the values again. */
+  readonly isUndone: boolean;
+  readonly copies: ErasureStatus["elsewhere"];
 }
 
 const respondMs: Millis = 3_000;
@@ -108,7 +124,8 @@ export class Erasures implements Erasing {
     signal?.addEventListener("abort", abort);
     try {
       while (!this.#isClosed && !signal?.aborted) {
-        const status = await this.#status(id, { signal: call.signal, timeoutMs }).catch(unknownStatus);
+        const terms = { signal: call.signal, timeoutMs };
+        const status = await this.#status(id, terms).catch((error) => this.#recalled(id, error, terms));
         if (call.signal.aborted) break;
         if (status.complete || mono() >= until) return status;
         const pauseMs = Math.max(pollMs, this.#calls.size * pollMsPerCall);
@@ -126,11 +143,43 @@ export class Erasures implements Erasing {
   async #status(id: ErasureId, options: { signal: AbortSignal; timeoutMs: Millis }): Promise<ErasureStatus> {
     const document = await this.#options.document(options.signal);
     const query = id.kind === "purge" ? id : await this.#queryOf(id, document, options);
-    const { remaining, copies } = "text" in query
-      ? { remaining: [query], copies: document.departures?.length ? [removed] : [] }
-      : await this.#gather(query, document, options);
+    if ("text" in query) {
+      const elsewhere = [backups, ...document.departures?.length ? [removed] : []];
+      return { complete: false, remaining: [query], elsewhere };
+    }
+    const receipts = this.#receipts;
+    // The same move may be made again, with the same id.
+    const name = formatErasureId(id) + (id.kind === "purge" ? "" : ` ${document.version}`);
+    // Before the reports, which could otherwise be older than the receipt.
+    const wasComplete = await receipts?.has(name, options);
+    const { remaining, returned, isUndone, copies } = await this.#gather(query, document, options);
     const elsewhere = [backups, ...copies];
-    return { complete: remaining.length === 0, remaining, elsewhere };
+    if (!wasComplete) {
+      // A group that refuses writes, as on a full disk, must not keep an erasure from completing.
+      if (remaining.length === 0) await receipts?.add(name, options).catch(ignoreRefusal);
+      return { complete: remaining.length === 0, remaining, elsewhere };
+    }
+    if (isUndone) await receipts!.remove(name, options).catch(ignoreErrors);
+    const later = remaining.filter((one) => one.kind === "copy" && !returned.includes(one));
+    elsewhere.push(...later.map(({ text }) => ({ kind: "copy", text } as const)));
+    return { complete: returned.length === 0, remaining: returned, elsewhere };
+  }
+
+  /** The status without a quorum of the configuration group, whose outage a wait must outlast. */
+  async #recalled(id: ErasureId, error: unknown, options: CallOptions): Promise<ErasureStatus> {
+    if (!(error instanceof CarillonError)) throw error;
+    const isComplete = id.kind === "purge" &&
+      await this.#receipts?.has(formatErasureId(id), { ...options, consistency: "local" }).catch(
+        ignoreErrors,
+      );
+    if (isComplete) return { complete: true, remaining: [], elsewhere: [backups] };
+    const text = `The configuration or the list of logs cannot be read now (${error.code})`;
+    return { complete: false, remaining: [{ kind: "unreachable", text }], elsewhere: [backups] };
+  }
+
+  get #receipts(): Receipts | null {
+    const kv = clusterKv(this.#options.context);
+    return kv ? new Receipts(kv) : null;
   }
 
   /** Returns the obstacle instead unless the move is complete. */
@@ -179,7 +228,7 @@ export class Erasures implements Erasing {
     query: ErasureQuery,
     document: ClusterDocument,
     options: CallOptions,
-  ): Promise<{ remaining: ErasureRemainder[]; copies: ErasureStatus["elsewhere"] }> {
+  ): Promise<Gathered> {
     const members = document.nodes.filter((node) => !isInvited(node));
     const reports = await Promise.all(members.map(({ id }) => this.#ask(id, query, options)));
     // After the reports, since a node that has not recorded its part here reports that it is behind.
@@ -193,7 +242,7 @@ export class Erasures implements Erasing {
     const untouched = new Set(reports.flatMap((report) => report?.state === null ? report.untouched : []));
     const holders = query.groups.map(([group]) => group).filter((group) => !untouched.has(group));
     const unrelated: { kind: "copy"; text: string }[] = [];
-    const remaining = members.flatMap(({ id, name: node }, at): ErasureRemainder[] => {
+    const remainders = members.map(({ id, name: node }, at): ErasureRemainder[] => {
       const report = reports[at];
       const isConcerned = mayStore(document, id, holders, edited);
       if (!report) {
@@ -218,7 +267,12 @@ export class Erasures implements Erasing {
         ...copies.length === 0 || !isConcerned ? [] : [{ kind: "copy", node, text } as const],
       ];
     });
-    return { remaining, copies: [...hasRemoved ? [removed] : [], ...unrelated] };
+    return {
+      remaining: remainders.flat(),
+      returned: remainders.filter((_, at) => reports[at] && reports[at].isOutdated !== false).flat(),
+      isUndone: remainders.some((own, at) => own.length > 0 && reports[at]?.isOutdated),
+      copies: [...hasRemoved ? [removed] : [], ...unrelated],
+    };
   }
 
   async #editedRoles(options: CallOptions): Promise<FormerRoles> {
@@ -252,9 +306,11 @@ function remainderOf(node: string, state: NonNullable<ErasureReport["state"]>): 
   };
 }
 
-/** A wait must outlast an outage of the configuration group. */
-function unknownStatus(error: unknown): ErasureStatus {
+function ignoreErrors(error: unknown): void {
   if (!(error instanceof CarillonError)) throw error;
-  const text = `The configuration or the list of logs cannot be read now (${error.code})`;
-  return { complete: false, remaining: [{ kind: "unreachable", text }], elsewhere: [backups] };
+}
+
+function ignoreRefusal(error: unknown): void {
+  if (error instanceof CarillonError && (error.code === "disk-full" || !isTemporary(error))) return;
+  throw error;
 }

@@ -15,6 +15,7 @@ import { Backlog, type StoredBacklog } from "./backlog.ts";
 import type { Checkpointing } from "./checkpointing.ts";
 import { LogBacklog, type StoredLogBacklog } from "./log_backlog.ts";
 import type { TrackedReplica } from "./tracked.ts";
+import { InheritedFiles } from "./erasure_inherited.ts";
 
 export type MovingMachines = Pick<Replicas, "kvs" | "logs" | "logMoves">;
 export type ErasureAdvisory = AdvisoryOn<"erase" | "erasing">;
@@ -67,6 +68,7 @@ const everything: readonly KeyRange[] = [{ from: "", to: null }];
 
 export class ErasureLedger {
   readonly backlogs = new Map<GroupId, Backlog>();
+  readonly inherited = new InheritedFiles();
   /** As the file had it at the start. */
   ageMs = 0;
   readonly #options: LedgerOptions;
@@ -99,6 +101,7 @@ export class ErasureLedger {
   async open(): Promise<void> {
     const { node: { disk }, crc32 } = this.#options;
     if (disk === null) return;
+    const stored = this.#options.node.view().groups.filter(({ last }) => last > 0).map(({ group }) => group);
     const facts: Facts | null = (await disk.list()).includes(file)
       ? readCheckedText(await disk.read(file, 0, await disk.size(file)), crc32) ?? { isDue: true }
       : null;
@@ -109,6 +112,11 @@ export class ErasureLedger {
     this.#left = new Map(facts?.left);
     this.ageMs = facts?.ageMs ?? 0;
     this.#follow();
+    for (const group of stored) {
+      const { purge = 0, ranges = [] } = facts?.backlogs?.[group] ?? {};
+      const unerased = ranges.filter(([, , cause]) => cause === "purged").map(([from, to]) => ({ from, to }));
+      this.inherited.add(group, Math.max(purge, this.#asked.get(group) ?? 0), unerased);
+    }
     for (const [group, backlog] of this.backlogs) {
       const { machine } = backlog;
       if (facts?.backlogs !== undefined) {

@@ -32,6 +32,11 @@ export interface ErasureReport {
   readonly untouched: readonly GroupId[];
   /** What its oldest erasure waits for. */
   readonly oldest: Stage;
+  /**
+   * Whether its files may be older than the purge, or a group has lost that. If not, it can only be repeating an erasure as a
+   * precaution. Absent for a move, and before 0.5.0.
+   */
+  readonly isOutdated?: boolean;
 }
 
 interface Sources extends LedgerOptions {
@@ -69,7 +74,18 @@ export function reportOn(query: ErasureQuery, sources: Sources): ErasureReport {
     journals: [...stored].filter((group) => group !== metaId && !replicated.has(group))
       .map((group) => [group, journals.get(group) ?? 0]),
     oldest,
+    ...query.groups.every(([, major]) => major > 0) && {
+      isOutdated: query.groups.some(([group, major]) => ledger.inherited.mayHave(group, major, query)) ||
+        own.some(([group, major], at) => states[at] === "lost" && !isForgotten(group, major, sources)),
+    },
   };
+}
+
+/** Whether the group only cannot confirm the purge, because too many have followed. */
+function isForgotten(group: GroupId, major: number, { ledger }: Sources): boolean {
+  const { history, losses } = ledger.backlogs.get(group)!.machine;
+  const purge = { major, group, minor: 0 };
+  return history.changes.erased.hasEvicted(purge) && losses.between(purge) === undefined;
 }
 
 function stateOf(

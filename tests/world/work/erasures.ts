@@ -37,6 +37,8 @@ export class Erasures {
   readonly #place: Place;
   /** Those that no node has reported complete. */
   readonly #claims = new Set<Claim>();
+  /** Those purges that a node has reported complete, which must stay so. */
+  readonly #completed: Claim[] = [];
   #tenants = 0;
 
   constructor(kit: Kit, place: Place) {
@@ -130,14 +132,33 @@ export class Erasures {
       await client.pause(100);
       client.moveOn();
       if (this.#claims.size > 0) await this.#ask(client, client.prng.pick([...this.#claims]));
+      if (this.#completed.length > 0) await this.#askAgain(client, client.prng.pick(this.#completed));
     }
+  }
+
+  /** A node that cannot read the configuration may not know of the completion yet, and then names no node. */
+  async #askAgain(client: Client, claim: Claim): Promise<void> {
+    const remaining = (await this.#ask(client, claim))?.remaining.filter(({ node }) => node !== undefined) ??
+      [];
+    const { world } = this.#kit;
+    // A full disk may have kept the receipt from being stored.
+    if ([...world.machines.values()].some(({ disk }) => disk.refusals > 0)) return;
+    demand(
+      remaining.length === 0,
+      "erasure",
+      () => `the ${claim.ending} of ${claim.prefix} was complete, and now has ${JSON.stringify(remaining)}`,
+    );
+    world.coverage.add("erasures: stays complete");
   }
 
   /** Searches the disks if the erasure is complete. Returns null if the call fails. */
   async #ask(client: Client, claim: Claim): Promise<ErasureStatus | null> {
     const reply = await client.askEmbedded(async (node) => {
       const status = await node.erasure(claim.id, { timeoutMs: Math.ceil(client.timeoutMs / 3) });
-      if (status.complete && this.#claims.delete(claim)) this.#search(claim);
+      if (status.complete && this.#claims.delete(claim)) {
+        this.#search(claim);
+        if (claim.ending !== "move") this.#completed.push(claim);
+      }
       return status;
     });
     return reply.ok ? reply.value : null;

@@ -1,0 +1,42 @@
+/** What 0.5.0 stores for erases and for the tenants of a history. Journals, checkpoints and logs have these bytes. */
+import { expect, test } from "bun:test";
+import { Receipts } from "../../edge/cluster/erase/receipts.ts";
+import { erasedPartitionRecord } from "../../edge/formats/erased_partition.ts";
+import { open } from "../../mod.ts";
+import { levelOf } from "../../services/call/command_levels.ts";
+import { kvService } from "../../services/machines/command.ts";
+import { encodePurgeEntries } from "../../services/machines/kv/command.ts";
+import { Erased } from "../../services/machines/kv/erased.ts";
+
+const through = { major: 1_000, group: 2, minor: 3 };
+
+test("the command that purges entries", () => {
+  const bytes = encodePurgeEntries({ from: "t/1/", to: "t/10" }, through);
+  expect([Buffer.from(bytes).toString("hex"), levelOf(kvService, bytes)]).toEqual([
+    "000000000000002000e803000000000002000301000400742f312f010400742f3130",
+    6,
+  ]);
+});
+
+test("the erased ranges of a checkpoint, after a tenant's values were evicted", () => {
+  const position = '{"major":1000,"group":2,"minor":3}';
+  const stored = new TextEncoder().encode(
+    `{"ranges":[{"from":"t/1/","to":"t/10","through":${position}}],"purges":[],"evictedThrough":${position}}`,
+  );
+  const erased = Erased.read(stored);
+  expect([erased.evictedThrough, erased.write()]).toEqual([through, stored]);
+});
+
+test("the report of an erased partition", () => {
+  expect(erasedPartitionRecord("t/1/bank", 7)).toBe(
+    '{"kind":"value","of":"erased","round":7,"from":"t/1/bank"}',
+  );
+});
+
+test("the receipt of an erasure", async () => {
+  await using db = await open();
+  await new Receipts(db.kv).add("e1AAAA", {});
+  expect((await db.kv.scan({ prefix: "" })).entries.map(({ key }) => key)).toEqual([
+    "erased/1a475356b38067a4cbe9a0312b09072c",
+  ]);
+});
