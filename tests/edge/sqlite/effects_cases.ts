@@ -91,7 +91,7 @@ export const effectsCases: Record<string, Case> = {
   },
 
   async "a full-text table counts by its last row, unless the driver counts the writes of triggers"(open) {
-    const digests = [];
+    const digests: (string | undefined)[] = [];
     for (const word of ["one", "one", "two"]) {
       digests.push(
         await machineOn(open(), { migrations: { 1: withFullText } }).effectsOf(
