@@ -403,7 +403,7 @@ test("a replica repeats a request for a comparison that the log has lost", async
   await depositAndDie(scene, ledger(1));
   const { log } = scene.node;
   let isLost = false;
-  scene.node.log = (name) => {
+  const losing: typeof log = (name) => {
     const real = log.call(scene.node, name);
     if (name !== "a/m/commands") return real;
     const append = real.append.bind(real);
@@ -415,6 +415,7 @@ test("a replica repeats a request for a comparison that the log has lost", async
     };
     return real;
   };
+  Object.assign(scene.node, { log: losing });
   let isTaken = false;
   (await scene.serve(ledger(1))).replica.snapshot().then(() => isTaken = true, () => {});
   await until("the snapshot is taken", () => isTaken);
