@@ -34,6 +34,7 @@ import type { Stages } from "./pipeline.ts";
 import { byGrants, type Policy } from "./policy.ts";
 import { type Check, liveness, type Readiness, readiness } from "./probes.ts";
 import { Quotas } from "./quotas.ts";
+import { RecordHolders } from "./record_holders.ts";
 import { Session } from "./session.ts";
 import { rootHolder } from "./share.ts";
 import { stallCheck } from "./stall_check.ts";
@@ -156,7 +157,8 @@ export class Access {
     });
     const quotas = new Quotas(clock, credentials);
     const { samples = null } = node;
-    const shared = { admission, quotas, tokens, credentials, policy, samples, latency };
+    const recordHolders = new RecordHolders(credentials);
+    const shared = { admission, quotas, tokens, credentials, policy, samples, latency, recordHolders };
     const writers = new MainWriters();
     this.#stages = {
       nodeName,
@@ -176,6 +178,7 @@ export class Access {
       samples,
       supports: (...args) => node.carillon.supports?.(...args) ?? true,
       namesTenants: () => node.carillon.context?.upgraded.reached(5) ?? false,
+      recordHolders,
       backendOf: backends(node, shared),
       hintsFor(caller, asked) {
         const { context } = node.carillon;
@@ -310,12 +313,13 @@ export class Access {
 
 type Shared =
   & Pick<Stages, "admission" | "quotas" | "policy" | "samples">
+  & Required<Pick<Stages, "recordHolders">>
   & Pick<Access, "latency">
   & Required<Pick<AccessOptions, "tokens" | "credentials">>;
 
 function backends(
   node: AccessOptions,
-  { admission, quotas, policy, tokens, credentials, samples, latency }: Shared,
+  { admission, quotas, policy, tokens, credentials, samples, latency, recordHolders }: Shared,
 ): Stages["backendOf"] {
   const { carillon, nodeName, version, runtime = "", view, now, names, metrics = {}, health = {} } = node;
   const { platform, cluster, events = new Events(platform.clock, nodeName) } = node;
@@ -325,6 +329,7 @@ function backends(
     invited: cluster?.invited ?? [],
     admission: admission.stats(),
     shares: admission.shares(),
+    recordHolder: (number) => recordHolders.find(number),
     credentials: quotas.usage,
     eventCounts: events.counts,
     latency: [...latency.series],

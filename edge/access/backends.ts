@@ -63,7 +63,14 @@ export function callerBackends(
         logs: (options) => visibleLogs(allows, data.logs, options),
         async telemetry() {
           const telemetry = await data.telemetry();
-          return { ...telemetry, shares: telemetry.shares?.map(withoutSubject) ?? [] };
+          return {
+            ...telemetry,
+            shares: telemetry.shares?.map(withoutSubject) ?? [],
+            recordHolder(number) {
+              const holder = telemetry.recordHolder?.(number);
+              return holder && { ...holder, subject: undefined };
+            },
+          };
         },
         erase: async (...args) => visibleErased(allows, await localErase(sources, identity)(...args)),
         async status() {

@@ -54,7 +54,7 @@ export function rootCaller(token: string | null): Caller {
 
 export function callerOf(token: string, credential: Credential, claims: Claims | null = null): Caller {
   const { name } = credential;
-  const scope = toBase64Url(sha256(JSON.stringify([name, claims?.subject ?? null])).subarray(0, 12));
+  const scope = scopeOf(name, claims?.subject);
   const tenant = claims?.values?.size
     ? toBase64Url(sha256(JSON.stringify([...claims.values]))).slice(0, tenantLength)
     : undefined;
@@ -70,6 +70,11 @@ export function callerOf(token: string, credential: Credential, claims: Claims |
       ? { id: name, credential: name }
       : { id: `${name}/${tenant ?? scope}`, credential: name, subject: claims.subject },
   };
+}
+
+/** See `Caller.scope`. */
+export function scopeOf(name: string, subject?: string): string {
+  return toBase64Url(sha256(JSON.stringify([name, subject ?? null])).subarray(0, 12));
 }
 
 const adapterCallers = new WeakMap<Caller, Caller>();

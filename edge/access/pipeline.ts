@@ -10,6 +10,7 @@ import type { Authenticator } from "./authenticator.ts";
 import { type Caller, forbiddenTo } from "./caller.ts";
 import type { Hints } from "./hints.ts";
 import { withScopedKey } from "./idempotency.ts";
+import type { RecordHolders } from "./record_holders.ts";
 import { type Intent, isWrite } from "./intents.ts";
 import type { KeySamples } from "./key_samples.ts";
 import type { Need } from "./needs.ts";
@@ -28,6 +29,7 @@ export interface Stages {
   readonly isDraining: () => boolean;
   /** Null if the calls are not sampled. */
   readonly samples: KeySamples | null;
+  readonly recordHolders?: RecordHolders;
   readonly backendOf: (caller: Caller) => Backend;
   readonly supports: Service["supports"];
   /** Whether all nodes accept an idempotency key that names a tenant. */
@@ -235,9 +237,11 @@ export class Pipeline {
     const caller = this.#caller;
     const backend = this.#stages.backendOf(caller);
     const tenant = caller.tenant !== undefined && this.#stages.namesTenants() ? caller.tenant : undefined;
-    return caller.scope === ""
-      ? run(backend, args)
-      : withScopedKey(caller.scope, tenant, args, (args) => run(backend, args));
+    if (caller.scope === "") return run(backend, args);
+    return withScopedKey(caller.scope, tenant, args, (scoped) => {
+      if (scoped !== args) this.#stages.recordHolders?.saw(caller);
+      return run(backend, scoped);
+    });
   }
 
   /** Cancels a call that waits, such as for a lock or a job, when its caller is revoked. */

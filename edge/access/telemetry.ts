@@ -1,6 +1,7 @@
 /** Read-only figures about a node, from which adapters render metrics. */
 import type { NodeId, Now } from "../../core/ids.ts";
 import type { NodeView } from "../../core/view.ts";
+import type { Holder } from "../../services/call/peers/trail.ts";
 import type { ServiceStats } from "../../services/services.ts";
 import type { BackupStatus, NodeHealth } from "../health/health.ts";
 import type { LinkCounts, PeerStats, UdpPath } from "../network/link/link.ts";
@@ -30,6 +31,8 @@ export interface Telemetry extends NodeFigures {
   readonly invited: readonly NodeId[];
   readonly admission: AdmissionStats;
   readonly shares?: readonly ShareStats[];
+  /** See `RecordHolders.find`. */
+  readonly recordHolder?: (number: number) => Holder | undefined;
   /** By the name of a credential. */
   readonly credentials: ReadonlyMap<string, Readonly<CredentialUsage>>;
   /** By kind, since the process started. */

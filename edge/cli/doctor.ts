@@ -31,6 +31,7 @@ import { restoringFindings } from "./doctor/restoring.ts";
 import { certificateExpiryIn, isDiskFullIn, syncsIn, timeIn } from "./doctor/samples.ts";
 import { deploymentOf, setupIn } from "./doctor/setup.ts";
 import { shardFindings } from "./doctor/shards.ts";
+import { turnoverFindings, turnoversIn } from "./doctor/idempotency.ts";
 import { leaseFindings, shareFindings, sharesIn } from "./doctor/shares.ts";
 import { statesIn } from "./doctor/states.ts";
 import { tenantFindings } from "./doctor/tenants.ts";
@@ -92,6 +93,7 @@ export async function doctor(call: Call): Promise<number> {
       (carillon) => tenantFindings(carillon, reports, urlFlag, () => call.clock.mono()),
     ),
     ...shareFindings(reports, urlFlag),
+    ...turnoverFindings(reports, urlFlag),
     ...await withNode(call, (carillon) => leaseFindings(carillon, reports, urlFlag)),
     ...queues,
     ...historyFindings(reports),
@@ -217,6 +219,7 @@ async function ask(call: Call, carillon: CarillonWithAdmin, name: string, url: s
     setup: setupIn(metrics),
     states: statesIn(metrics),
     shares: sharesIn(metrics),
+    turnovers: turnoversIn(metrics),
     writes: await writesOf(admin, timeLeft()),
     refusalsHaveStopped: await haveRefusalsStopped(call, admin, links.counts?.handshakesRefused ?? 0),
   };

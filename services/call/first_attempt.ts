@@ -6,6 +6,7 @@ import type { GroupId } from "../../core/ids.ts";
 import { mark } from "../../core/mark.ts";
 import type { IdempotentOptions } from "../api.ts";
 import { refusedAt } from "../machines/idempotency/horizon.ts";
+import { holderNumber } from "../machines/idempotency/tenant.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Context } from "./context.ts";
 import { copyWith } from "./effects.ts";
@@ -62,9 +63,15 @@ export function asFirstAttempt<T>(
 
 /** The `Keyed.since` of a first attempt; undefined for a call without a bound. */
 export function firstSince(context: Context, command: Proposed, key: string): number | undefined {
+  if (!context.upgraded.reached(6)) return undefined;
+  // A group opens its reserve at the first key of a credential that has a bound. This one refuses nothing.
+  return boundOf(context, command, key) ?? (holderNumber(key) === 0 ? undefined : Number.MAX_SAFE_INTEGER);
+}
+
+function boundOf(context: Context, command: Proposed, key: string): number | undefined {
   const { service, group, groups = [group], options } = command;
   const began = beganOf(options);
-  if (began === undefined || !context.upgraded.reached(6)) return undefined;
+  if (began === undefined) return undefined;
   // Under `rr`, majors count each group's turns, and further commands may have the same.
   const step = Number(isTimed(context));
   let since = isTimed(context) ? began + 1 : Infinity;

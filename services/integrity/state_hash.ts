@@ -18,6 +18,7 @@ import {
   evictionsKind,
   machineKind,
   resentKind,
+  reserveKind,
   revisionsKind,
   type Section,
 } from "../machines/checkpoint.ts";
@@ -48,7 +49,7 @@ const machineNames = [
   "log moves",
 ];
 /** The hash of the keys covers etcd's revision. Resends were hashed in their group's table, and each replica dates its own evictions. */
-const unhashedKinds = [revisionsKind, resentKind, evictionsKind];
+const unhashedKinds = [revisionsKind, resentKind, evictionsKind, reserveKind];
 /** Work between two pauses, in units of one stored checksum. That is about a millisecond. */
 const workPerStep = 50_000;
 const pieceBytes = 32 << 10;

@@ -6,7 +6,8 @@
  *   section: kind u8 · group or service number u16 · items, then an end mark
  *   kinds:   1: idempotency table, 2: machine, 3: data files, 4: adopted idempotency records, if there are any,
  *            5: the history of the machine before it, 6: gaps and borrowed positions, 7: retained messages,
- *            9: etcd's revision, and from command level 6, 8: a group's applied resends, if there are any, 10: evicted idempotency records
+ *            9: etcd's revision, and from command level 6, 8: a group's applied resends, if there are any, 10: evicted idempotency records,
+ *            12: the mark of a reserve of idempotency records
  *
  * The sections and their order depend on the replica's groups and machines, so a replica rejects the checkpoint of a
  * different one. Version 4 (0.2.0 and 0.3.0) has whole sections instead of metadata items.
@@ -40,6 +41,7 @@ export const messagesKind = 7;
 export const resentKind = 8;
 export const revisionsKind = 9;
 export const evictionsKind = 10;
+export const reserveKind = 12;
 
 /** One part of a replica's state. */
 export interface Section {

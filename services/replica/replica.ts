@@ -185,6 +185,9 @@ export class Replica {
       this.#files,
       () => options.orderer.multiGroup.clock().mono,
     );
+    this.idempotency.mayReserve = !this.#orderer.topology.groups.some(({ id, spans }) =>
+      id === this.home && spans.length > 0
+    );
     const body = new Reader();
     this.idempotency.scopeOf = ({ service, position, bytes, bodyAt, end }) =>
       scopeOf(this.home, service, machines[service] ?? null, position, body.reset(bytes, bodyAt, end));

@@ -30,6 +30,7 @@ import { keyClaim, rangeClaim } from "../machines/parking/claims.ts";
 import type { ParkingEvents } from "../machines/parking/parking.ts";
 import { noWithdrawals, type Withdrawals } from "../machines/parking/withdrawal.ts";
 import { logService, queueService, retentionService } from "../machines/command.ts";
+import type { Turnover } from "../machines/idempotency/tables.ts";
 import type { Machine } from "../machines/machine.ts";
 import type { Orderer } from "./orderer.ts";
 import { Replica } from "./replica.ts";
@@ -50,6 +51,7 @@ export interface ReplicaStats {
   readonly commands: number;
   /** Idempotency keys it remembers. */
   readonly sessions: number;
+  readonly turnover?: Turnover | undefined;
   readonly kv: { readonly entries: number; readonly bytes: number; readonly heldBytes: number } | null;
   readonly log: {
     readonly logs: number;
@@ -344,6 +346,7 @@ export class Replicas {
       position: replica.applied,
       commands: replica.commands,
       sessions: replica.idempotency.size,
+      turnover: replica.idempotency.turnover(replica.applied) ?? undefined,
       kv: [...this.kvs.values()].find((hosted) => hosted.replica === replica)?.machine.stats() ?? null,
       log: [...this.logs.values()].find((hosted) => hosted.replica === replica)?.machine.stats() ?? null,
       queue: [...this.queues.values()].find((hosted) => hosted.replica === replica)?.machine.stats() ?? null,

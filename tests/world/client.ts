@@ -49,6 +49,7 @@ export class Client {
   /** While this is above 0, a remote client calls like an embedded one. */
   embeddings = 0;
   readonly #world: World;
+  readonly #token: string | undefined;
   readonly #isRemote: boolean;
   #node: NodeId;
   /** Consecutive failures that it has not asked for. */
@@ -68,6 +69,7 @@ export class Client {
     this.pinned = node !== null;
     this.#node = node ?? prng.pick(world.reachable());
     this.#isRemote = prng.split("front").chance(world.plan.fronts.remote);
+    this.#token = world.fronts.drawToken(prng.split("token"));
   }
 
   get now(): Millis {
@@ -121,14 +123,14 @@ export class Client {
 
   /** Null if the client is embedded, and its node is down. */
   source(): Source | null {
-    if (!this.#isEmbedded) return { api: this.#remote(), incarnation: null };
+    if (!this.#isEmbedded) return { api: this.#remote(this.#token), incarnation: null };
     const incarnation = this.incarnation();
     return incarnation && { api: incarnation.local!, incarnation };
   }
 
   /** Calls the current node. After a failure, the client switches to a random one. `expects` needs no fault. */
   ask<T>(call: (api: Api) => Promise<T>, expects?: Expected): Promise<Reply<T>> {
-    if (!this.#isEmbedded) return this.askAs(this.#world.fronts.token, call, expects);
+    if (!this.#isEmbedded) return this.askAs(this.#token, call, expects);
     return this.#ask(
       "embedded",
       expects,

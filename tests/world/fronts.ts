@@ -32,6 +32,8 @@ const tokens = {
   root: "the-root-token-of-the-world",
   scoped: "a-token-for-all-data",
 } as const;
+/** Clients with different ones are different holders of idempotency records. */
+const scopedTokens = [tokens.scoped, "a-second-token-for-all-data", "a-third-token-for-all-data"];
 
 export class Fronts {
   /** Clients are close to all nodes, so that they call often however slow the cluster is. */
@@ -44,11 +46,11 @@ export class Fronts {
   readonly #nodes = new Set<LocalNode>();
   /** When a client last sent a request to each node. */
   readonly #addressedAt = new Map<NodeId, Millis>();
-  #credentials: readonly TokenCredential[] = [{
-    name: "data",
-    hash: hashOf(tokens.scoped),
+  #credentials: readonly TokenCredential[] = scopedTokens.map((token, at) => ({
+    name: `data${at || ""}`,
+    hash: hashOf(token),
     grants: dataGrants,
-  }];
+  }));
 
   constructor(world: World, prng: Prng, buggify: Buggify, onArrival: (node: NodeId, bytes: number) => void) {
     this.#world = world;
@@ -71,6 +73,11 @@ export class Fronts {
   /** What the plan's clients send. */
   get token(): string | undefined {
     return tokens[this.#world.plan.fronts.token];
+  }
+
+  /** Like `token`, for one client. */
+  drawToken(prng: Prng): string | undefined {
+    return this.token === tokens.scoped ? prng.pick(scopedTokens) : this.token;
   }
 
   /** What an operator sends. */

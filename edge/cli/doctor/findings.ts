@@ -13,6 +13,7 @@ import { startCommand } from "./deployed.ts";
 import { causeAndSteps } from "./older_releases.ts";
 import type { Quantiles } from "./samples.ts";
 import { deploymentOf, type Setup } from "./setup.ts";
+import type { RecordTurnover } from "./idempotency.ts";
 import type { SharedResource } from "./shares.ts";
 import { ofStates, type States } from "./states.ts";
 
@@ -47,6 +48,7 @@ export interface Report {
   readonly setup?: Setup;
   readonly states?: States;
   readonly shares?: readonly SharedResource[];
+  readonly turnovers?: readonly RecordTurnover[];
   /** Absent for an older release. */
   readonly memory?: MemoryStatus;
   readonly history?: readonly HistoryStatus[];

@@ -73,6 +73,10 @@ export class CredentialStore {
     return this.#issuers;
   }
 
+  get tokens(): Iterable<TokenCredential> {
+    return this.#byHash.values();
+  }
+
   /** A credential stays the same object until it changes. */
   named(name: string): Credential | undefined {
     return this.#byName.get(name);

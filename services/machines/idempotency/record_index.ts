@@ -6,7 +6,7 @@ import type { Position } from "../../../core/position.ts";
 import { blake2s } from "../../memory/blake2s.ts";
 import type { Hash } from "../../memory/hash.ts";
 import type { RecordKey } from "./run.ts";
-import { plainKey, tenantNumber } from "./tenant.ts";
+import { holderNumber, plainKey, tenantNumber } from "./tenant.ts";
 
 export const blockRecords = 256;
 
@@ -19,7 +19,8 @@ const restAt = 8;
 const checksumAt = 9;
 /** The next record in its bucket, `none`, or `removed`. */
 const nextAt = 10;
-const words = 11;
+const holderAt = 11;
+const words = 12;
 
 const none = -1;
 const removed = -2;
@@ -78,6 +79,7 @@ export class RecordIndex {
     block[at + majorAt + 1] = Math.floor(position.major / 2 ** 32);
     block[at + restAt] = position.group << 8 | position.minor;
     block[at + checksumAt] = checksum;
+    block[at + holderAt] = holderNumber(key);
   }
 
   /** Adds a record that has been set. */
@@ -93,9 +95,24 @@ export class RecordIndex {
     this.#link(id);
   }
 
-  removeOldest(): void {
-    this.#unlink(this.#order[this.#oldest++]!);
+  /** The record that has `rank` records before it. */
+  at(rank: number): number {
+    return this.#order[this.#oldest + rank]!;
+  }
+
+  /** The cost grows with the rank. */
+  removeAt(rank: number): void {
+    this.#unlink(this.at(rank));
+    if (rank > 0) this.#order.copyWithin(this.#oldest + 1, this.#oldest, this.#oldest + rank);
+    this.#oldest++;
     if (this.#order.length > 8 * this.size + fewRecords) this.#resize();
+  }
+
+  /** Puts a copy, which has been set, in the place of a record. */
+  replace(id: number, copy: number): void {
+    this.#order[this.#order.indexOf(id, this.#search(this.major(id), this.#word(id, restAt)))] = copy;
+    this.#unlink(id);
+    this.#link(copy);
   }
 
   removeBlocks(blocks: ReadonlySet<number>): void {
@@ -154,6 +171,11 @@ export class RecordIndex {
   /** See `tenantNumber`. */
   tenant(id: number): number {
     return this.#word(id, tenantAt);
+  }
+
+  /** See `holderNumber`. */
+  holder(id: number): number {
+    return this.#word(id, holderAt);
   }
 
   checksum(id: number): number {

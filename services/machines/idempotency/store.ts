@@ -32,6 +32,14 @@ export interface Known extends Pick<IdempotencyRecord, "fingerprint" | "position
 /** The keys of some records, in batches, as they were when this function was made. The view must be of that moment too. */
 export type CapturedKeys = (view: FilesView) => AsyncIterable<readonly Omit<RecordKey, "checksum">[]>;
 
+/** A record that has been read from a run. */
+export interface Copy {
+  readonly run: Run;
+  readonly id: number;
+  readonly key: RecordKey;
+  readonly body: RecordBody;
+}
+
 /** A retry reads one piece. */
 const pieceBytes = 64 << 10;
 const runRecordsMin = 128;
@@ -50,6 +58,8 @@ export class RecordStore {
   #open: Run | null = null;
   #holdsItems: boolean;
   #held = 0;
+  /** The unfinished calls of `from`. */
+  #readers = 0;
 
   /** `holdsItems`: keeps a copy of all items in memory until `release`, for checkpoints that have the records whole. */
   constructor(
@@ -78,6 +88,16 @@ export class RecordStore {
   add(key: RecordKey, body: RecordBody, id: Position, label = ""): number {
     if (this.#open !== null && this.#open.label !== label) this.#close(this.#open);
     const run = this.#open ?? this.addRun(new Run(id, label), runRecordsMax);
+    const bytes = this.#append(run, key, body);
+    this.index.add(run.block * blockRecords + run.count - 1);
+    // The keys choose where a run ends, so a replica that has loaded whole records soon writes the same items as the others.
+    if (run.count === runRecordsMax || run.count >= runRecordsMin && digestOf(key.key)[1]! % 32 === 0) {
+      this.#close(run);
+    }
+    return bytes;
+  }
+
+  #append(run: Run, key: RecordKey, body: RecordBody): number {
     if (run.pieces.at(-1)?.address !== -1) run.pieces.push(new Content());
     const piece = run.pieces.at(-1)!;
     const before = run.keys.size + piece.size;
@@ -86,13 +106,9 @@ export class RecordStore {
     const bytes = run.keys.size + piece.size - before;
     this.#held += bytes;
     this.index.set(run.block * blockRecords + run.count, key);
-    this.index.add(run.block * blockRecords + run.count);
     run.live++;
     piece.end = ++run.count;
-    // The keys choose where a run ends, so a replica that has loaded whole records soon writes the same items as the others.
-    if (run.count === runRecordsMax || run.count >= runRecordsMin && digestOf(key.key)[1]! % 32 === 0) {
-      this.#close(run);
-    } else if (piece.size >= pieceBytes) this.#write(run, piece);
+    if (piece.size >= pieceBytes) this.#write(run, piece);
     return bytes;
   }
 
@@ -100,7 +116,7 @@ export class RecordStore {
     run.block = this.index.addBlock(records);
     this.#runs.set(formatPosition(run.id), run);
     this.#byBlock.set(run.block, run);
-    this.#open = run.isOpen ? run : null;
+    if (run.isOpen) this.#open = run;
     this.#held += heldBy(run);
     return run;
   }
@@ -116,12 +132,58 @@ export class RecordStore {
     const { index } = this;
     let major = -1;
     while (index.size > countMax || index.size > 0 && index.major(index.oldest) < majorMin) {
-      const run = this.#runOf(index.oldest);
-      major = index.major(index.oldest);
-      index.removeOldest();
-      if (--run.live === 0) this.#free(run);
+      major = this.evictAt(0);
     }
     return major;
+  }
+
+  /** Evicts the record that has `rank` records before it, and returns its major. */
+  evictAt(rank: number): number {
+    const id = this.index.at(rank);
+    const [run, major] = [this.#runOf(id), this.index.major(id)];
+    this.index.removeAt(rank);
+    if (--run.live === 0) this.#free(run);
+    return major;
+  }
+
+  /** Reads the remaining records of a closed run, for `repack`. */
+  async copiesOf(run: Run): Promise<readonly Copy[]> {
+    const keys = run.live === 0 ? [] : readKeys(new Reader().reset(await this.#read(run.keys)));
+    const copies: Copy[] = [];
+    for (const [at, piece] of run.pieces.entries()) {
+      if (run.live === 0) return [];
+      const first = run.pieces[at - 1]?.end ?? 0;
+      const numbers = Array.from({ length: piece.end - first }, (_, number) => first + number)
+        .filter((number) => this.index.has(run.block * blockRecords + number));
+      const bodies = numbers.length === 0 ? [] : splitPiece(await this.#read(piece));
+      for (const number of numbers) {
+        const id = run.block * blockRecords + number;
+        copies.push({ run, id, key: keys[number]!, body: readBody(bodies[number - first]!) });
+      }
+    }
+    return copies;
+  }
+
+  /** Moves the records into new runs, and frees their old ones. Returns false while `from` is reading, which would miss them. */
+  repack(copies: readonly Copy[]): boolean {
+    if (this.#readers > 0) return false;
+    const left = copies.filter(({ run, id }) => run.live > 0 && this.index.has(id))
+      .sort((a, b) => comparePositions(a.key.position, b.key.position));
+    const open = this.#open;
+    // A new run may get the name of an old one.
+    const old = new Set(left.map(({ run }) => run));
+    for (const run of old) this.#runs.delete(formatPosition(run.id));
+    for (let at = 0; at < left.length; at += runRecordsMax) {
+      const run = this.addRun(new Run(left[at]!.key.position, ""), runRecordsMax);
+      for (const { id, key, body } of left.slice(at, at + runRecordsMax)) {
+        this.#append(run, key, body);
+        this.index.replace(id, run.block * blockRecords + run.count - 1);
+      }
+      this.#close(run);
+    }
+    for (const run of old) this.#release(run);
+    this.#open = open;
+    return true;
   }
 
   drop(runs: readonly Run[]): void {
@@ -150,10 +212,15 @@ export class RecordStore {
     for (const id of this.index.ids.subarray(this.index.countBefore(position))) {
       blocks.add(Math.floor(id / blockRecords));
     }
-    for (const run of this.runs.filter(({ block }) => blocks.has(block))) {
-      const names = run.summary ?? (run.label || null);
-      if (run.live === 0 || data !== undefined && names !== null && !mayHave(names, data)) yield [];
-      else yield* this.#recordsOf(run, position, data !== undefined && run.summary === null && !run.isOpen);
+    this.#readers++;
+    try {
+      for (const run of this.runs.filter(({ block }) => blocks.has(block))) {
+        const names = run.summary ?? (run.label || null);
+        if (run.live === 0 || data !== undefined && names !== null && !mayHave(names, data)) yield [];
+        else yield* this.#recordsOf(run, position, data !== undefined && run.summary === null && !run.isOpen);
+      }
+    } finally {
+      this.#readers--;
     }
   }
 
@@ -279,11 +346,15 @@ export class RecordStore {
   }
 
   #free(run: Run): void {
+    this.#runs.delete(formatPosition(run.id));
+    this.#release(run);
+  }
+
+  #release(run: Run): void {
     for (const { address } of run.contents) if (address >= 0) this.#files.free(address);
     this.#held -= heldBy(run);
     run.live = 0;
     this.index.trimBlock(run.block, 0);
-    this.#runs.delete(formatPosition(run.id));
     this.#byBlock.delete(run.block);
     if (run === this.#open) this.#open = null;
   }

@@ -5,7 +5,7 @@
  *        · if it is open: length u32 · keys · the last piece, unless it is in a file
  *   end: 0 u32
  */
-import { formatPosition } from "../../../core/position.ts";
+import { comparePositions, formatPosition } from "../../../core/position.ts";
 import { positionBytes, Reader, readU32, Writer } from "../../memory/bytes.ts";
 import { corrupt, type Loader } from "../restore.ts";
 import type { Items } from "../snapshot.ts";
@@ -106,7 +106,9 @@ export class StoreLoader implements Loader {
 
   *complete(): Generator<void, void> {
     let done = 0;
-    for (const { run, evicted, missing } of this.#listed.values()) {
+    // Repacked runs are listed late, and the index is slow to take old records after newer ones.
+    const listed = [...this.#listed.values()].sort((a, b) => comparePositions(a.run.id, b.run.id));
+    for (const { run, evicted, missing } of listed) {
       const last = run.pieces.sort((a, b) => a.end - b.end).at(-1);
       if (missing.length > 0 || last?.end !== run.count) throw corrupt("idempotency records are missing");
       if (last.bytes !== null && splitPiece(last.bytes).length !== last.end - (run.pieces.at(-2)?.end ?? 0)) {

@@ -14,6 +14,7 @@ import { Hash } from "../../memory/hash.ts";
 import type { Keyed } from "../command.ts";
 import type { Loader } from "../restore.ts";
 import { IdempotencyItems, IdempotencyLoader, type IdempotencyRecord, type KeyedRecord } from "./record.ts";
+import { Reserve } from "./reserve.ts";
 import { bounded, type DataFilter } from "./scope.ts";
 import { type CapturedKeys, type Known, RecordStore } from "./store.ts";
 import { storeItems, StoreLoader } from "./store_snapshot.ts";
@@ -26,7 +27,7 @@ import type { Items } from "../snapshot.ts";
 export const ageMicrosMax = 24 * 60 * 60 * 1_000_000;
 
 export interface IdempotencyLimits {
-  /** Only this many of the newest idempotency keys are kept. */
+  /** This many of the newest idempotency keys are kept. Older ones may be in the reserve. */
   readonly countMax: number;
   /** Greatest age of a key, as a difference between the majors of positions. */
   readonly ageMax: number;
@@ -51,6 +52,7 @@ export class IdempotencyTable {
   readonly #group: GroupId;
   #files: DataFiles;
   #store: RecordStore;
+  #reserve: Reserve | null = null;
 
   constructor(
     limits: IdempotencyLimits,
@@ -70,7 +72,21 @@ export class IdempotencyTable {
   }
 
   get heldBytes(): number {
-    return this.#store.heldBytes;
+    return this.#store.heldBytes + (this.#reserve?.heldBytes ?? 0);
+  }
+
+  /** Replicated. Requires command level 6. */
+  get hasReserve(): boolean {
+    return this.#reserve !== null;
+  }
+
+  openReserve(): void {
+    this.#reserve ??= new Reserve(this.#store, this.#limits.countMax);
+  }
+
+  /** The `holderNumber` with the most records. Null without a reserve, since holders are counted only for that. */
+  get largest(): { readonly holder: number; readonly count: number } | null {
+    return this.#reserve?.largest ?? null;
   }
 
   /**
@@ -78,9 +94,8 @@ export class IdempotencyTable {
    * The record of another tenant counts only if it has the `fingerprint`, or if none is given.
    */
   find(key: string, position: Position, fingerprint?: string): Known | undefined {
-    this.#evict(Infinity, position.major - this.#limits.ageMax);
     const { index } = this.#store;
-    const ids = index.find(key);
+    const ids = this.#unexpired(key, position);
     if (ids.length === 0) return undefined;
     const tenant = tenantNumber(key);
     const equal = ids.find((id) => index.tenant(id) !== 0 && index.fingerprint(id) === fingerprint);
@@ -88,6 +103,17 @@ export class IdempotencyTable {
       ids.find((id) => index.tenant(id) === 0) ??
       (tenant !== 0 && fingerprint !== undefined ? undefined : ids[0]);
     return id === undefined ? undefined : this.#store.known(id);
+  }
+
+  #unexpired(key: string, position: Position): readonly number[] {
+    const majorMin = position.major - this.#limits.ageMax;
+    const { index } = this.#store;
+    if (this.#reserve === null) this.#evict(Infinity, majorMin);
+    if (index.size === 0 || index.major(index.oldest) >= majorMin) return index.find(key);
+    // One replica may look ahead of its log. If that evicted records, it would put other ones into its reserve.
+    const lastExpired = index.at(index.countBefore({ ...start, major: majorMin }) - 1);
+    this.evictedUpTo = Math.max(this.evictedUpTo, index.major(lastExpired));
+    return index.find(key).filter((id) => index.major(id) >= majorMin);
   }
 
   /**
@@ -105,7 +131,7 @@ export class IdempotencyTable {
       return null;
     }
     const { countMax, ageMax } = this.#limits;
-    const isFull = earlier === 0 && this.size >= countMax;
+    const isFull = earlier <= this.size - countMax;
     return isFull || now.major - position.major > ageMax ? null : "";
   }
 
@@ -150,8 +176,13 @@ export class IdempotencyTable {
 
   /** Stores a key that `find` did not find. Positions ascend, except those of commands that were parked. */
   keep(key: string, record: IdempotencyRecord): void {
-    this.#evict(this.#limits.countMax - 1, 0);
+    const reserve = this.#reserve;
+    if (reserve === null) this.#evict(this.#limits.countMax - 1, 0);
+    else reserve.makeRoom(record.position.major - this.#limits.ageMax);
     this.#files.announce(add(this.#store, key, record));
+    if (reserve === null) return;
+    reserve.added(key, record.position);
+    this.evictedUpTo = Math.max(this.evictedUpTo, reserve.evictedUpTo);
   }
 
   captureKeys(): CapturedKeys {
@@ -171,7 +202,8 @@ export class IdempotencyTable {
     const { index } = store;
     let [last, hasScopes] = [start, hasMetadata];
     const finish = (): void => {
-      [this.#files, this.#store] = [files, store];
+      this.#reserve?.close();
+      [this.#files, this.#store, this.#reserve] = [files, store, null];
       this.evictedUpTo = this.assumedEvicted(position);
       // After a restart, the node learns the cluster's level only a moment later.
       this.storesScopes ||= hasScopes;

@@ -9,17 +9,26 @@ import { comparePositions, type Position } from "../../../core/position.ts";
 import { binaryBytes, Reader } from "../../memory/bytes.ts";
 import { Hash } from "../../memory/hash.ts";
 import type { AdoptedRecords } from "./adopted.ts";
-import { adoptedKind, evictionsKind, idempotencyKind, resentKind, type Section } from "../checkpoint.ts";
+import {
+  adoptedKind,
+  evictionsKind,
+  idempotencyKind,
+  resentKind,
+  reserveKind,
+  type Section,
+} from "../checkpoint.ts";
 import type { Bound, Keyed } from "../command.ts";
 import type { Machine, Reply } from "../machine.ts";
 import type { DataFiles } from "../store/data_files.ts";
 import { type Evictions, EvictionsSection } from "./evictions.ts";
 import { type Gap, mayBeEvicted, Progress } from "./horizon.ts";
 import { ResentTable } from "./resent.ts";
+import { ReserveSection } from "./reserve.ts";
 import type { Known } from "./store.ts";
 import type { IdempotencyRecord, KeyedRecord } from "./record.ts";
 import { bounded, type DataFilter } from "./scope.ts";
 import { type IdempotencyLimits, IdempotencyTable, keyReused } from "./table.ts";
+import { holderNumber } from "./tenant.ts";
 
 interface CommandBody {
   readonly service: number;
@@ -30,6 +39,15 @@ interface CommandBody {
   readonly end?: number;
 }
 
+/** How soon a table evicts, and for whom. */
+export interface Turnover {
+  /** A lower bound on the age of the newest evicted record. */
+  readonly keptMs: Millis;
+  /** The `holderNumber` with the most records, and their number. */
+  readonly holder: number;
+  readonly held: number;
+}
+
 /** The progress is sampled this often while a table turns over, and at least once in so many microseconds of records. */
 const samplesPerTable = 256;
 const sampleMicros = 1_000_000;
@@ -37,6 +55,8 @@ const sampleMicros = 1_000_000;
 export class IdempotencyTables {
   /** Derives the scope for a command's record. The replica sets it, since it has the machines. */
   scopeOf: (command: CommandBody) => string | undefined = () => undefined;
+  /** False for a spanning group: its replicas may keep records in different orders, and would then reserve different ones. */
+  mayReserve = true;
   readonly #home: GroupId;
   readonly #own: ReadonlyMap<GroupId, IdempotencyTable>;
   /** For each group whose resends are not among the adopted records. */
@@ -80,9 +100,9 @@ export class IdempotencyTables {
     return this.#storesEvictions || this.#provesLevel6;
   }
 
-  /** A resend or an arrival does, although this node may not have learned of that level yet. */
+  /** A resend, an arrival or a reserve does, although this node may not have learned of that level yet. */
   get #provesLevel6(): boolean {
-    return (this.#adopted?.resendsEvictedUpTo ?? null) !== null ||
+    return (this.#adopted?.resendsEvictedUpTo ?? null) !== null || this.ofHome.hasReserve ||
       [...this.#resent.values()].some(({ size, evictedUpTo }) => size > 0 || evictedUpTo >= 0);
   }
 
@@ -138,6 +158,7 @@ export class IdempotencyTables {
       ...this.#adopted === undefined ? [] : [{ kind: adoptedKind, number: 0, state: this.#adopted }],
       ...Array.from(this.#resent, ([number, state]) => ({ kind: resentKind, number, state })),
       { kind: evictionsKind, number: 0, state: new EvictionsSection(this) },
+      { kind: reserveKind, number: 0, state: new ReserveSection(this.ofHome) },
     ];
   }
 
@@ -170,6 +191,9 @@ export class IdempotencyTables {
   keep({ key, since, isFirst }: Keyed, record: IdempotencyRecord): void {
     const { position, outcome, scope } = record;
     const table = this.for(position);
+    // Only commands of level 6 have a bound, so all replicas begin at the same command.
+    const opensReserve = !table.hasReserve && since !== undefined && holderNumber(key) !== 0;
+    if (opensReserve && this.mayReserve && table === this.ofHome) table.openReserve();
     table.keep(key, record);
     // All replicas of a spanning group must keep the same, also those without a part of the command.
     if (since !== undefined && !isFirst && (outcome !== "" || table !== this.ofHome)) {
@@ -227,6 +251,16 @@ export class IdempotencyTables {
   rememberedMs(droppedUpTo: number): Millis {
     const gaps = [...this.#gaps(this.ofHome), { major: droppedUpTo, olderMs: 0 }];
     return this.#progress.ageMs(gaps.filter(({ major }) => major >= 0));
+  }
+
+  /** Of the home group, whose last command is at `now`. Null until it has a reserve and has evicted a record. */
+  turnover(now: Position): Turnover | null {
+    const { largest, evictedUpTo: major } = this.ofHome;
+    if (largest === null || major < 0) return null;
+    // The clock takes replayed records for new, and the timestamps stop in an idle group.
+    const stampedMs = this.#limits.ageMax === Infinity ? 0 : Math.floor((now.major - major) / 1_000);
+    const keptMs = Math.max(stampedMs, this.#progress.ageMs([{ major, olderMs: 0 }]));
+    return { keptMs, holder: largest.holder, held: largest.count };
   }
 
   #gaps(table: IdempotencyTable): readonly Gap[] {

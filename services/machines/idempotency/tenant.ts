@@ -25,3 +25,15 @@ export function plainKey(key: string): string {
 export function tenantNumber(key: string): number {
   return hasTenant(key) ? new Hash().text(key.slice(1, prefixLength)).integer() | 1 : 0;
 }
+
+/** The length of a caller's scope. Its plain keys begin with `~` and the scope. */
+const scopeLength = 16;
+
+/** A 32-bit hash of the key's tenant, or else of its caller; 0 for callers without a credential. A collision joins two holders. */
+export function holderNumber(key: string): number {
+  const end = hasTenant(key) ? prefixLength : key[0] === "~" ? 1 + scopeLength : 0;
+  if (end === 0 || key.length < end) return 0;
+  let hash = 0x811c9dc5;
+  for (let at = 1; at < end; at++) hash = Math.imul(hash ^ key.charCodeAt(at), 0x01000193);
+  return hash || 1;
+}

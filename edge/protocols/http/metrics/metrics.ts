@@ -3,6 +3,7 @@
  * and statuses, of which there are few; never keys or log names.
  */
 import { ballotNode } from "../../../../core/ids.ts";
+import type { Holder } from "../../../../services/call/peers/trail.ts";
 import { groupedBy } from "../../../../services/memory/grouped.ts";
 import { phases } from "../../../../services/phases.ts";
 import type { Telemetry } from "../../../access/telemetry.ts";
@@ -11,7 +12,7 @@ import { unixMillis } from "../../../runtime.ts";
 import type { RequestSeries } from "../context.ts";
 import { type Availability, writeAvailability } from "./availability.ts";
 import { writeLinks } from "./links.ts";
-import { Page, seconds } from "./page.ts";
+import { type Labels, Page, seconds } from "./page.ts";
 import { writeSetup } from "./setup.ts";
 
 export function metricsText(
@@ -43,6 +44,7 @@ export function metricsText(
   writeLinks(page, telemetry);
   writeAdmission(page, telemetry);
   writeShares(page, telemetry);
+  writeTurnover(page, telemetry);
   writeCredentials(page, telemetry);
   writeMachine(page, telemetry);
   writeSetup(page, telemetry, unscrapedMs);
@@ -239,11 +241,33 @@ function writeShares(page: Page, { shares = [] }: Telemetry): void {
     "What its largest holder has, while half of the limit is used.",
     limited.flatMap(({ resource, largest }) => {
       if (largest === null) return [];
-      const { id, credential, subject } = largest.holder;
-      const kind = id === "" ? "root" : id === credential ? "token" : "issuer";
-      return [[{ resource, credential, kind, subject: subject ?? "" }, largest.held] as const];
+      return [[{ resource, ...holderLabels(largest.holder) }, largest.held] as const];
     }),
   );
+}
+
+function writeTurnover(page: Page, { metrics, recordHolder }: Telemetry): void {
+  const tables = (metrics?.services?.().replicas ?? []).flatMap(({ group, merges, turnover }) =>
+    turnover === undefined ? [] : [{ labels: { group, merges: merges.join("+") }, ...turnover }]
+  );
+  page.gauge(
+    "carillon_idempotency_kept_seconds",
+    "Age of the newest evicted idempotency record, in a group that credentials write to.",
+    tables.map(({ labels, keptMs }) => [labels, keptMs / 1_000] as const),
+  );
+  page.gauge(
+    "carillon_idempotency_largest",
+    "Idempotency records of that group's largest holder.",
+    tables.map(({ labels, holder, held }) =>
+      [{ ...labels, ...holderLabels(recordHolder?.(holder)) }, held] as const
+    ),
+  );
+}
+
+function holderLabels(holder: Holder | undefined): Labels {
+  if (holder === undefined) return { credential: "", kind: "unknown", subject: "" };
+  const { id, credential, subject = "" } = holder;
+  return { credential, kind: id === "" ? "root" : id === credential ? "token" : "issuer", subject };
 }
 
 function writeCredentials(page: Page, { credentials }: Telemetry): void {

@@ -1,0 +1,139 @@
+/**
+ * Keeps one holder's writes from evicting the idempotency records of the others (docs/design/services.md#a-reserve-for-smaller-holders).
+ *
+ * The reserve is whatever a table has besides its newest `countMax` records. So everything here is derived from the records, and
+ * a checkpoint only marks that the table has a reserve.
+ */
+import { mark } from "../../../core/mark.ts";
+import { comparePositions, type Position } from "../../../core/position.ts";
+import type { Writer } from "../../memory/bytes.ts";
+import type { State } from "../machine.ts";
+import { corrupt, type Loader } from "../restore.ts";
+import type { Items } from "../snapshot.ts";
+import { type Holding, Holdings } from "./holdings.ts";
+import { Repacker } from "./repacker.ts";
+import type { RecordStore } from "./store.ts";
+import { holderNumber } from "./tenant.ts";
+
+export class Reserve {
+  /** The greatest major that it has evicted. */
+  evictedUpTo = -1;
+  readonly #store: RecordStore;
+  readonly #countMax: number;
+  readonly #repacker: Repacker;
+  readonly #all = new Holdings();
+  readonly #reserved = new Holdings();
+  /** The store's oldest records, this many, are in the reserve. */
+  #size: number;
+
+  constructor(store: RecordStore, countMax: number) {
+    const { index } = this.#store = store;
+    this.#countMax = countMax;
+    this.#repacker = new Repacker(store, countMax);
+    this.#size = Math.max(0, index.size - countMax);
+    for (const id of index.ids) this.#all.add(index.holder(id));
+    for (let rank = 0; rank < this.#size; rank++) this.#reserve(index.at(rank));
+  }
+
+  get heldBytes(): number {
+    return this.#all.heldBytes + this.#reserved.heldBytes;
+  }
+
+  /** Of the whole table. */
+  get largest(): Readonly<Holding> | undefined {
+    return this.#all.largest;
+  }
+
+  /** Call it before a record is added. Records before `majorMin` have expired. */
+  makeRoom(majorMin: number): void {
+    const { index } = this.#store;
+    while (index.size > 0 && index.major(index.oldest) < majorMin) this.#evict(0);
+    if (index.size - this.#size < this.#countMax) return;
+    const id = index.at(this.#size);
+    if (this.#all.countOf(index.holder(id)) === this.#all.largest!.count) return this.#evict(this.#size);
+    MARK: mark?.("idempotency: a record enters the reserve");
+    this.#reserve(id);
+    this.#size++;
+  }
+
+  added(key: string, position: Position): void {
+    const { index } = this.#store;
+    const holder = holderNumber(key);
+    this.#all.add(holder);
+    if (this.#size === 0) return;
+    // The record of a parked command can be older than the newest one in the reserve. They then change places.
+    const next = index.at(this.#size);
+    if (comparePositions(position, index.position(next)) < 0) {
+      this.#reserved.remove(index.holder(next), index.position(next));
+      this.#reserved.add(holder, position);
+    }
+    if (this.#size > Math.ceil(this.#countMax / 4)) {
+      MARK: mark?.("idempotency: the reserve is full");
+      this.#evict(index.countBefore(this.#reserved.largest!.positions![0]!));
+    }
+    this.#repacker.step(this.#size);
+  }
+
+  /** Its store has been replaced. */
+  close(): void {
+    this.#repacker.close();
+  }
+
+  #reserve(id: number): void {
+    this.#reserved.add(this.#store.index.holder(id), this.#store.index.position(id));
+  }
+
+  #evict(rank: number): void {
+    const { index } = this.#store;
+    const id = index.at(rank);
+    this.#all.remove(index.holder(id));
+    if (rank < this.#size) {
+      this.#reserved.remove(index.holder(id), index.position(id));
+      this.#size--;
+    }
+    this.evictedUpTo = Math.max(this.evictedUpTo, this.#store.evictAt(rank));
+  }
+}
+
+interface Reserving {
+  readonly hasReserve: boolean;
+  openReserve(): void;
+}
+
+/** The checkpoint section that marks a table with a reserve: 0 u8. It must finish after the table, which is restored without one. */
+export class ReserveSection implements State {
+  readonly #table: Reserving;
+
+  constructor(table: Reserving) {
+    this.#table = table;
+  }
+
+  get isBlank(): boolean {
+    return !this.#table.hasReserve;
+  }
+
+  clear(): void {}
+
+  snapshot(): Items {
+    let left = 1;
+    return {
+      next: () => left,
+      write(writer: Writer): void {
+        writer.u8(0);
+        left = 0;
+      },
+      close: () => left = 0,
+    };
+  }
+
+  restore(): Loader {
+    return {
+      measure: () => 1,
+      take(bytes, at): boolean {
+        if (bytes[at] !== 0) throw corrupt("its reserve of idempotency records is invalid");
+        return false;
+      },
+      finish: () => this.#table.openReserve(),
+    };
+  }
+}
