@@ -160,8 +160,6 @@ export class Erasures implements Erasing {
       return { complete: remaining.length === 0, remaining, elsewhere };
     }
     if (isUndone) await receipts!.remove(name, options).catch(ignoreErrors);
-    const later = remaining.filter((one) => one.kind === "copy" && !returned.includes(one));
-    elsewhere.push(...later.map(({ text }) => ({ kind: "copy", text } as const)));
     return { complete: returned.length === 0, remaining: returned, elsewhere };
   }
 
@@ -269,7 +267,10 @@ export class Erasures implements Erasing {
     });
     return {
       remaining: remainders.flat(),
-      returned: remainders.filter((_, at) => reports[at] && reports[at].isOutdated !== false).flat(),
+      // No node knows what a copy has.
+      returned: remainders.flatMap((own, at) =>
+        reports[at] && reports[at].isOutdated !== false ? own : own.filter(({ kind }) => kind === "copy")
+      ),
       isUndone: remainders.some((own, at) => own.length > 0 && reports[at]?.isOutdated),
       copies: [...hasRemoved ? [removed] : [], ...unrelated],
     };

@@ -115,7 +115,8 @@ export class ErasureLedger {
     for (const group of stored) {
       const { purge = 0, ranges = [] } = facts?.backlogs?.[group] ?? {};
       const unerased = ranges.filter(([, , cause]) => cause === "purged").map(([from, to]) => ({ from, to }));
-      this.inherited.add(group, Math.max(purge, this.#asked.get(group) ?? 0), unerased);
+      const through = facts?.logs === undefined ? 0 : Math.max(purge, this.#asked.get(group) ?? 0);
+      this.inherited.add(group, through, unerased);
     }
     for (const [group, backlog] of this.backlogs) {
       const { machine } = backlog;

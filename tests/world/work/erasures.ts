@@ -138,8 +138,11 @@ export class Erasures {
 
   /** A node that cannot read the configuration may not know of the completion yet, and then names no node. */
   async #askAgain(client: Client, claim: Claim): Promise<void> {
-    const remaining = (await this.#ask(client, claim))?.remaining.filter(({ node }) => node !== undefined) ??
-      [];
+    const remaining =
+      (await this.#ask(client, claim))?.remaining.filter(({ kind, node }) =>
+        node !== undefined && kind !== "copy"
+      ) ??
+        [];
     const { world } = this.#kit;
     // A full disk may have kept the receipt from being stored.
     if ([...world.machines.values()].some(({ disk }) => disk.refusals > 0)) return;
