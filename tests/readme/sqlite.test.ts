@@ -1,8 +1,10 @@
 /** The program of docs/building/sqlite.md, as it is printed. */
+import { Database } from "bun:sqlite";
 import { expect, spyOn, test } from "bun:test";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { machineOn, rows } from "../edge/sqlite/cases.ts";
 import { guides } from "./guides.ts";
 
 test("the guide to SQLite prints what its comments show", async () => {
@@ -21,4 +23,19 @@ test("the guide to SQLite prints what its comments show", async () => {
   expect(log.mock.calls.map(String)).toEqual(
     Array.from(source.matchAll(/console\.log.*; \/\/ (.*)/g), ([, shown]) => shown!),
   );
+});
+
+test("the guide's command works before and after the guide's migration", async () => {
+  const page = readFileSync(join(import.meta.dir, "../../docs/building/sqlite.md"), "utf8");
+  const [create, insert, alter] = ["CREATE TABLE", "INSERT INTO", "ALTER TABLE"]
+    .map((start) => new RegExp(`"(${start} votes[^"]*)"`).exec(page)![1]!);
+  using db = new Database();
+  const machine = machineOn(db, {
+    rulesVersion: 2,
+    migrations: { 1: create!, 2: alter! },
+    apply: (name) => void db.prepare(insert!).get(name),
+  });
+  await machine.restore(await machineOn(new Database(), { migrations: { 1: create! } }).items());
+  for (const version of [1, 2]) await machine.run("ada", version);
+  expect(rows(db, "SELECT * FROM votes")).toEqual(["ada,2,"]);
 });

@@ -151,6 +151,37 @@ test("a stopped replica leaves no trigger on the state's tables, and passes its 
   expect(rows(db, "SELECT name FROM sqlite_temp_master WHERE tbl_name = 't'")).toEqual([]);
 });
 
+slow.test("a replay with a fee stops, and the earlier code continues with another driver", async () => {
+  using _ = watchWarnings();
+  await using carillon = await open();
+  const bank = stateMachine<number, true>(carillon, { partitions: ["bank"] });
+  const serve = (db: Database | DatabaseSync, fee: number) =>
+    bank.serve(
+      "bank",
+      sqliteMachine<number, true>(db, {
+        rulesVersion: 1,
+        migrations: { 1: "CREATE TABLE deposits (amount INTEGER)" },
+        apply: (amount) => (db.prepare("INSERT INTO deposits VALUES (?)").run(amount - fee), true),
+      }),
+      { onError() {} },
+    );
+  const db = new Database();
+  const first = await serve(db, 0);
+  await bank.call("bank", 100);
+  // The replica ends without a final snapshot.
+  db.close();
+  const call = bank.call("bank", 50, { timeoutMs: 120_000 });
+  await first.done.catch(() => {});
+  const stopped = await serve(new Database(), 1).then(({ done }) => done).catch((error) =>
+    error.facts.reason
+  );
+  expect(stopped).toBe("diverged");
+  const other = new DatabaseSync(":memory:");
+  await using _replica = await serve(other, 0);
+  await call;
+  expect(rows(other, "SELECT amount FROM deposits")).toEqual(["100", "50"]);
+});
+
 slow.test("with generated schemas, both of Bun's drivers give the same digests", async () => {
   using _ = watchWarnings();
   for (let seed = 10; seed < 25; seed++) {
