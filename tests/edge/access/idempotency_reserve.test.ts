@@ -4,6 +4,7 @@ import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import type { Carillon } from "../../../services/api.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { reaching } from "../../harness/marks.ts";
 import { claims, newSigner } from "../../harness/provider.ts";
 import { slow } from "../../harness/slow.ts";
 import { fra, iad, move, twoSites } from "../cluster/two_sites.ts";
@@ -71,28 +72,31 @@ slow.test("a tenant's subjects flood together, and only an administrator sees on
   await paste(cluster, finding!.remedy);
 });
 
-slow.test("reserved records are joined on disk, outlast a restart, and follow a move", async () => {
-  await using cluster = await twoSites({
-    durability: "sync",
-    serviceLimits,
-    options: () => ({ checkpoints: { cacheBytes: 0 } }),
-  });
-  // As the service boundary would pass it on.
-  const increment = (n: number) =>
-    cluster.node(fra).kv.increment("b/n", 1, { idempotencyKey: `~${"b".repeat(16)} ${n}` });
-  const replays: Awaited<ReturnType<typeof increment>>[] = [];
-  for (let n = 0; n < 8; n++) {
-    replays.push({ ...await increment(n), replayed: true as const });
-    await flood(cluster.node(fra), "a/k", 240);
-  }
-  const repeated = () => Promise.all(replays.map((_, n) => increment(n)));
-  expect(await repeated()).toEqual(replays);
-  for (const node of [fra, iad]) await cluster.node(node).components.checkpoints.makeAll();
-  await cluster.restart([fra, iad]);
-  await cluster.settled();
-  await flood(cluster.node(fra), "a/k");
-  expect(await repeated()).toEqual(replays);
-  expect((await move(cluster, "iad", "b/")).code).toBe(0);
-  await flood(cluster.node(iad), "z/k");
-  expect(await repeated()).toEqual(replays);
-});
+slow.test(
+  "reserved records are joined on disk, outlast a restart, and follow a move",
+  reaching(["idempotency: sparse runs are joined"], async () => {
+    await using cluster = await twoSites({
+      durability: "sync",
+      serviceLimits,
+      options: () => ({ checkpoints: { cacheBytes: 0 } }),
+    });
+    // As the service boundary would pass it on.
+    const increment = (n: number) =>
+      cluster.node(fra).kv.increment("b/n", 1, { idempotencyKey: `~${"b".repeat(16)} ${n}` });
+    const replays: Awaited<ReturnType<typeof increment>>[] = [];
+    for (let n = 0; n < 8; n++) {
+      replays.push({ ...await increment(n), replayed: true as const });
+      await flood(cluster.node(fra), "a/k", 240);
+    }
+    const repeated = () => Promise.all(replays.map((_, n) => increment(n)));
+    expect(await repeated()).toEqual(replays);
+    for (const node of [fra, iad]) await cluster.node(node).components.checkpoints.makeAll();
+    await cluster.restart([fra, iad]);
+    await cluster.settled();
+    await flood(cluster.node(fra), "a/k");
+    expect(await repeated()).toEqual(replays);
+    expect((await move(cluster, "iad", "b/")).code).toBe(0);
+    await flood(cluster.node(iad), "z/k");
+    expect(await repeated()).toEqual(replays);
+  }),
+);

@@ -8,6 +8,7 @@ import { Assembler } from "../../../services/machines/restore.ts";
 import { Chunker } from "../../../services/machines/snapshot.ts";
 import { DataFiles } from "../../../services/machines/store/data_files.ts";
 import written from "../../data/reserve_6.json";
+import { reaching } from "../../harness/marks.ts";
 import { slow } from "../../harness/slow.ts";
 
 const fingerprint = "0".repeat(16);
@@ -126,43 +127,48 @@ slow.test("scattered records do not keep their runs, and a move that is reading 
   expect(moved).toEqual(expect.arrayContaining(Array.from({ length: 200 }, (_, run) => `b${200 * run + 1}`)));
 });
 
-slow.test("a replica that is often restored keeps the records of a plain model", async () => {
-  for (let seed = 1; seed <= 12; seed++) {
-    let state = seed;
-    const below = (count: number): number => (state = state * 48_271 % 0x7fffffff) % count;
-    const [countMax, ageMax] = [1 + below(60), seed % 3 === 0 ? 1_500 : Infinity];
-    const [group, restored] = [new Group(countMax, ageMax), new Group(countMax, ageMax)];
-    let model: { holder: string; major: number }[] = [];
-    const largestIn = (records: typeof model): number => {
-      const counts = Map.groupBy(records, ({ holder }) => holder);
-      const most = Math.max(...Array.from(counts.values(), ({ length }) => length));
-      return records.findIndex(({ holder }) => counts.get(holder)!.length === most);
-    };
-    let evicted = -1;
-    for (let step = 1; step <= 2_500; step++) {
-      const holder = below(40) === 0 ? "cdefgh"[below(6)]! : "ab"[Math.floor(step / 900) % 2]!;
-      // Some commands were parked.
-      const late = 2 * (step - below(150)) - 1;
-      const major = below(30) === 0 && late > 0 && !model.some((one) => one.major === late) ? late : 2 * step;
-      const before = model;
-      model = model.filter((one) => one.major >= major - ageMax);
-      const leaving = model.at(-countMax);
-      if (leaving && largestIn([leaving, ...model.filter((one) => one !== leaving)]) === 0) {
-        model.splice(-countMax, 1);
+slow.test(
+  "a replica that is often restored keeps the records of a plain model",
+  reaching(["idempotency: a record enters the reserve", "idempotency: the reserve is full"], async () => {
+    for (let seed = 1; seed <= 12; seed++) {
+      let state = seed;
+      const below = (count: number): number => (state = state * 48_271 % 0x7fffffff) % count;
+      const [countMax, ageMax] = [1 + below(60), seed % 3 === 0 ? 1_500 : Infinity];
+      const [group, restored] = [new Group(countMax, ageMax), new Group(countMax, ageMax)];
+      let model: { holder: string; major: number }[] = [];
+      const largestIn = (records: typeof model): number => {
+        const counts = Map.groupBy(records, ({ holder }) => holder);
+        const most = Math.max(...Array.from(counts.values(), ({ length }) => length));
+        return records.findIndex(({ holder }) => counts.get(holder)!.length === most);
+      };
+      let evicted = -1;
+      for (let step = 1; step <= 2_500; step++) {
+        const holder = below(40) === 0 ? "cdefgh"[below(6)]! : "ab"[Math.floor(step / 900) % 2]!;
+        // Some commands were parked.
+        const late = 2 * (step - below(150)) - 1;
+        const major = below(30) === 0 && late > 0 && !model.some((one) => one.major === late)
+          ? late
+          : 2 * step;
+        const before = model;
+        model = model.filter((one) => one.major >= major - ageMax);
+        const leaving = model.at(-countMax);
+        if (leaving && largestIn([leaving, ...model.filter((one) => one !== leaving)]) === 0) {
+          model.splice(-countMax, 1);
+        }
+        model = [...model, { holder, major }].sort((a, b) => a.major - b.major);
+        const reserve = model.slice(0, -countMax);
+        if (reserve.length > Math.ceil(countMax / 4)) model.splice(largestIn(reserve), 1);
+        evicted = Math.max(evicted, ...before.filter((one) => !model.includes(one)).map((one) => one.major));
+        for (const one of [group, restored]) one.keep(holder, major);
+        expect(group.tables.ofHome.evictedUpTo).toBeGreaterThanOrEqual(evicted);
+        if (countMax > 1) expect(group.tables.ofHome.horizon(at(2 * step))).toBeGreaterThanOrEqual(evicted);
+        if (step % 100 > 0) continue;
+        await new Promise(setImmediate);
+        restored.load(restored.checkpoint(), 2 * step);
+        const outcomes = model.map(({ holder, major }) => `${holder}${major}`);
+        expect([seed, await group.outcomes(), await restored.outcomes()]).toEqual([seed, outcomes, outcomes]);
+        expect(restored.tables.digest()).toBe(group.tables.digest());
       }
-      model = [...model, { holder, major }].sort((a, b) => a.major - b.major);
-      const reserve = model.slice(0, -countMax);
-      if (reserve.length > Math.ceil(countMax / 4)) model.splice(largestIn(reserve), 1);
-      evicted = Math.max(evicted, ...before.filter((one) => !model.includes(one)).map((one) => one.major));
-      for (const one of [group, restored]) one.keep(holder, major);
-      expect(group.tables.ofHome.evictedUpTo).toBeGreaterThanOrEqual(evicted);
-      if (countMax > 1) expect(group.tables.ofHome.horizon(at(2 * step))).toBeGreaterThanOrEqual(evicted);
-      if (step % 100 > 0) continue;
-      await new Promise(setImmediate);
-      restored.load(restored.checkpoint(), 2 * step);
-      const outcomes = model.map(({ holder, major }) => `${holder}${major}`);
-      expect([seed, await group.outcomes(), await restored.outcomes()]).toEqual([seed, outcomes, outcomes]);
-      expect(restored.tables.digest()).toBe(group.tables.digest());
     }
-  }
-});
+  }),
+);
