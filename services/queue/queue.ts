@@ -249,7 +249,7 @@ export class OneConsumer implements Consumer {
     const fitting = (log: Homed): Taking =>
       context.keySpace.isShort && context.keySpace.fullIndexOf(log.home, "leases")
         ? { ...taking, limit: 1 }
-        : { ...taking, limit: leasesWithinQuotas(context, log, taking.limit) };
+        : { ...taking, limit: leasesWithinQuotas(context, log, this.name, taking.limit) };
     const { log, reply: { result, position } } = await orderFor<QueueResult>(context, name, {
       service: queueService,
       encode: (log) =>

@@ -3,6 +3,7 @@ import type { GroupId } from "../../../core/ids.ts";
 import * as log from "../../machines/log/command.ts";
 import { recordHeaderBytes } from "../../machines/log/tail_run.ts";
 import * as queue from "../../machines/queue/command.ts";
+import { postponedMark } from "../../machines/queue/jobs.ts";
 import { readReplayHead } from "../../machines/queue/letters.ts";
 import { addsRow } from "../../machines/queue/one_job.ts";
 import { countMarks } from "../../machines/queue/schedule_marks.ts";
@@ -184,18 +185,46 @@ function ofConsumer(
   const now = context.now();
   const isPilingUp = waiting - delayed > fewBackOffs && consumer?.ready === 0 &&
     Math.min(consumer.soonest, machine.jobs(name).soonest(consumerName)) > now;
-  return isPilingUp
-    ? [...demands, { group, name, bytes: rowBytes, keyMemory: rowBytes, purpose: "back-off" }]
-    : demands;
+  if (isPilingUp) demands.push({ group, name, bytes: rowBytes, keyMemory: rowBytes, purpose: "back-off" });
+  if (isPilingUp && hasPostponed(context, { name, home: group }, consumerName)) {
+    demands.push({ group, name, keyMemory: leaseBytes, purpose: "postponement" });
+  }
+  return demands;
+}
+
+/**
+ * Whether many of the consumer's jobs wait without using attempts, judging by a sample. They may be waiting for room, so they get
+ * no margin: their own rows would keep the prefix above its limit for good.
+ */
+function hasPostponed(
+  { replicas }: Context,
+  { name, home }: Pick<log.Homed, "name" | "home">,
+  consumer: string,
+): boolean {
+  const [rows, table] = [replicas.queues.get(home)?.machine.rows, tableOf(name, "waiting", consumer)];
+  if (rows === undefined || rows.size(table) <= fewBackOffs) return false;
+  let left = fewBackOffs;
+  for (const { text } of rows.byDue(table)) {
+    if (text === postponedMark) return true;
+    if (--left === 0) break;
+  }
+  return false;
 }
 
 /** How many of `limit` jobs a take may ask for. It leaves half of the room to other takes. */
-export function leasesWithinQuotas({ quotas }: Context, { name, home }: log.Homed, limit: number): number {
+export function leasesWithinQuotas(
+  context: Context,
+  homed: log.Homed,
+  consumer: string,
+  limit: number,
+): number {
+  const [{ quotas }, { name, home }] = [context, homed];
   if (!quotas.isActive) return limit;
   for (const { prefix, limits: { keyMemory } } of quotas.rules.matches(name)) {
     const account = keyMemory === undefined ? undefined : quotas.ledgerOf(home)?.accountOf(prefix);
     if (account === undefined) continue;
-    const room = allowed(keyMemory!, "keyMemory", "lease") - account.usage("keyMemory") -
+    const purpose = hasPostponed(context, homed, consumer) ? "postponement" : "lease";
+    const room = allowed(keyMemory!, "keyMemory", purpose) - account.usage("keyMemory") -
       account.pending.keyMemory;
     limit = account.counting === null ? Math.min(limit, Math.floor(room / 2 / leaseBytes)) : 1;
   }

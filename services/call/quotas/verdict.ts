@@ -20,7 +20,7 @@ export interface Demand extends Partial<Readonly<Amounts>> {
   readonly group: GroupId;
   readonly name: string;
   /** These may exceed a limit, so that a full queue or state machine can be drained; see `allowed`. */
-  readonly purpose?: "lease" | "back-off" | "completion" | "result" | "snapshot" | undefined;
+  readonly purpose?: "lease" | "back-off" | "postponement" | "completion" | "result" | "snapshot" | undefined;
   /** For a key: what it takes after the write. */
   readonly after?: Footprint;
   /** It stands for the deletion of the keys from `name` to this one, until `withErasedKeys` has listed them. */
@@ -58,7 +58,7 @@ const pollMs: Millis = 5;
 
 /** A dead letter can be made again and again from one record, so even these have a bound. */
 export function allowed(limit: number, resource: Resource, purpose: Demand["purpose"]): number {
-  if (purpose === undefined) return limit;
+  if (purpose === undefined || purpose === "postponement") return limit;
   if (purpose === "lease") return limit + (64 << 10);
   return 2 * limit + (resource === "logs" ? 8 : resource === "bytes" ? 4 << 20 : 128 << 10);
 }
@@ -214,7 +214,7 @@ const texts: Readonly<Record<Resource, { readonly unit: string; readonly remedy:
 };
 
 /** Workers and the replicas of state machines keep trying after `overloaded`, and would stop after `too-large`. */
-const awaitingRoom: readonly Demand["purpose"][] = ["lease", "back-off", "result"];
+const awaitingRoom: readonly Demand["purpose"][] = ["lease", "back-off", "postponement", "result"];
 
 function exceeded(action: string, { kind, account, resource, demand, needed }: Excess): CarillonError {
   const prefix = binaryText(account.prefix) ?? account.prefix;

@@ -59,6 +59,22 @@ slow.test("a long queue of refused jobs returns at a bounded rate", async () => 
   expect(runs).toBeWithin(501, 500 + 160);
 });
 
+slow.test("refused jobs do not fill the memory that their writes need, so deleting keys lets all of them finish", async () => {
+  await using cluster = await startAlone();
+  const node = cluster.node("a");
+  const log = node.log("t/1/jobs") as JobLog;
+  await log.create();
+  await burst(100, (n) => node.kv.put(`t/1/old/${n}`, ""));
+  await burst(400, () => log.append("job"));
+  await limit(cluster, { keys: 100, keyMemory: 20_000 });
+  await using _ = log.work("c", () => node.kv.put("t/1/result", ""), { concurrency: 20, onError() {} });
+  await cluster.sleep(45_000);
+  expect((await node.usage("t/1/")).keyMemory).toBeWithin(19_000, 21_000);
+  await node.kv.deleteRange({ prefix: "t/1/old/" });
+  await cluster.sleep(45_000);
+  expect(await log.consumer("c").info()).toMatchObject({ done: 400, failed: 0 });
+});
+
 test("a failure whose dead letter is refused costs no attempt either", async () => {
   await using cluster = await startAlone();
   const node = cluster.node("a");
