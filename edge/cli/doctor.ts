@@ -26,6 +26,7 @@ import { invitedIn, membershipFindings, stoppedIn, withoutExpected } from "./doc
 import { memoryFindings } from "./doctor/memory.ts";
 import { causesFirst, outageFindings, renewal, withLinksFolded } from "./doctor/outages.ts";
 import { queueFindings } from "./doctor/queues.ts";
+import { patternFindings } from "./doctor/quota_patterns.ts";
 import { regionFindings } from "./doctor/regions.ts";
 import { restoringFindings } from "./doctor/restoring.ts";
 import { certificateExpiryIn, isDiskFullIn, syncsIn, timeIn } from "./doctor/samples.ts";
@@ -115,6 +116,7 @@ export async function doctor(call: Call): Promise<number> {
     // While nodes are missing, the checklist would only distract.
     ...evidence !== null ? [] : [
       ...checklistFindings(reports, cluster),
+      ...await withNode(call, ({ admin }) => patternFindings(admin, urlFlag)),
       ...await withNode(call, (carillon) => storedFindings(carillon, reports)),
     ],
   ]).map((finding) => forDeployment(finding, deployment));

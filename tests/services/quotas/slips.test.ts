@@ -67,7 +67,16 @@ test("the library, HTTP and the command line warn, and the advice gives a rule t
   });
 
   expect((await run("set", "t/*/", "--keys", "0")).stderr).not.toContain("warning");
-  expect((await run("rm", "t/{sub}/")).code).toBe(0);
+  const doctor = async (): Promise<unknown[]> => {
+    const { stdout } = await runProgram(["doctor", "--json"], { env: { CARILLON_URL: node.url! } });
+    return JSON.parse(stdout).findings.filter(({ what }: { what: string }) => what === "quotas");
+  };
+  expect(await doctor()).toMatchObject([{
+    text: expect.stringContaining(advice),
+    remedy: `to delete it: carillon quota rm --url ${node.url} 't/{sub}/'`,
+  }]);
+  expect((await run("rm", "--url", node.url!, "t/{sub}/")).code).toBe(0);
+  expect(await doctor()).toEqual([]);
   expect(await node.admin.quotas()).toEqual({ quotas: [{ pattern: "t/*/", keys: 0 }] });
   await expect(node.kv.put("t/1/key", "")).rejects.toThrow("its quota of 0 keys");
 });
