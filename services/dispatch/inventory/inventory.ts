@@ -1,6 +1,8 @@
 /** `usage`, `largest` and `queues` on any node. */
 import type { Inventory } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
+import { hasCatalog } from "../logs/catalog.ts";
+import { largestAtCatalog, queuesAtCatalog, usageAtCatalog } from "./at_catalog.ts";
 import { headOf } from "./matches.ts";
 import { listQueues } from "./queues.ts";
 import { largestMatches, usageOf } from "./usage.ts";
@@ -17,8 +19,14 @@ const all: LogVisibility = { reads: () => true, covers: () => true };
 /** The arguments must have been validated. */
 export function inventoryOf(context: Context, { reads, covers }: LogVisibility = all): Inventory {
   return {
-    usage: (prefix, options = {}) => usageOf(context, prefix, options, covers(prefix)),
-    largest: (pattern, options = {}) => largestMatches(context, pattern, options, covers(headOf(pattern))),
-    queues: (options = {}) => listQueues(context, options, reads),
+    usage: (prefix, options = {}) =>
+      !covers(prefix) || hasCatalog(context)
+        ? usageOf(context, prefix, options, covers(prefix))
+        : usageAtCatalog(context, prefix, options),
+    largest: (pattern, options = {}) =>
+      !covers(headOf(pattern)) || hasCatalog(context)
+        ? largestMatches(context, pattern, options, covers(headOf(pattern)))
+        : largestAtCatalog(context, pattern, options),
+    queues: (options = {}) => (hasCatalog(context) ? listQueues : queuesAtCatalog)(context, options, reads),
   };
 }
