@@ -3,6 +3,8 @@ import process from "node:process";
 import { allCases } from "./all_cases.ts";
 import { runCase } from "./cases.ts";
 
+// Some cases provoke warnings.
+console.warn = () => {};
 const driver = await import(process.argv[2]!);
 for (const [name, body] of Object.entries(allCases)) {
   await runCase(driver.DatabaseSync ?? driver.default, body).catch((error: unknown) => {

@@ -1,28 +1,15 @@
 /** A mirror in SQLite checks its table, and gets past values that the schema has refused. */
 import { Database } from "bun:sqlite";
 import { describe, expect, spyOn, test } from "bun:test";
-import { DatabaseSync } from "node:sqlite";
 import { mirror } from "../../../mirror.ts";
 import { open } from "../../../mod.ts";
 import { sqliteSink } from "../../../sqlite.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import fixture from "../../data/sqlite_mirror_2.json" with { type: "json" };
-import { rows, runCase } from "./cases.ts";
-import { columns, sinkCases } from "./sink_cases.ts";
+import { rows } from "./cases.ts";
+import { columns } from "./sink_cases.ts";
 
 onVirtualTime();
-
-class WithBigints extends Database {
-  constructor(path: string) {
-    super(path, { safeIntegers: true, strict: true });
-  }
-}
-
-for (const Driver of [WithBigints, DatabaseSync]) {
-  for (const [name, body] of Object.entries(sinkCases)) {
-    test(`${Driver.name}: ${name}`, () => runCase(Driver, body));
-  }
-}
 
 async function start() {
   const [carillon, db] = [await open(), new Database()];
