@@ -218,11 +218,6 @@ const cluster: readonly Finding[] = [{
     quote: "reuse(this.#options.disk, spare, file, bytes)",
   },
 }, {
-  name: "region-case-is-unchecked",
-  summary: "`config check` passes a node's region `FRA` beside `[regions.fra]`.",
-  harm: "usability",
-  evidence: { kind: "code", file: "edge/cluster/regions/input.ts", quote: "export function parseCluster(" },
-}, {
   name: "restart-shows-old-configuration",
   summary:
     "A node that is killed before it has saved a change of the cluster can be ready, and show the previous version in `/v1/config`, until it learns the change again. Seen in an earlier release, and unconfirmed since. The response still comes from the local copy.",
@@ -505,11 +500,6 @@ const jobs: readonly Finding[] = [{
   harm: "usability",
   evidence: { kind: "code", file: "services/machines/queue/crashes.ts", quote: "export const fatalCrashes" },
 }, {
-  name: "attempts-end-early",
-  summary: "Refusals at a tenant's quota use up attempts.",
-  harm: "usability",
-  evidence: { kind: "code", file: "services/machines/queue/take.ts", quote: "open.tries >= triesMax" },
-}, {
   name: "exhausted-job-runs-without-letters",
   summary:
     "While a region cannot create a dead-letter log, `work` runs an exhausted job again every 10 s, unless `maxTries` is 1. In 0.4.0 the job waited. Found by reading.",
@@ -553,113 +543,6 @@ const applications: readonly Finding[] = [{
   harm: "broken program",
   evidence: { kind: "code", file: "edge/state_machine/sender.ts", quote: "await this.#makeUnique(call);" },
 }, {
-  name: "forgotten-version-rewrites-the-past",
-  summary:
-    "A lone replica with changed code and an unchanged `rulesVersion` replays acknowledged commands with other effects, without an error. A rollback then overwrites the last correct SQLite file. Reproduced.",
-  harm: "wrong data",
-  evidence: { kind: "code", file: "edge/state_machine/comparison.ts", quote: "It may be the only replica." },
-}, {
-  name: "unchecked-replay-reaches-snapshot",
-  summary:
-    "Changed code with an unchanged `rulesVersion` can get its state into a snapshot even beside a correct replica, if that one is busy, slow or stopping. `share` drops a comparison while a snapshot is being written. A replay under `earlierVersions` alone is unchecked too. Reproduced.",
-  harm: "wrong data",
-  evidence: { kind: "code", file: "edge/state_machine/comparison.ts", quote: "await snapshotter.share(" },
-}, {
-  name: "snapshot-awaits-comparison",
-  summary:
-    "`snapshot()` during a replay waits behind a blocked exchange, and on an idle partition whose note a rollback has lost.",
-  harm: "transient",
-  evidence: { kind: "code", file: "edge/state_machine/comparison.ts", quote: "isUnchecked(next: number)" },
-}, {
-  name: "serve-precedes-new-rules",
-  summary:
-    "After `await serve()` of a new version with `earlierVersions`, the next calls can still get the old rules, although no old replica runs.",
-  harm: "usability",
-  evidence: {
-    kind: "code",
-    file: "edge/state_machine/versions.ts",
-    quote: "context.earlierVersions.includes(version)",
-  },
-}, {
-  name: "mirror-update-fires-delete-triggers",
-  summary:
-    "If an update trigger on a mirror's table uses `INSERT OR IGNORE`, the mirror deletes and inserts the row instead. Delete triggers then remove the program's own rows. Reproduced.",
-  harm: "lost data",
-  evidence: { kind: "code", file: "edge/sqlite/sink.ts", quote: "write(sql, table, deletingFirst(changes))" },
-}, {
-  name: "failed-migration-empties-table",
-  summary:
-    "On Bun 1.4.2, a SQLite migration continues after a failed statement, and can leave an empty table. Reproduced.",
-  harm: "lost data",
-  evidence: { kind: "code", file: "edge/sqlite/store.ts", quote: "this.#sql.exec(migration)" },
-}, {
-  name: "mirror-empty-after-new-table",
-  summary:
-    "If a mirror's table is dropped and created again, `sync()` succeeds with all earlier keys missing. Reproduced.",
-  harm: "wrong answer",
-  evidence: { kind: "code", file: "edge/sqlite/sink.ts", quote: "if (!sql.has(name)) save(null);" },
-}, {
-  name: "mirror-stuck-on-deleted-value",
-  summary:
-    "A value that a JSON index refuses, such as a lock, stops a mirror even after its key is gone. The error does not name the key. Reproduced.",
-  harm: "lasting",
-  evidence: { kind: "code", file: "edge/sqlite/sink.ts", quote: "apply: (changes, cursor) =>" },
-}, {
-  name: "snapshot-cannot-be-restored",
-  summary:
-    "If a full-text table takes its columns from a content table whose name sorts after its own, snapshots are taken, and none can be restored. Reproduced.",
-  harm: "lost data",
-  evidence: { kind: "code", file: "edge/sqlite/schema.ts", quote: "ORDER BY instr(" },
-}, {
-  name: "guide-migration-stops-the-partition",
-  summary:
-    "The SQLite guide's migration adds a column, which stops the guide's own state machine, also after a rollback. Reproduced.",
-  harm: "lasting",
-  evidence: { kind: "code", file: "docs/building/sqlite.md", quote: "INSERT INTO votes VALUES (?, 1)" },
-}, {
-  name: "sqlite-replicas-differ",
-  summary:
-    "One command stores `42.0` with Node's SQLite driver, and `42` with Bun's. `lastInsertRowid` after an ignored insert differs after a crash, which stops the replica. Reproduced.",
-  harm: "wrong data",
-  evidence: { kind: "code", file: "edge/sqlite/connection.ts", quote: "this.db = db;" },
-}, {
-  name: "sqlite-snapshot-omits-state",
-  summary: "`PRAGMA user_version` and temporary tables are in no snapshot. Reproduced.",
-  harm: "lost data",
-  evidence: { kind: "code", file: "edge/sqlite/schema.ts", quote: "export function readSchema(" },
-}, {
-  name: "edited-migration-is-skipped",
-  summary: "After a rollback, an edited migration does not run, and nothing warns.",
-  harm: "usability",
-  evidence: {
-    kind: "code",
-    file: "edge/sqlite/store.ts",
-    quote: "const returned: unknown = typeof migration",
-  },
-}, {
-  name: "leaked-tails-stop-all-workers",
-  summary:
-    "A tenant that leaks tails or watches takes all of a node's streams. No worker there gets a job, or no client a new watch, and `doctor` names no credential. Reproduced.",
-  harm: "lasting",
-  evidence: { kind: "code", file: "edge/access/open_streams.ts", quote: "this.#streams < streamsMax" },
-}, {
-  name: "leaked-etcd-leases-stop-all",
-  summary:
-    "An etcd tenant that leaks leases fills the quota that all leases share. Everyone's leases and locks are refused, while its usage is 0. Reproduced.",
-  harm: "lasting",
-  evidence: { kind: "code", file: "edge/protocols/facades/etcd/layout.ts", quote: "etcd/leases/granted/ID" },
-}, {
-  name: "full-tenant-cannot-make-room",
-  summary:
-    "Above its quota, a transaction that deletes 100 kB and appends 30 bytes is refused, with the advice to delete keys. A plain deletion passes.",
-  harm: "usability",
-  evidence: { kind: "code", file: "services/call/quotas/verdict.ts", quote: "if (room < 0) return" },
-}, {
-  name: "quota-pattern-matches-nothing",
-  summary: "A quota for `t/{sub}/`, or with a leading space, is accepted, and limits no tenant.",
-  harm: "usability",
-  evidence: { kind: "code", file: "services/call/quotas/rules.ts", quote: "export function parsePattern(" },
-}, {
   name: "erase-ends-neighbours-history",
   summary:
     "Erasing a tenant that is larger than the history, 64 MiB by default, evicts the history of its neighbours. Their current values stay. Reproduced.",
@@ -685,68 +568,104 @@ const applications: readonly Finding[] = [{
   summary: "An erasure that was `complete` is reported as incomplete while a node is stopped. Reproduced.",
   harm: "transient",
   evidence: { kind: "code", file: "edge/node/erasures.ts", quote: "complete: remaining.length === 0" },
+}, {
+  name: "replay-without-effects-is-unchecked",
+  summary:
+    "Changed code under an unchanged `rulesVersion` can change the effects of commands that have no digest: those of a machine without `effects`, of a package of 0.4.0, or whose results retention has deleted. A later digest of the state stops it, and so does a running replica that is not silent for two seconds. Otherwise it only warns, if both builds are named. Under `earlierVersions`, the first new replica does not warn.",
+  harm: "wrong data",
+  evidence: { kind: "code", file: "edge/state_machine/comparison.ts", quote: "async continueUnchecked()" },
+}, {
+  name: "sqlite-replicas-differ",
+  summary:
+    "In a column without a numeric type, one command stores `42.0` with Node's SQLite driver, and `42` with Bun's. `lastInsertRowid` after a skipped insert differs after a restore, which stops the replica. Both warn, since a change would alter replays. Reproduced.",
+  harm: "wrong data",
+  evidence: { kind: "code", file: "edge/sqlite/effects.ts", quote: "function guardRowid(" },
+}, {
+  name: "sqlite-snapshot-omits-state",
+  summary:
+    "`PRAGMA user_version`, `application_id` and temporary tables are in no snapshot. The adapter warns. A library of 0.4.0 would stop at a snapshot that had them. Reproduced.",
+  harm: "lost data",
+  evidence: { kind: "code", file: "edge/sqlite/store.ts", quote: "const headerFields" },
+}, {
+  name: "edited-migration-is-skipped",
+  summary:
+    "After a rollback, an edited migration does not run. Nothing warns if it is a function, or if the edit changes only rows and the file is new.",
+  harm: "usability",
+  evidence: { kind: "code", file: "edge/sqlite/schema_checks.ts", quote: "export function checkMigrated(" },
+}, {
+  name: "sqlite-effects-have-gaps",
+  summary:
+    "Changed code under the same version is not stopped if it differs only in what the SQLite digest omits, such as earlier rows of a virtual table, or any command beside a full-text table on Bun 1.4. The guide lists the gaps.",
+  harm: "wrong data",
+  evidence: { kind: "code", file: "edge/sqlite/effects.ts", quote: "#reactsToTriggers(): boolean" },
+}, {
+  name: "early-statement-sees-triggers",
+  summary:
+    "The SQLite adapter cannot read a statement that was prepared before `sqliteMachine()`. If it uses `total_changes()`, copies a whole table, drops a column, or updates a unique column of several rows, the adapter's triggers can change its result, and a replay of a command of 0.4.0 then stops.",
+  harm: "broken program",
+  evidence: { kind: "code", file: "edge/sqlite/observer.ts", quote: 'wrap(handle, ["prepare", "query"]' },
+}, {
+  name: "cascade-order-after-restore",
+  summary:
+    "A snapshot lacks the order in which tables were created, and a restore takes it from the replica's own file. For tables that `apply` creates, foreign keys can then cascade in another order, which triggers on both tables can observe.",
+  harm: "wrong data",
+  evidence: { kind: "code", file: "edge/sqlite/snapshot.ts", quote: "export function createTables(" },
+}, {
+  name: "large-revert-is-judged-in-steps",
+  summary:
+    "Above its quota, a revert of several transactions is refused at a step that adds something, even if the whole revert would free more. Reverting the range with the deletions first helps. Found by reading.",
+  harm: "usability",
+  evidence: { kind: "code", file: "services/dispatch/gather/revert.ts", quote: "async function step(" },
+}, {
+  name: "usage-misses-parked-write",
+  summary:
+    "Right after a transaction of several groups is acknowledged, `usage` can still lack it. Seen in a test; not traced.",
+  harm: "transient",
+  evidence: {
+    kind: "code",
+    file: "services/call/quotas/measure.ts",
+    quote: "export async function measureUsage(",
+  },
+}, {
+  name: "forwarded-calls-have-no-holder",
+  summary:
+    "A replica counts the short calls from other nodes as one holder, so a tenant's flood through one node can get a neighbour's forwarded calls refused. A full node also sheds a JWT that it has not verified yet, or that is in the URL. Found by reading.",
+  harm: "transient",
+  evidence: {
+    kind: "code",
+    file: "services/call/peers/peers.ts",
+    quote: "holder: waitMs ? trail?.holder : undefined",
+  },
+}, {
+  name: "some-limits-have-no-reserve",
+  summary:
+    "One tenant can still take all parked or undecided commands of a group, all unfinished moves, both backups of single logs at a node, or the connections of the etcd port. Found by reading.",
+  harm: "transient",
+  evidence: {
+    kind: "code",
+    file: "edge/runtime/shared_port.ts",
+    quote: "this.#sockets.size >= connectionsMax",
+  },
+}, {
+  name: "usage-needs-first-group",
+  summary:
+    "In a cluster that had never had a log, `usage` timed out at a node without a replica of the first group, whose log catalog it reads. `doctor` at that node then says nothing of etcd's leases. Seen once, in a test cluster.",
+  harm: "usability",
+  evidence: {
+    kind: "code",
+    file: "services/dispatch/inventory/survey.ts",
+    quote: "replicas.catalog().machine.under(",
+  },
+}, {
+  name: "tenant-delays-ttls",
+  summary:
+    "The keys of a group expire earliest first, whoever owns them. Behind 200 000 keys that expired together, a neighbour's key was deleted 0.7 s late. `doctor` names no tenant. Reproduced.",
+  harm: "transient",
+  evidence: { kind: "code", file: "services/kv/expiry.ts", quote: "bytes: encodeExpire(" },
 }];
 
 /** Deployments, installers, hints and the manual. */
 const operations: readonly Finding[] = [{
-  name: "upgrade-forgets-namespace",
-  summary:
-    "`deploy --force` drops edits of generated files, such as a namespace, volume sizes or mounts. Without the namespace, `rollout up` finds no pod, removes `cluster.id`, and starts an empty cluster with production's tokens. Reproduced.",
-  harm: "wrong answer",
-  evidence: { kind: "code", file: "edge/cli/rollout.ts", quote: "await directory.setClusterId(undefined);" },
-}, {
-  name: "fsgroup-locks-node-out",
-  summary:
-    "When the kubelet applies `fsGroup` again, `node.key` gets the mode 0660, and the node refuses to start. Reproduced.",
-  harm: "lasting",
-  evidence: {
-    kind: "code",
-    file: "edge/cli/deploy/kubernetes.ts",
-    quote: "fsGroupChangePolicy: OnRootMismatch",
-  },
-}, {
-  name: "drained-machine-cannot-be-evicted",
-  summary:
-    "After `nodes drain` says that a machine with two pods may stop, the disruption budget lets Kubernetes evict neither. Drained pods are not ready. Reproduced.",
-  harm: "lasting",
-  evidence: { kind: "code", file: "edge/cli/deploy/kubernetes.ts", quote: "maxUnavailable: 1" },
-}, {
-  name: "added-pod-cannot-rejoin",
-  summary:
-    "A pod that was added to a cluster keeps exiting after it loses its volume, and advises `nodes invite`. Reproduced.",
-  harm: "lasting",
-  evidence: { kind: "code", file: "edge/node/join.ts", quote: "Print a new one there with" },
-}, {
-  name: "health-check-leaves-zombies",
-  summary:
-    "With TLS, the image's health check starts a second `carillon` every 10 s, and each timeout leaves a zombie process. Reproduced.",
-  harm: "lasting",
-  evidence: { kind: "code", file: "edge/cli/deploy/image.ts", quote: "plan.isTls ? readyOverTls : ready" },
-}, {
-  name: "docker-run-fails",
-  summary:
-    "`docker run IMAGE` exits with 2. With `dev`, a published port resets connections. The manual has no `docker run` line.",
-  harm: "usability",
-  evidence: { kind: "code", file: "edge/cli/deploy/image.ts", quote: 'CMD ["start"]' },
-}, {
-  name: "platforms-refuse-generated-files",
-  summary:
-    "The fixed limit of open files stops a container whose engine cannot raise its own. Kubernetes refuses the edit that the manual advises to grow a volume. The pod that asks an image for its version states no resources.",
-  harm: "usability",
-  evidence: { kind: "code", file: "edge/cli/deploy/compose.ts", quote: "nofile:" },
-}, {
-  name: "rollout-diagnostics-mislead",
-  summary:
-    "A rollout waits two minutes for a pod that Kubernetes cannot schedule, without that reason. It needs a newer kubectl than Debian 12's, and names no version. `doctor` prints three errors for a drained machine that is stopped as planned.",
-  harm: "usability",
-  evidence: { kind: "code", file: "edge/cli/rollout/survey.ts", quote: 'return "is not running";' },
-}, {
-  name: "added-region-ignores-keys",
-  summary:
-    "A rollout passes only a new region's first prefix to `regions add`. One with `prefixes = []` and `keys` may therefore get the default prefix instead of its ranges. Found by reading, and unconfirmed.",
-  harm: "usability",
-  evidence: { kind: "code", file: "edge/cli/rollout/up.ts", quote: "const [first] = region.prefixes ?? [];" },
-}, {
   name: "first-npm-publish-fails",
   summary:
     "npm ends publishing by token in January 2027, and trusted publishing cannot create a package. The first tarball has to be published by hand. Found by reading.",
@@ -813,13 +732,48 @@ const operations: readonly Finding[] = [{
   harm: "usability",
   evidence: { kind: "code", file: "edge/cli/demo/messages.ts", quote: "down, so no group receives it" },
 }, {
-  name: "cognito-recipe-misses-host",
-  summary: "The recipe for Cognito refuses issuers on the host `issuer-cognito-idp`. Found by reading.",
+  name: "eviction-races-with-probe",
+  summary:
+    "Kubernetes sees a change of readiness only after about 6 s, and an evicted pod runs for 5 s more. A healthy pod that is evicted just as another fails or becomes evictable can cost a quorum until one returns. `nodes drain --wait` waits for both.",
+  harm: "lasting",
+  evidence: { kind: "code", file: "edge/node/eviction_probe.ts", quote: "const settleMs" },
+}, {
+  name: "budget-misses-ready-pods",
+  summary:
+    "A pod that passes `/readyz` counts as healthy, also if its region is cut off or it is sick in a group. Without `nodes drain --wait`, Kubernetes may then evict another member of that group.",
+  harm: "lasting",
+  evidence: { kind: "code", file: "edge/cli/deploy/kubernetes.ts", quote: "maxUnavailable: 1" },
+}, {
+  name: "silent-peers-free-last-replica",
+  summary:
+    "A node cannot tell lost machines from a partition. If a quorum of its group is silent, and refuses no connection, its pod may be evicted although it has the last running replica. Its volume stays.",
+  harm: "usability",
+  evidence: { kind: "code", file: "edge/cluster/stop/answer.ts", quote: "get #isCutOff" },
+}, {
+  name: "older-pods-always-evictable",
+  summary:
+    "Until a rollout has replaced them, pods from a manifest of 0.4.0 keep the plain `/readyz` under the new budget. One that is drained or lags may be evicted although a quorum needs it.",
+  harm: "lasting",
+  evidence: {
+    kind: "code",
+    file: "edge/cli/deploy/kubernetes.ts",
+    quote: "unhealthyPodEvictionPolicy: AlwaysAllow",
+  },
+}, {
+  name: "unrecorded-location-trusts-stopped-nodes",
+  summary:
+    "A directory without `location.json`, as of 0.4.0, cannot tell its own stopped nodes from those of another cluster with the same names. If none responds, `rollout up` installs its files on them.",
+  harm: "usability",
+  evidence: { kind: "code", file: "edge/cli/rollout/location.ts", quote: "if (!areAbsent) return;" },
+}, {
+  name: "added-region-without-keys-gets-prefix",
+  summary:
+    "`regions add` always takes a prefix. So a region that a rollout adds with `prefixes = []` and no `keys` gets its default prefix.",
   harm: "usability",
   evidence: {
     kind: "code",
-    file: "docs/building/identity-providers.md",
-    quote: "carillon issuer create cognito",
+    file: "edge/cli/rollout/file_layout.ts",
+    quote: "return claimsOf(region).flatMap(within)[0];",
   },
 }];
 

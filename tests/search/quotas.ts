@@ -98,6 +98,8 @@ export const searchQuotas: readonly Quota[] = [
       ...ofBank,
       ...under("bank", ["poison finished before an exchange", "poison finished after an exchange", "skips"]),
       ...under("bank", ["wrong mends refused", "slow versions", "calls applied in vain"]),
+      ...under("bank", ["forgotten versions", "changed code stopped with effects", "stores set aside"]),
+      ...under("bank", ["changed code stopped without effects", "unchecked replays reported"]),
     ]),
   },
 ];
