@@ -543,32 +543,6 @@ const applications: readonly Finding[] = [{
   harm: "broken program",
   evidence: { kind: "code", file: "edge/state_machine/sender.ts", quote: "await this.#makeUnique(call);" },
 }, {
-  name: "erase-ends-neighbours-history",
-  summary:
-    "Erasing a tenant that is larger than the history, 64 MiB by default, evicts the history of its neighbours. Their current values stay. Reproduced.",
-  harm: "lost data",
-  evidence: { kind: "code", file: "edge/cluster/erase/sweep.ts", quote: "async function deletePage(" },
-}, {
-  name: "erased-tenant-stalls-its-partner",
-  summary:
-    "If a tenant is erased during a call that it shares with another partition, that state machine stalls. The dry run shows nothing. Reproduced.",
-  harm: "lasting",
-  evidence: { kind: "code", file: "edge/state_machine/exchange.ts", quote: 'also: ["not-found"]' },
-}, {
-  name: "replica-recreates-erased-logs",
-  summary: "A restarted replica of an erased tenant's state machine creates its logs again. Reproduced.",
-  harm: "wrong data",
-  evidence: {
-    kind: "code",
-    file: "edge/state_machine/start.ts",
-    quote: "log.create({ ...settings, signal })",
-  },
-}, {
-  name: "erasure-becomes-incomplete",
-  summary: "An erasure that was `complete` is reported as incomplete while a node is stopped. Reproduced.",
-  harm: "transient",
-  evidence: { kind: "code", file: "edge/node/erasures.ts", quote: "complete: remaining.length === 0" },
-}, {
   name: "replay-without-effects-is-unchecked",
   summary:
     "Changed code under an unchanged `rulesVersion` can change the effects of commands that have no digest: those of a machine without `effects`, of a package of 0.4.0, or whose results retention has deleted. A later digest of the state stops it, and so does a running replica that is not silent for two seconds. Otherwise it only warns, if both builds are named. Under `earlierVersions`, the first new replica does not warn.",
@@ -662,6 +636,32 @@ const applications: readonly Finding[] = [{
     "The keys of a group expire earliest first, whoever owns them. Behind 200 000 keys that expired together, a neighbour's key was deleted 0.7 s late. `doctor` names no tenant. Reproduced.",
   harm: "transient",
   evidence: { kind: "code", file: "services/kv/expiry.ts", quote: "bytes: encodeExpire(" },
+}, {
+  name: "small-changes-evict-all-history",
+  summary:
+    "A tenant that makes very many changes, or overwrites values under 512 bytes, still evicts every tenant's oldest history, because records leave only in order. Without a quota that defines the tenants, large values do too. `doctor` names the prefix.",
+  harm: "lasting",
+  evidence: {
+    kind: "code",
+    file: "services/machines/kv/holders.ts",
+    quote: "if (size < valueBytesMin) continue;",
+  },
+}, {
+  name: "move-erasure-becomes-incomplete",
+  summary:
+    "The erasure of a move that was `complete` is incomplete again while a node repeats it as a precaution, without a quorum of the configuration group, or while a node is down after a later change of the configuration. Its id has no position.",
+  harm: "transient",
+  evidence: {
+    kind: "code",
+    file: "edge/node/erasures.ts",
+    quote: "The same move may be made again, with the same id.",
+  },
+}, {
+  name: "stateless-replica-recreates-erased-logs",
+  summary:
+    "A replica without a cursor that restarts after its tenant's erase creates the partition's logs again, with its initial state. It cannot be told from a tenant that begins again.",
+  harm: "lasting",
+  evidence: { kind: "code", file: "edge/state_machine/create_logs.ts", quote: "if (hasCursor) {" },
 }];
 
 /** Deployments, installers, hints and the manual. */
