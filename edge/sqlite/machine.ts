@@ -61,8 +61,8 @@ export function storedMachine<Command, Result>(
       store.isReadyFor(context.version ?? version)
         ? run(command, context)
         : store.prepareFor(context.version ?? version).then(() => run(command, context)),
-    effects: () => store.effects(),
-    async setAside() {
+    digestEffects: () => store.digestEffects(),
+    async saveStoreCopy() {
       if (typeof file !== "string") return undefined;
       store.rollBack();
       return await sql.whenUnlocked(() => saveCopy(sql, file));

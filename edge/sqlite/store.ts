@@ -155,7 +155,7 @@ export class Store {
   }
 
   /** Call it after `checkCommand`. */
-  effects(): string | undefined {
+  digestEffects(): string | undefined {
     return this.#tracking(() => this.#effects.digest(this.#seen.version));
   }
 

@@ -83,7 +83,7 @@ export interface Machine<Command = unknown, Result = unknown, Item = unknown> {
    * stops if its replay has other effects than are recorded. A digest has at most 32 characters of `A-Za-z0-9_-`. The first
    * names the method, and only digests of one method are compared.
    */
-  effects?(): string | undefined;
+  digestEffects?(): string | undefined;
   /**
    * Lists the whole state as items, each a JSON value or a `Uint8Array`. They are streamed, and commands wait meanwhile. With a
    * version, equal states must give equal items, in any order.
@@ -105,7 +105,7 @@ export interface Machine<Command = unknown, Result = unknown, Item = unknown> {
    * For a durable store: saves a copy of its last committed state, and returns where. It is called before `restore` replaces a
    * state that may disagree with the partition's records. If it throws, nothing is restored.
    */
-  setAside?(): string | undefined | Promise<string | undefined>;
+  saveStoreCopy?(): string | undefined | Promise<string | undefined>;
 }
 
 export type Items<Item> = Iterable<Item> | AsyncIterable<Item>;

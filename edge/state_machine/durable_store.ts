@@ -44,11 +44,11 @@ export class DurableStore {
   readonly beforeRestore = async ({ next, unchecked = 0 }: Progress): Promise<void> => {
     const [context, cursor] = [this.#context, this.#cursor];
     const { partition } = context;
-    if (cursor === null || cursor === this.#saved || typeof this.#machine.setAside !== "function") return;
+    if (cursor === null || cursor === this.#saved || typeof this.#machine.saveStoreCopy !== "function") return;
     const isSuspect = cursor === this.#disputed || unchecked > Number(parseObject(cursor)["unchecked"] ?? 0);
     if (!isSuspect && !await this.wasDisputed()) return;
-    const place = await withHeartbeats(context, next, (async () => await this.#machine.setAside!())())
-      .catch((error: unknown) => Promise.reject(machineFailed(partition, "`setAside`", error)));
+    const place = await withHeartbeats(context, next, (async () => await this.#machine.saveStoreCopy!())())
+      .catch((error: unknown) => Promise.reject(machineFailed(partition, "`saveStoreCopy`", error)));
     this.#saved = cursor;
     MARK: mark?.("state machine: a store is set aside");
     if (place === undefined) return;

@@ -463,16 +463,16 @@ export class Execution {
 
   #effectsAt(offset: number): string | undefined {
     const { partition } = this.#context;
-    if (typeof this.#machine.effects !== "function") return undefined;
+    if (typeof this.#machine.digestEffects !== "function") return undefined;
     let effects: unknown;
     try {
-      effects = this.#machine.effects();
+      effects = this.#machine.digestEffects();
     } catch (error) {
-      throw machineFailed(partition, `\`effects\` at offset ${offset}`, error, offset);
+      throw machineFailed(partition, `\`digestEffects\` at offset ${offset}`, error, offset);
     }
     if (effects === undefined || isEffects(effects)) return effects;
     const message =
-      `Cannot record the effects of a command of "${partition}", so no replay checks them: \`effects\` must return ` +
+      `Cannot record the effects of a command of "${partition}", so no replay checks them: \`digestEffects\` must return ` +
       '1 to 32 letters, digits, "_" or "-", or undefined';
     return void this.#warn(new CarillonError("bad-request", message));
   }

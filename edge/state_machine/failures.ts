@@ -91,7 +91,7 @@ export function uncheckedReplay(
     `Cannot check the replay of "${partition}" from offset ${offset}: build "${build}" has completed commands under version ` +
       `${version} too, and has recorded no digest that this build can compare. The replica continues. If the rules have changed, ` +
       "so have the effects of those commands: correct them with new commands, and raise `rulesVersion`. " +
-      "To avoid unchecked replays, give the machine `effects`, or a `rulesVersion` and await `stop()` before a deployment",
+      "To avoid unchecked replays, give the machine `digestEffects`, or a `rulesVersion` and await `stop()` before a deployment",
     { facts: { partition, offset, build } },
   );
 }

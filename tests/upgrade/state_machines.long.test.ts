@@ -240,7 +240,7 @@ function declaring(build: string, fields: Partial<Account> = {}, fee = 0): Accou
       this.balance! += change;
       return command === "read" ? this.balance! : 0;
     },
-    effects: () => `A${change}`,
+    digestEffects: () => `A${change}`,
     ...fields,
   });
 }

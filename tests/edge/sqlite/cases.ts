@@ -66,9 +66,9 @@ export function machineOn(db: Db, rules: Partial<SqliteRules<string, void>> = {}
       await machine.apply(sql, { version } as CommandContext),
     async effectsOf(sql: string) {
       await machine.apply(sql, { version: machine.rulesVersion } as CommandContext);
-      return machine.effects!();
+      return machine.digestEffects!();
     },
-    setAside: async () => await machine.setAside!(),
+    saveStoreCopy: async () => await machine.saveStoreCopy!(),
     async items() {
       const items: unknown[] = [];
       for await (const item of await machine.snapshot({ resume() {} })) {

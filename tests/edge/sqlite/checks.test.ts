@@ -124,16 +124,16 @@ test("lastInsertRowid warns only if it is read after a skipped insert", async ()
   expect(warned.take()).toEqual([expect.stringContaining("use RETURNING")]);
 });
 
-test("setAside throws if it cannot save the copy, and succeeds once it can", async () => {
+test("saveStoreCopy throws if it cannot save the copy, and succeeds once it can", async () => {
   const folder = mkdtempSync(join(tmpdir(), "carillon-sqlite-"));
   using _ = { [Symbol.dispose]: () => rmSync(folder, { recursive: true }) };
   using db = new Database(join(folder, "it's.db"));
   const machine = machineOn(db, { migrations: { 1: "CREATE TABLE t (a)" } });
   const path = join(folder, "it's.db.aside-1");
   mkdirSync(path);
-  expect(await machine.setAside().catch(String)).toContain("no copy could be saved");
+  expect(await machine.saveStoreCopy().catch(String)).toContain("no copy could be saved");
   rmdirSync(path);
-  expect(existsSync((await machine.setAside())!)).toBe(true);
+  expect(existsSync((await machine.saveStoreCopy())!)).toBe(true);
 });
 
 test("a stopped replica leaves no trigger on the state's tables, and passes its build on", async () => {

@@ -36,7 +36,7 @@ function calling(db: Db, migration?: string) {
     machine,
     call: async (
       command: () => unknown,
-    ) => [await machine.apply(command, {} as CommandContext), machine.effects!()],
+    ) => [await machine.apply(command, {} as CommandContext), machine.digestEffects!()],
   };
 }
 
@@ -323,18 +323,18 @@ export const effectsCases: Record<string, Case> = {
     equal(rows(next.db, "SELECT last_insert_rowid() || ''"), ["9007199254740993"]);
   },
 
-  async "setAside saves the committed rows with their rowids, and overwrites nothing"(open) {
-    equal(await machineOn(open(), rules).setAside(), undefined);
+  async "saveStoreCopy saves the committed rows with their rowids, and overwrites nothing"(open) {
+    equal(await machineOn(open(), rules).saveStoreCopy(), undefined);
     const machine = machineOn(open("a.db"), rules);
     machine.db.exec("PRAGMA journal_mode = WAL");
     open("a.db.aside-1").exec("CREATE TABLE mine (a)");
     const items = await machine.items();
     await machine.commit("first");
     await machine.run("DELETE FROM bag");
-    match((await machine.setAside())!, /a\.db\.aside-2$/);
+    match((await machine.saveStoreCopy())!, /a\.db\.aside-2$/);
     await machine.restore(await machineOn(open()).items());
     await machine.commit("second");
-    match((await machine.setAside())!, /a\.db\.aside-3$/);
+    match((await machine.saveStoreCopy())!, /a\.db\.aside-3$/);
     const copy = machineOn(open("a.db.aside-2"), rules);
     equal([copy.cursor, await copy.items(), rows(open("a.db.aside-1"), "SELECT * FROM mine")], [
       "first",

@@ -25,7 +25,7 @@ function withEffects(machine: Ledger, method = "A"): Ledger {
       before = machine.balance;
       return apply.call(machine, command, context);
     },
-    effects: () => `${method}${machine.balance - before}`,
+    digestEffects: () => `${method}${machine.balance - before}`,
   });
 }
 
@@ -42,7 +42,7 @@ function onDisk(disk: Disk, changes: Partial<Ledger> = {}, version = 1): Ledger 
     cursor: disk.cursor,
     balance: disk.balance,
     commit: (cursor) => void Object.assign(disk, { cursor, balance: machine.balance }),
-    setAside: () => `copy ${disk.copies.push(disk.balance)}`,
+    saveStoreCopy: () => `copy ${disk.copies.push(disk.balance)}`,
     ...changes,
   });
   return machine;
@@ -261,8 +261,8 @@ test.each(["warned of", "accepted"])(
     const { replica } = await scene.serve(ledger(1, { build: "two", fee: 1 }));
     for (let snapshots = 0; snapshots < 2; snapshots++) await deposit(scene).then(() => replica.snapshot());
     await replica.stop();
-    const full = onDisk(disk, { build: "one", setAside: () => Promise.reject(new Error("disk full")) });
-    expect((await failure(scene.serve(full))).message).toContain("`setAside` has failed (disk full)");
+    const full = onDisk(disk, { build: "one", saveStoreCopy: () => Promise.reject(new Error("disk full")) });
+    expect((await failure(scene.serve(full))).message).toContain("`saveStoreCopy` has failed (disk full)");
     expect([full.restored, disk.balance]).toEqual([[], 200]);
     const { reported } = await scene.serve(onDisk(disk, { build: "one" }));
     expect([await scene.call("balance"), disk.copies, reported])
@@ -453,19 +453,19 @@ test("a new version with the old rules follows a running replica up to its switc
   expect([await scene.call("balance"), slow.restored]).toEqual([400, [1]]);
 });
 
-test("a wrong digest is reported once, and `effects` that throws stops the replica until it is corrected", async () => {
+test("a wrong digest is reported once, and `digestEffects` that throws stops the replica until it is corrected", async () => {
   await using scene = await startLedgers();
-  const { reported, kill } = await scene.serve(ledger(1, { effects: () => "a;b" }));
+  const { reported, kill } = await scene.serve(ledger(1, { digestEffects: () => "a;b" }));
   await deposit(scene);
-  expect(reported).toEqual([expect.stringContaining("`effects` must return")]);
+  expect(reported).toEqual([expect.stringContaining("`digestEffects` must return")]);
   kill();
-  const effects = (): never => {
+  const digestEffects = (): never => {
     throw new Error("no table");
   };
-  expect((await errorOf(await scene.serve(ledger(1, { effects })))).message).toContain(
-    "`effects` at offset 0",
+  expect((await errorOf(await scene.serve(ledger(1, { digestEffects })))).message).toContain(
+    "`digestEffects` at offset 0",
   );
-  await scene.serve(Object.assign(ledger(1), { effects: [], build() {} }) as Ledger);
+  await scene.serve(Object.assign(ledger(1), { digestEffects: [], build() {} }) as Ledger);
   expect(await scene.call("balance")).toBe(200);
 });
 

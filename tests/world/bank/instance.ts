@@ -154,7 +154,7 @@ export class Instance {
       // With effects, a new name for the same code must not matter.
       ...namesBuilds &&
         { build: hasEffects ? name : `${version}${build.rogue === undefined ? "" : "-changed"}` },
-      ...hasEffects && { effects: () => effects },
+      ...hasEffects && { digestEffects: () => effects },
       apply: async (command, context) => {
         const [{ number }, rules] = [command, context.version!];
         if (build.migrationMs !== undefined && rules === version && !isMigrated) {
@@ -213,7 +213,7 @@ export class Instance {
       },
       ...store && {
         cursor: store.cursor,
-        setAside: () => {
+        saveStoreCopy: () => {
           if (!life.step()) return undefined;
           this.#demand(
             this.#mayDisagree,

@@ -198,7 +198,7 @@ class Run implements Site {
     );
   }
 
-  /** Without `effects`, a recorded digest of the state stops changed code. If there is none, it must warn. */
+  /** Without `digestEffects`, a recorded digest of the state stops changed code. If there is none, it must warn. */
   async #forgetVersion(fleet: Fleet, isChecked: boolean): Promise<void> {
     await this.#underLoad(40, { keepsReserve: false }, [this.loop.sleep(500)]);
     await this.#demandService("some calls", switchMs);
