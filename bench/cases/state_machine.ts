@@ -6,6 +6,7 @@ import process from "node:process";
 import { type Carillon, open } from "../../mod.ts";
 import { type Machine, type StateMachine, stateMachine } from "../../state-machine.ts";
 import { OlderRelease } from "../../tests/harness/older_release.ts";
+import { builtCommand } from "../../tests/harness/real_cluster.ts";
 import { childCommand, reply, runChild } from "../command/child.ts";
 import { flag, parseFlags } from "../command/flags.ts";
 import { executableOf, lastRelease } from "../compare/builds.ts";
@@ -54,7 +55,7 @@ async function measureAgainst(against: string): Promise<void> {
   );
   const sides = [
     await startSide(stack, older.directory, [await executableOf(against)]),
-    await startSide(stack, join(import.meta.dir, "../..")),
+    await startSide(stack, join(import.meta.dir, "../.."), builtCommand()),
   ];
   const rows = [];
   for (const kind of kinds) {
@@ -80,7 +81,7 @@ async function measureAgainst(against: string): Promise<void> {
 async function startSide(
   stack: AsyncDisposableStack,
   source: string,
-  command?: readonly string[],
+  command: readonly string[],
 ): Promise<StateMachine<string, number>> {
   const directory = stack.adopt(await scratchDirectory(), removeDirectory);
   const system = await startCarillon(directory, "sync", "auto", 3, {}, {}, command);

@@ -32,7 +32,7 @@ export class DurableStore {
   }
 
   /** Whether a replica has already reported a disagreement from this committed state. */
-  async wasDisputed(): Promise<boolean> {
+  async #wasDisputed(): Promise<boolean> {
     const { id } = this;
     const { records } = await persistently(
       this.#context,
@@ -44,9 +44,11 @@ export class DurableStore {
   readonly beforeRestore = async ({ next, unchecked = 0 }: Progress): Promise<void> => {
     const [context, cursor] = [this.#context, this.#cursor];
     const { partition } = context;
-    if (cursor === null || cursor === this.#saved || typeof this.#machine.saveStoreCopy !== "function") return;
+    if (cursor === null || cursor === this.#saved || typeof this.#machine.saveStoreCopy !== "function") {
+      return;
+    }
     const isSuspect = cursor === this.#disputed || unchecked > Number(parseObject(cursor)["unchecked"] ?? 0);
-    if (!isSuspect && !await this.wasDisputed()) return;
+    if (!isSuspect && !await this.#wasDisputed()) return;
     const place = await withHeartbeats(context, next, (async () => await this.#machine.saveStoreCopy!())())
       .catch((error: unknown) => Promise.reject(machineFailed(partition, "`saveStoreCopy`", error)));
     this.#saved = cursor;

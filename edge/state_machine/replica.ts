@@ -109,8 +109,6 @@ class Runner {
   #inherited: number | null = null;
   /** It has discarded an unchecked state before this offset, and no other replica may have a snapshot of those commands. */
   #owed: number | null = null;
-  /** The execution continues from the machine's own state, and not from a snapshot. */
-  #isResumed = false;
   /** Doubles whenever a lower version takes over, or a slow first command, such as a migration, would lose for ever. */
   #graceMs = 0;
   #recoveredAtMs: number[] = [];
@@ -141,7 +139,6 @@ class Runner {
         graceMs: this.#graceMs,
         onCommit,
       };
-      this.#isResumed = !from.isRestored;
       this.#inherited ??= from.tail;
       this.#execution = new Execution(this.#context, this.#machine, from, options);
       this.#obstacle = null;
@@ -249,15 +246,9 @@ class Runner {
     const { at } = obstacle;
     if (context.signal.aborted) throw error;
     // Code that cannot replay the log is most likely a wrong deployment. If it is not, its next start finds a snapshot.
-    if (at < this.#inherited!) {
-      if (((await readLatest(context)).complete?.progress.next ?? 0) <= at) {
-        await appendNote(context, { note: "snapshot", next: at + 1 });
-        throw error;
-      }
-      if (this.#isResumed && this.store.id !== undefined && !await this.store.wasDisputed()) {
-        const next = "If it is started again, the partition's snapshot replaces its stored state";
-        throw restated(error, `A replica of "${context.partition}" stops. ${next}. ${error.message}`);
-      }
+    if (at < this.#inherited! && ((await readLatest(context)).complete?.progress.next ?? 0) <= at) {
+      await appendNote(context, { note: "snapshot", next: at + 1 });
+      throw error;
     }
     this.store.onDisagreement();
     const now = context.platform.clock.mono();

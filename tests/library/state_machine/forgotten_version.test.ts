@@ -217,7 +217,7 @@ test("a recorded digest stops a slow replay before its first commit, however far
 });
 
 test(
-  "a store that is behind the snapshot is checked against it, and set aside at its next start",
+  "a store that is behind the snapshot is checked against it, set aside, and restored without a stop",
   reaching(["state machine: a replay is compared with a snapshot"], async () => {
     await using scene = await startLedgers();
     const disk = newDisk();
@@ -230,7 +230,6 @@ test(
     const stopped = replica.stop();
     const queued = scene.call("deposit");
     await stopped;
-    const behind = { ...disk };
     const changed = () =>
       onDisk(disk, {
         apply(command, context) {
@@ -241,11 +240,9 @@ test(
           );
         },
       });
-    const { message } = await errorOf(await scene.serve(changed()));
-    expect(message).toMatch(/If it is started again.*than the partition's snapshot has/);
-    expect(disk).toEqual(behind);
     const { reported } = await scene.serve(changed());
     await queued;
+    expect(reported[0]).toMatch(/discards its state.*than the partition's snapshot has/);
     expect([disk.copies, await scene.call("balance"), reported.at(-1)])
       .toEqual([[200], 699, expect.stringContaining("saved in copy 1")]);
   }),
@@ -467,6 +464,19 @@ test("a wrong digest is reported once, and `digestEffects` that throws stops the
   );
   await scene.serve(Object.assign(ledger(1), { digestEffects: [], build() {} }) as Ledger);
   expect(await scene.call("balance")).toBe(200);
+});
+
+test("a machine's own methods `effects` and `setAside` are not called", async () => {
+  await using scene = await startLedgers();
+  const calls: string[] = [];
+  const own = { effects: () => void calls.push("effects"), setAside: () => void calls.push("setAside") };
+  const disk = newDisk();
+  await depositAndDie(scene, Object.assign(onDisk(disk), own));
+  await acceptReplay(scene.node, "a/m", { version: 1 });
+  const { replica } = await scene.serve(ledger(1));
+  for (let snapshots = 0; snapshots < 2; snapshots++) await deposit(scene).then(() => replica.snapshot());
+  await scene.serve(Object.assign(onDisk(disk), own));
+  expect([calls, disk.copies]).toEqual([[], [200]]);
 });
 
 test("the results and the cursor of 0.5.0 open, with their effects and builds", async () => {
