@@ -58,6 +58,16 @@ export class Effects {
     this.#slot = observe(sql.db);
   }
 
+  /** Within a transaction, new triggers would make each later `ROLLBACK TO` abort the running queries. */
+  beforeTransaction(): void {
+    try {
+      this.onTransaction();
+      if (!this.#isDisabled) this.#install(this.#sql.column("PRAGMA schema_version")[0]!);
+    } catch {
+      // `begin` tries again.
+    }
+  }
+
   /** Between transactions, the program may have changed a setting, or dropped the temporary database. */
   onTransaction(): void {
     [this.#isInstalled, this.#suspensions] = [false, 0];
@@ -176,7 +186,7 @@ export class Effects {
       if (this.#isComplete) this.#suspensions++;
       // A savepoint may have brought the triggers back.
       this.suspend();
-    }
+    } else if (this.#dependsOnOrder(traits)) this.#suspendUnlessReading();
     if (script && driver.hidesFailures && mayHideFailure(traits.sql)) warnOnce(hiddenFailures);
     const isCounted = driver.countsTriggers && traits.mayWrite && this.#isComplete;
     const logged = traits.isVolatile && this.#isComplete ? this.#counters()[1] : null;
@@ -225,12 +235,30 @@ export class Effects {
     return [Number(total), Number(logged)];
   }
 
-  #seesTriggers(traits: Traits): boolean {
-    const plan = this.#plan;
-    if (traits.seesTriggers || plan === null) return traits.seesTriggers;
+  /** Dropping a trigger can abort a running query, which is more likely than an update whose order matters. */
+  #suspendUnlessReading(): void {
+    const wasComplete = this.#isComplete;
+    this.#isComplete = false;
+    try {
+      // SQLite refuses this while a query runs.
+      this.#sql.exec(`DROP TABLE IF EXISTS temp.${log}`);
+    } catch (error) {
+      if (String(error).includes("table is locked")) return;
+      throw error;
+    }
+    if (wasComplete) this.#suspensions++;
+    this.suspend();
+  }
+
+  #seesTriggers({ seesTriggers, dropsColumn }: Traits): boolean {
     // SQLite refuses to drop a column that a trigger names.
-    if (traits.dropsColumn && [...plan.tables.values()].some(({ isKeyless }) => isKeyless)) return true;
-    if (!traits.updates) return false;
+    return seesTriggers ||
+      dropsColumn && [...this.#plan?.tables.values() ?? []].some(({ isKeyless }) => isKeyless);
+  }
+
+  #dependsOnOrder(traits: Traits): boolean {
+    const plan = this.#plan;
+    if (!traits.updates || plan === null) return false;
     if (!plan.verdicts.has(traits)) plan.verdicts.set(traits, plan.dependsOnOrder(traits.sql));
     return plan.verdicts.get(traits)!;
   }

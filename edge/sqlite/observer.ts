@@ -33,7 +33,7 @@ const mark: unique symbol = Symbol.for("carillon.sqlite.observed");
 
 export const seesTriggers = /total_changes|\bINTO\b[^(;]*\bSELECT\s*\*\s*FROM\b(?![^;]*\bWHERE\b)/i;
 export const volatile =
-  /\bcurrent_(time|date|timestamp)\b|\brandom(blob)?\s*\(|(date|time|julianday|unixepoch)\s*\((\s*\)|[^()]*'now')/i;
+  /\bcurrent_(time|date|timestamp)\b|\brandom(blob)?\s*\(|(date|time|julianday|unixepoch)\s*\((\s*('(%[^']*|subsec\w*)'\s*)?\)|[^()]*'now')/i;
 
 const traitsBySql = new Map<string, Traits>();
 const cachedMax = 500;

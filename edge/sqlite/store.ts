@@ -122,7 +122,12 @@ export class Store {
   async prepareFor(version: number): Promise<void> {
     this.#checkWhole();
     this.#isInitial = false;
-    await this.#ensureOpen();
+    if (this.#others === null) {
+      await this.#sql.whenUnlocked(() => {
+        this.#effects.beforeTransaction();
+        this.#begin();
+      });
+    }
     if (this.#migrationsUpTo(version).length === 0 || !this.#hasForeignKeys([])) {
       return this.#migrate(version);
     }

@@ -245,6 +245,24 @@ export const effectsCases: Record<string, Case> = {
     }
   },
 
+  async "a running query survives a rollback to a savepoint, and an update of a unique column"(open) {
+    const schema = `CREATE TABLE t (id INTEGER PRIMARY KEY, k, u UNIQUE); CREATE TABLE other (a);
+      INSERT INTO t VALUES (1, 1, 1), (2, 2, 2), (3, 3, 3)`;
+    const query = "SELECT k FROM t UNION ALL SELECT a FROM other";
+    const steps = [
+      [["SAVEPOINT s", "INSERT INTO other VALUES (1)", "ROLLBACK TO s", "RELEASE s"], true],
+      [["UPDATE t SET u = u + 10 WHERE k = 1"], false],
+    ] as const;
+    for (const [statements, isChecked] of steps) {
+      const db = open();
+      const [count, digest] = await calling(db, schema).call(() => {
+        const running = (db.prepare(query) as unknown as { iterate(): Iterable<unknown> }).iterate();
+        return Array.from(running, () => statements.forEach((sql) => db.exec(sql))).length;
+      });
+      equal([count, digest !== undefined], [3, isChecked]);
+    }
+  },
+
   async "a frozen handle works"(open) {
     const db = open();
     const frozen = Object.freeze({ exec: db.exec.bind(db), prepare: db.prepare.bind(db), close() {} });
@@ -304,10 +322,11 @@ export const effectsCases: Record<string, Case> = {
 
   async "a column whose default is the time is left out"(open) {
     const migrations = {
-      1: "CREATE TABLE t (id DEFAULT (random()) PRIMARY KEY, a, at DEFAULT CURRENT_TIMESTAMP)",
+      1: "CREATE TABLE t (id DEFAULT (random()) PRIMARY KEY, a, at DEFAULT CURRENT_TIMESTAMP, b DEFAULT (strftime('%f')))",
     };
     const digests = [];
     for (const a of [1, 1, 2]) {
+      await new Promise((resolve) => setTimeout(resolve, 2));
       digests.push(await machineOn(open(), { migrations }).effectsOf(`INSERT INTO t (a) VALUES (${a})`));
     }
     equal(digests[0], digests[1]);
