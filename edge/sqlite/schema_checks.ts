@@ -66,7 +66,7 @@ export function checkMigrated(sql: Connection, migrations: readonly (readonly [s
     `the ${differing.type} "${differing.name}" differs from what the migrations up to ${
       migrations.at(-1)![0]
     } create. ` +
-      "The partition has passed that version, so an edited migration does not run; give the change a new version",
+      "Unless a command has changed it, a migration was edited after the partition had passed that version, and does not run; give the change a new version",
   );
 }
 

@@ -106,7 +106,7 @@ export function track(sql: Connection, table: SchemaObject): Tracked {
       joined(values("old").map((value) => `quote(iif(length(${value}) > ${valueLengthMax}, 0, ${value}))`)),
     ]);
     const read = select(
-      `iif(${exists}, ${image}, '-' || log.k1)`,
+      `iif(${exists}, ${image}, '~' || log.k1)`,
       "coalesce(log.k0 || '', '#' || log.rowid)",
     );
     const logged = `${read} ${source} AND (${exists} OR log.k0 ISNULL)`;
@@ -118,7 +118,7 @@ export function track(sql: Connection, table: SchemaObject): Tracked {
     trigger("delete", "DELETE", keyOf("old")),
     trigger("rekey", `UPDATE OF ${key.map(({ column }) => column)}`, keyOf("old")),
   ];
-  return { triggers, logged: `${select(`iif(${exists}, ${image}, '-' || ${absent})`)} ${source}`, first };
+  return { triggers, logged: `${select(`iif(${exists}, ${image}, '~' || ${absent})`)} ${source}`, first };
 }
 
 function joined(values: readonly string[]): string {

@@ -144,10 +144,10 @@ export const effectsCases: Record<string, Case> = {
         1 / 3,
       );
       db.prepare("INSERT INTO t VALUES ('long', ? || hex(zeroblob(5000)), 9e999, -0.0, x'00')").run(42);
-      db.prepare("INSERT INTO bag VALUES (?), (?)").run(1, 2);
-      db.prepare("DELETE FROM bag WHERE a = ?").run(1);
+      db.prepare("INSERT INTO bag VALUES (?), (?)").run(0, 2);
+      db.prepare("DELETE FROM bag WHERE a = ?").run(0);
     });
-    equal(digest, "a8acf74519b45f559");
+    equal(digest, "a0527166eee2502ec");
   },
 
   async "a command observes what it would without the adapter"(open) {
