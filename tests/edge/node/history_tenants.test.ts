@@ -23,13 +23,13 @@ async function withTenants(options: ClusterOptions = {}): Promise<Cluster> {
 async function overwrite({ kv }: Carillon, count: number, bytes: Uint8Array = value): Promise<string[]> {
   const versions: string[] = [];
   while (versions.length < count) {
-    versions.push((await kv.put(`tenant/busy/${versions.length % 3}`, bytes)).position);
+    versions.push((await kv.put(`tenant/busy/${versions.length % 3}`, bytes) as { version: string }).version);
   }
   return versions;
 }
 
 async function mistake({ kv }: Carillon): Promise<string> {
-  const { position: version } = await kv.put("tenant/quiet/price", "1".repeat(1_000));
+  const { version } = await kv.put("tenant/quiet/price", "1".repeat(1_000)) as { version: string };
   await kv.put("tenant/quiet/price", "0");
   return version;
 }

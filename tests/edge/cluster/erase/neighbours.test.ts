@@ -15,7 +15,7 @@ const serviceLimits = { historyBytes: 100_000, historyIndexBytes: 100_000 };
 
 /** Makes a neighbour's mistake, and returns the version before it. */
 async function mistake({ kv }: Carillon): Promise<string> {
-  const { position: version } = await kv.put("tenant/5/price", "10");
+  const { version } = await kv.put("tenant/5/price", "10") as { version: string };
   await kv.put("tenant/5/price", "0");
   return version;
 }
