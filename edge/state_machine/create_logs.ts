@@ -16,9 +16,13 @@ export async function ensureLogs({ logs, partition, signal }: Context, hasCursor
       );
   }
   const ensure = (log: Log, settings: LogSettings): Promise<LogInfo> =>
-    log.info({ signal }).catch((error: unknown) =>
-      hasCode(error, "not-found") ? log.create({ ...settings, signal }) : Promise.reject(error)
-    );
+    log.info({ signal }).catch(async (error: unknown) => {
+      if (!hasCode(error, "not-found")) throw error;
+      const created = await log.create({ ...settings, signal });
+      // A new name can have a higher generation too, once the cluster has forgotten many deleted ones.
+      if (log === logs.commands && created.generation) warnOfNewLogs(partition);
+      return created;
+    });
   const [snapshots] = await Promise.all([
     ensure(logs.snapshots, {}),
     ensure(logs.results, { retention: { bytes: 64 << 20 } }),
@@ -32,6 +36,14 @@ export async function ensureLogs({ logs, partition, signal }: Context, hasCursor
         `remove it: carillon log retain ${name} --everything`,
     );
   }
+}
+
+/** Not `warnOnce`, whose few messages a process with many partitions would use up. */
+function warnOfNewLogs(partition: string): void {
+  console.warn(
+    `carillon: a replica has created the logs of "${partition}", which may have existed before. ` +
+      "If its tenant was erased and should stay so, stop the replica, and erase the tenant again",
+  );
 }
 
 function logsAreGone(partition: string, cause: unknown): CarillonError {
