@@ -1,5 +1,7 @@
 /** What 0.5.0 stores for erases and for the tenants of a history. Journals, checkpoints and logs have these bytes. */
 import { expect, test } from "bun:test";
+import { describeImpact } from "../../edge/cluster/erase/impact.ts";
+import { Jobs } from "../../edge/cluster/erase/jobs.ts";
 import { Receipts } from "../../edge/cluster/erase/receipts.ts";
 import { erasedPartitionRecord } from "../../edge/formats/erased_partition.ts";
 import { open } from "../../mod.ts";
@@ -39,4 +41,23 @@ test("the receipt of an erasure", async () => {
   expect((await db.kv.scan({ prefix: "" })).entries.map(({ key }) => key)).toEqual([
     "erased/1a475356b38067a4cbe9a0312b09072c",
   ]);
+});
+
+test("the job of an erase that affects others", async () => {
+  const stored =
+    '{"format":1,"prefix":"t/1/","keys":2,"logs":4,"node":1,"sinceMs":1000,"forcedEpoch":0,"unplace":false,"calls":[],' +
+    '"impact":{"evictsHistory":true,"hasPartitions":true,"partners":["t/2/bank"],"partnerCount":101,"hasUntold":true,"hasUndecided":true}}';
+  await using db = await open();
+  await db.kv.put("erase/t/1/", stored);
+  const jobs = new Jobs(db.kv);
+  const known = (await jobs.read("t/1/", {}))!;
+  const { partners, warnings = [] } = describeImpact(known.job.impact);
+  expect([partners, warnings.map(({ text }) => text)]).toEqual([
+    ["t/2/bank"],
+    ["until the upgrade", "101 partitions", "lacks disk space", "no log has"].map((part) =>
+      expect.stringContaining(part)
+    ),
+  ]);
+  await jobs.replace(known, known.job, {});
+  expect((await db.kv.get("erase/t/1/"))?.text()).toBe(stored);
 });

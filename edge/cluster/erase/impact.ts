@@ -12,6 +12,8 @@ export interface Impact {
   readonly partnerCount: number;
   /** The log of a partner had no room for the report of the erase. */
   readonly hasUntold?: boolean;
+  /** A partner lacks a value that another partition has used, and no longer has. */
+  readonly hasUndecided?: boolean;
 }
 
 const partnersMax = 100;
@@ -27,7 +29,7 @@ export function describeImpact(
   impact: Impact | undefined,
   isComplete = true,
 ): Pick<Erased, "partners" | "warnings"> {
-  const { evictsHistory, partners = [], partnerCount = 0, hasUntold } = impact ?? {};
+  const { evictsHistory, partners = [], partnerCount = 0, hasUntold, hasUndecided } = impact ?? {};
   const warnings: Reason[] = [];
   if (evictsHistory) {
     warnings.push({
@@ -50,6 +52,14 @@ export function describeImpact(
       kind: "has-partners",
       text:
         "a node of one of them lacks disk space or memory, so it still waits; make room there, and follow the advice that its calls get",
+    });
+  }
+  if (hasUndecided) {
+    warnings.push({
+      kind: "has-partners",
+      text:
+        "one of them still waits, because another partition has finished their common command with a value that no log has " +
+        "any longer; follow the advice that its calls get, and then compare the states of both",
     });
   }
   if (!isComplete) {

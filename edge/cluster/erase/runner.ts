@@ -282,8 +282,8 @@ export class JobRunner {
     await sweep(terms);
     let { impact } = stored.job;
     if (impact?.hasPartitions) {
-      const { partners, hasUntold } = await releasePartners(terms);
-      impact = withPartners({ ...impact, ...hasUntold && { hasUntold } }, partners);
+      const { partners, ...waits } = await releasePartners(terms);
+      impact = withPartners({ ...impact, ...waits }, partners);
     }
     await terms.confirm();
     MARK: mark?.("erase: has deleted");

@@ -1,5 +1,5 @@
 /** State machines and `erase`: the partners of an erased partition, and its own replicas. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import type { Carillon } from "../../../../mod.ts";
 import { type Machine, stateMachine } from "../../../../state-machine.ts";
 import { failure } from "../../../harness/failure.ts";
@@ -78,6 +78,108 @@ slow.test.each(["before", "after"])(
       expect((await bank.call(staying, "own", { timeoutMs: 30_000 })).slice(4)).toEqual([1, 2]);
     })(),
 );
+
+/** The erased partition has sent its values to `staying`, and none to the third partition, before its replica stops. */
+async function partlySent(db: Carillon) {
+  const third = "tenant/6/bank";
+  const all = [...both, third];
+  const bank = stateMachine<string, unknown[]>(db, { partitions: all });
+  const cutOff = new Proxy(db, {
+    get(_, name: keyof Carillon) {
+      if (name !== "log") return typeof db[name] === "function" ? db[name].bind(db) : db[name];
+      return (log: string) =>
+        log !== `${third}/commands` ? db.log(log) : {
+          append: (_: unknown, { signal }: { signal: AbortSignal }) =>
+            new Promise((_, reject) => signal.addEventListener("abort", () => reject(signal.reason))),
+        };
+    },
+  });
+  const single = () => ({
+    ...recorder(),
+    async apply(_, { exchange, partitions }) {
+      if (partitions.length > 1) this.seen.push((await exchange(1))[leaving] ?? "none");
+      return this.seen;
+    },
+  } satisfies ReturnType<typeof recorder>);
+  const own = await stateMachine<string, unknown[]>(cutOff, { partitions: all }).serve(
+    leaving,
+    single(),
+    quiet,
+  );
+  const [first, second] = await Promise.all(
+    [staying, third].map((name) => bank.serve(name, single(), quiet)),
+  );
+  await failure(bank.call(all, "transfer", { timeoutMs: 2_000 }));
+  await own.stop();
+  expect(await bank.call(staying, "own")).toEqual([1]);
+  const stop = async () => void await Promise.all([first!.stop(), second!.stop()]);
+  return { bank, third, single, first: first!, [Symbol.asyncDispose]: stop };
+}
+
+slow.test(
+  "a value that only one of two partners has received reaches the other",
+  reaching(["erase: forwards a value to a partner"], async () => {
+    await using cluster = await start({ fra: 1 });
+    const db = cluster.node(1);
+    await using sent = await partlySent(db);
+    expect(await db.erase(prefix)).toMatchObject({ partners: [sent.third], warnings: [{}] });
+    expect(await sent.bank.call(sent.third, "own", { timeoutMs: 60_000 })).toEqual([1]);
+  }),
+);
+
+slow.test("a partner gets no value of a command that it has only copied", async () => {
+  await using cluster = await start({ fra: 1 });
+  const db = cluster.node(1);
+  const partitions = [...both, "tenant/6/bank"];
+  for (const name of partitions) {
+    for (const log of ["commands", "results"]) await db.log(`${name}/${log}`).create();
+  }
+  const command = (partitions: string[]) => JSON.stringify({ id: "a", partitions });
+  await db.txn().append(`${staying}/commands`, command(both)).append(
+    "tenant/6/bank/commands",
+    command(partitions),
+  )
+    .commit();
+  const { appendedAtMs } = (await db.log(`${staying}/commands`).read({ rawTimes: true })).records[0]!;
+  await db.log(`${staying}/commands`).append(
+    JSON.stringify({ kind: "value", of: `a@${appendedAtMs}`, round: 0, from: leaving, value: "secret" }),
+  );
+  await db.erase(prefix);
+  const { records } = await db.log("tenant/6/bank/commands").read();
+  expect(records.map((record) => JSON.parse(record.text()).of)).toEqual([undefined, "erased"]);
+});
+
+slow.test("if the log that had that value is trimmed, the other waits for its operator", async () => {
+  await using cluster = await start({ fra: 1 });
+  const db = cluster.node(1);
+  await using sent = await partlySent(db);
+  const { bank, third, single, first } = sent;
+  await first.snapshot();
+  await db.log(`${staying}/commands`).trim(first.offset - 1);
+  expect((await db.erase(prefix)).warnings?.at(-1)?.text).toContain("follow the advice that its calls get");
+  const { message } = await failure(bank.call(third, "own", { timeoutMs: 120_000 }));
+  expect(message).toContain("start a new replica there");
+  await using _new = await bank.serve(leaving, single(), quiet);
+  expect(await bank.call(third, "own", { timeoutMs: 120_000 })).toEqual(["none"]);
+});
+
+test("a replica without a cursor warns if it creates an erased partition again", async () => {
+  await using cluster = await start({ fra: 1 });
+  const db = cluster.node(1);
+  using warn = spyOn(console, "warn").mockImplementation(() => {});
+  const bank = stateMachine<string, unknown[]>(db, { partitions: both });
+  const restart = async () => await (await bank.serve(leaving, recorder(), quiet)).stop();
+  await restart();
+  await db.erase(prefix);
+  expect(warn.mock.calls).toEqual([]);
+  await restart();
+  await restart();
+  expect(warn.mock.calls).toEqual([[
+    expect.stringContaining("stop the replica, and erase the tenant again"),
+  ]]);
+  await db.erase(prefix);
+  expect(await amounts(db)).toEqual([0, 0]);
+});
 
 test("only a caller that may see a partner learns its name", async () => {
   await using cluster = await start({ fra: 1 }, { options: () => ({ token: "root" }) });
