@@ -48,7 +48,7 @@ export async function expectNothingChanged(deployment: Deployment, listing: stri
   const state = `${listing}; find . -type f | sort | xargs sha256sum`;
   const before = await deployment.run(state);
   const { code, stderr } = await deployment.engine.attempt(`sh ${deployment.directory}/up.sh`);
-  expect(stderr).toContain("cluster.id");
+  expect(stderr).toMatch(/Cannot find the nodes of cluster .*Nothing was changed/s);
   expect(code).not.toBe(0);
   expect(await deployment.run(state)).toBe(before);
 }
