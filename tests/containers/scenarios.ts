@@ -146,8 +146,8 @@ async function memoryLimit(deployment: Deployment): Promise<void> {
   const writer = await deployment.startWriter();
 
   expect(await writer.fill("filler/")).toMatchObject({ code: "too-large", outcome: "none" });
-  // The values are larger than the limit, so the kernel has had to reclaim memory.
-  expect(await ofCgroup("failcnt")).not.toContain(0);
+  // The values are larger than the limit, so with the page cache each node has reached it.
+  expect(Math.min(...await ofCgroup("max_usage_in_bytes"))).toBeGreaterThan(0.95 * (limitMb << 20));
   expect(await deployment.atEach(platform.restarts)).toEqual(["0", "0", "0"]);
   await writer.expectStored();
 
