@@ -46,6 +46,7 @@ export async function expectShareable(operator: Shell, platform: string, via: st
   ]);
   const lost = [
     ".rollout",
+    ".generated",
     "ca.key",
     "backup.key",
     "clients",
