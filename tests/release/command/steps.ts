@@ -81,7 +81,11 @@ const releaseTests: Division = {
   },
   "serial.release": {
     "tests-life": /^tests\/operations\//,
-    "tests-containers": /^tests\/containers\//,
+    "tests-containers-docker": /^tests\/containers\/docker/,
+    "tests-containers-compose": /^tests\/containers\/compose/,
+    "tests-containers-kubernetes": /^tests\/containers\/kubernetes/,
+    "tests-containers-stories": /^tests\/containers\/stories/,
+    "tests-containers-other": /^tests\/containers\//,
     "tests-bench-serial": /^tests\/bench\//,
     "tests-serial": /^/,
   },
