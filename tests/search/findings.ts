@@ -662,6 +662,16 @@ const applications: readonly Finding[] = [{
     "A replica without a cursor that restarts after its tenant's erase creates the partition's logs again, with its initial state. It cannot be told from a tenant that begins again.",
   harm: "lasting",
   evidence: { kind: "code", file: "edge/state_machine/create_logs.ts", quote: "if (hasCursor) {" },
+}, {
+  name: "flood-fails-unapplied-retry",
+  summary: "A group has one eviction horizon for all holders. After another tenant's flood, the marked retry of a write that was never applied ends as `unknown`, although its holder has lost no record. Found by reading.",
+  harm: "transient",
+  evidence: { kind: "code", file: "services/machines/idempotency/horizon.ts", quote: "export function mayBeEvicted(" },
+}, {
+  name: "records-without-reserve",
+  summary: "The idempotency records of spanning groups, and those that a move has brought, are evicted oldest first, whoever wrote them. Many JWT subjects without a tenant count as many small holders. After such a flood, a neighbour's unmarked retry is applied again. Found by reading.",
+  harm: "wrong data",
+  evidence: { kind: "code", file: "services/machines/idempotency/reserve.ts", quote: "export class Reserve {" },
 }];
 
 /** Deployments, installers, hints and the manual. */
