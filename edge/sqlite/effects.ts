@@ -51,6 +51,8 @@ export class Effects {
   #expectedChanges = 0;
   #isArmed = false;
   #foreignKeys = "";
+  /** The adapter has changed the schema within this transaction, so a `ROLLBACK TO` aborts the running queries. */
+  #hasChangedSchema = false;
 
   constructor(sql: Connection, owned: () => readonly SchemaObject[]) {
     this.#sql = sql;
@@ -66,6 +68,7 @@ export class Effects {
     } catch {
       // `begin` tries again.
     }
+    this.#hasChangedSchema = false;
   }
 
   /** Between transactions, the program may have changed a setting, or dropped the temporary database. */
@@ -75,12 +78,14 @@ export class Effects {
     if (foreignKeys !== this.#foreignKeys) [this.#plan, this.#foreignKeys] = [null, foreignKeys];
     this.#slot.wrapsWrites = this.#sql.driver.countsTriggers;
     // A rollback may have brought the triggers back.
-    if (this.#isDisabled) this.suspend();
+    if (this.#isDisabled && this.#installed().length > 1) this.suspend();
   }
 
   /** A rollback undoes triggers, and the schema's version may then be used again. */
   onRollBack(): void {
     [this.#plan, this.#isInstalled, this.#isComplete] = [null, false, false];
+    // A restore may follow.
+    this.#hasChangedSchema = true;
   }
 
   /** Call it before `apply`. */
@@ -100,6 +105,7 @@ export class Effects {
 
   stopObserving(): void {
     this.#slot.observer = null;
+    this.#slot.queries.clear();
   }
 
   /** Call it as soon as `apply` has returned. */
@@ -112,7 +118,7 @@ export class Effects {
 
   /** Drops the triggers until the next command. */
   suspend(): void {
-    [this.#isInstalled, this.#isComplete] = [false, false];
+    [this.#isInstalled, this.#isComplete, this.#hasChangedSchema] = [false, false, true];
     for (const [name] of this.#installed()) {
       if (name !== log) this.#sql.exec(`DROP TRIGGER temp.${quoted(name)}`);
     }
@@ -181,12 +187,13 @@ export class Effects {
 
   readonly #onStatement: Observer = (traits, execute, script) => {
     const { driver } = this.#sql;
-
-    if (this.#seesTriggers(traits)) {
-      if (this.#isComplete) this.#suspensions++;
-      // A savepoint may have brought the triggers back.
-      this.suspend();
-    } else if (this.#dependsOnOrder(traits)) this.#suspendUnlessReading();
+    // Also without a digest, since a savepoint may have brought the triggers back.
+    if (this.#seesTriggers(traits) || this.#dependsOnOrder(traits)) this.#suspendUnlessReading();
+    if (traits.rollsBack && this.#hasChangedSchema) {
+      for (const readAhead of this.#slot.queries) {
+        readAhead();
+      }
+    }
     if (script && driver.hidesFailures && mayHideFailure(traits.sql)) warnOnce(hiddenFailures);
     const isCounted = driver.countsTriggers && traits.mayWrite && this.#isComplete;
     const logged = traits.isVolatile && this.#isComplete ? this.#counters()[1] : null;
@@ -235,7 +242,7 @@ export class Effects {
     return [Number(total), Number(logged)];
   }
 
-  /** Dropping a trigger can abort a running query, which is more likely than an update whose order matters. */
+  /** Dropping a trigger can abort a running query, which is more likely than a statement whose result depends on it. */
   #suspendUnlessReading(): void {
     const wasComplete = this.#isComplete;
     this.#isComplete = false;
@@ -284,6 +291,7 @@ export class Effects {
     }
     for (const definition of missing.values()) this.#sql.run(definition.replace("CREATE", "CREATE TEMP"));
     this.#isInstalled = true;
+    this.#hasChangedSchema ||= missing.size > 0;
     return { plan, created: new Set(missing.keys()) };
   }
 
@@ -358,6 +366,8 @@ function digestOfRow(table: string, [image, , hasWholeReal]: Row): string {
 
 /** Drivers bind 42 as an integer or as a real, and versions of SQLite differ in the last digits of a real. */
 function canonical(real: string): string {
+  // A short fraction is printed alike everywhere, and may be a part of a text such as "1.10".
+  if (real.replace(/^[-0.]+|\./g, "").length < 15 && !/e|\.0$/.test(real)) return real;
   const value = Number(real);
   return String(Number.isSafeInteger(value) ? value : Number(value.toPrecision(12))).replace(
     "Infinity",

@@ -12,6 +12,7 @@ export interface Traits {
   readonly seesTriggers: boolean;
   readonly dropsColumn: boolean;
   readonly updates: boolean;
+  readonly rollsBack: boolean;
   readonly isVolatile: boolean;
   /** It may succeed without inserting its row. */
   readonly skipsInsert: boolean;
@@ -24,6 +25,8 @@ export interface Slot {
   observer: Observer | null;
   /** The observer needs every statement that may write, and not only the unusual ones. */
   wrapsWrites: boolean;
+  /** The unfinished queries that began under an observer. Each function reads the remaining rows of one into memory. */
+  readonly queries: Set<() => void>;
   readonly original: SqliteDatabase;
 }
 type Methods = Record<string | symbol, ((...values: unknown[]) => unknown) | undefined>;
@@ -50,6 +53,7 @@ export function observe(db: SqliteDatabase): Slot {
   const slot: Slot = {
     observer: null,
     wrapsWrites: true,
+    queries: new Set(),
     original: { exec: db.exec.bind(db), prepare: db.prepare.bind(db) },
   };
   const wrapped = new WeakSet<object>();
@@ -67,10 +71,16 @@ export function observe(db: SqliteDatabase): Slot {
     const statement = call(...values) as Methods;
     const traits = traitsOf(String(values[0]));
     const isUnusual = traits.seesTriggers || traits.dropsColumn || traits.isVolatile || traits.skipsInsert ||
-      traits.updates;
-    if (!(isUnusual || slot.wrapsWrites && traits.mayWrite) || wrapped.has(statement)) return statement;
+      traits.updates || traits.rollsBack;
+    const isObserved = isUnusual || slot.wrapsWrites && traits.mayWrite;
+    if (!isObserved && traits.mayWrite || wrapped.has(statement)) return statement;
     // Only `query` returns a statement again.
     if (handle["query"] !== undefined) wrapped.add(statement);
+    wrap(statement, ["iterate"], (call, values) => {
+      const rows = call(...values) as IterableIterator<unknown>;
+      return slot.observer === null ? rows : registered(rows, slot.queries);
+    });
+    if (!isObserved) return statement;
     wrap(
       statement,
       ["run", "get", "all", "values", "iterate"],
@@ -80,6 +90,28 @@ export function observe(db: SqliteDatabase): Slot {
     return statement;
   });
   return slot;
+}
+
+function registered(rows: IterableIterator<unknown>, queries: Slot["queries"]): IterableIterator<unknown> {
+  const [next, close] = [rows.next.bind(rows), rows.return?.bind(rows)];
+  let rest: Iterator<unknown> | null = null;
+  const readAhead = (): void => {
+    queries.delete(readAhead);
+    rest = Array.from({ [Symbol.iterator]: () => ({ next }) }).values();
+  };
+  const step = (): IteratorResult<unknown> => {
+    const row = rest?.next() ?? next();
+    if (row.done) queries.delete(readAhead);
+    return row;
+  };
+  // The iterators of better-sqlite3 are frozen, but it runs no other statement meanwhile.
+  if (!Reflect.set(rows, "next", step)) return rows;
+  Reflect.set(rows, "return", (value: unknown) => {
+    queries.delete(readAhead);
+    return close?.(value) ?? { done: true, value };
+  });
+  queries.add(readAhead);
+  return rows;
 }
 
 function wrap(
@@ -102,6 +134,7 @@ function traitsOf(sql: string): Traits {
     seesTriggers: seesTriggers.test(sql),
     dropsColumn: /\bALTER\s[^;]*\bDROP\b/i.test(sql),
     updates: /\bUPDATE\b(?!\s+SET\b)/i.test(sql),
+    rollsBack: /\bROLLBACK\b[^;]*\bTO\b/i.test(sql),
     isVolatile: volatile.test(sql),
     skipsInsert: /\bOR\s+IGNORE\b|\bON\s+CONFLICT\b/i.test(sql),
   };

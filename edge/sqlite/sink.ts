@@ -171,7 +171,7 @@ function refusal(
     ? ". If keys have swapped their values, delete their rows from the table instead"
     : "";
   const advice =
-    `the copy is unchanged. Correct or delete the entry, or change the schema${swap}. Then start the mirror again`;
+    `the copy is unchanged. Correct or delete the entry, or change the schema or the rows that refer to it${swap}. Then start the mirror again`;
   const error = new Error(`Cannot continue the mirror: ${why}; ${advice}`, { cause });
   return needingLoad(Object.assign(error, { code: cause.code }), why);
 }

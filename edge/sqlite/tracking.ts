@@ -1,4 +1,5 @@
 /** The SQL that records which rows of a table are written, and reads them (docs/design/sqlite.md#effects). */
+import { warnOnce } from "../util/warnings.ts";
 import { type Connection, literal, quoted } from "./connection.ts";
 import { volatile } from "./observer.ts";
 import { hasExternalContent, moduleOf, type SchemaObject, storedColumns } from "./schema.ts";
@@ -42,6 +43,12 @@ export function track(sql: Connection, table: SchemaObject): Tracked {
     "SELECT name, type, coalesce(dflt_value, ''), pk FROM pragma_table_info(?, 'main')",
     table.name,
   );
+  for (const [column] of all.filter(([, , initial]) => volatile.test(initial))) {
+    warnOnce(
+      `the default of the column "${column}" of "${table.name}" is random or the current time, so replicas differ if a ` +
+        "command omits it; pass a value from the command, or from context.timeMs",
+    );
+  }
   const stored = storedColumns(sql, table);
   const rowid = stored.length > all.length ? stored[0] : undefined;
   // Versions of SQLite round the coordinates of an R-tree differently.

@@ -73,7 +73,8 @@ export function diverged(
     "corrupt",
     `Cannot continue the replica of "${partition}": at offset ${offset}, ${what}. ` +
       "`apply` is not deterministic, the code has changed without a new version, or `snapshot` and `restore` do not reproduce " +
-      `the state. Start the build that has recorded it, or ${remedy}. If that build is gone for good, let this code ` +
+      `the state. Start the build that has recorded it, or ${remedy}. If several builds have shared this version, ` +
+      "start the last one on its own store, and `stop()` it, which leaves a snapshot. If the build is gone for good, let this code " +
       `replay the commands, which can change their effects: carillon machine accept ${partition} ${version}`,
     { facts: { reason: "diverged", partition, offset } },
   );

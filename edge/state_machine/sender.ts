@@ -149,7 +149,7 @@ function refuse(call: Call, error: unknown, mayBeStored: boolean): void {
   call.outcome = mayBeStored ? "unknown" : "none";
   if (!(error instanceof CarillonError)) return call.fail("internal", String(error), error);
   const hint = error.code === "not-found"
-    ? "a partition has never had a replica; start one with `serve`"
+    ? "a partition has never had a replica; start one with `serve`, unless it was deleted or erased"
     : null;
   call.fail(error.code, hint === null ? error.message : `${hint} (${error.message})`, error);
 }

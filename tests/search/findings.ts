@@ -664,14 +664,30 @@ const applications: readonly Finding[] = [{
   evidence: { kind: "code", file: "edge/state_machine/create_logs.ts", quote: "if (hasCursor) {" },
 }, {
   name: "flood-fails-unapplied-retry",
-  summary: "A group has one eviction horizon for all holders. After another tenant's flood, the marked retry of a write that was never applied ends as `unknown`, although its holder has lost no record. Found by reading.",
+  summary:
+    "A group has one eviction horizon for all holders. After another tenant's flood, the marked retry of a write that was never applied ends as `unknown`, although its holder has lost no record. Found by reading.",
   harm: "transient",
-  evidence: { kind: "code", file: "services/machines/idempotency/horizon.ts", quote: "export function mayBeEvicted(" },
+  evidence: {
+    kind: "code",
+    file: "services/machines/idempotency/horizon.ts",
+    quote: "export function mayBeEvicted(",
+  },
 }, {
   name: "records-without-reserve",
-  summary: "The idempotency records of spanning groups, and those that a move has brought, are evicted oldest first, whoever wrote them. Many JWT subjects without a tenant count as many small holders. After such a flood, a neighbour's unmarked retry is applied again. Found by reading.",
+  summary:
+    "The idempotency records of spanning groups, and those that a move has brought, are evicted oldest first, whoever wrote them. Many JWT subjects without a tenant count as many small holders. After such a flood, a neighbour's unmarked retry is applied again. Found by reading.",
   harm: "wrong data",
-  evidence: { kind: "code", file: "services/machines/idempotency/reserve.ts", quote: "export class Reserve {" },
+  evidence: {
+    kind: "code",
+    file: "services/machines/idempotency/reserve.ts",
+    quote: "export class Reserve {",
+  },
+}, {
+  name: "mirror-triggers-need-their-table",
+  summary:
+    "If a program drops the internal table `carillon_mirrors`, the triggers on a mirror's table fail until the mirror's next start. So do writes to that table, and any `ALTER TABLE … RENAME`. A running mirror stops with SQLite's bare error. Reproduced.",
+  harm: "usability",
+  evidence: { kind: "code", file: "edge/sqlite/sink_guard.ts", quote: "CREATE TRIGGER" },
 }];
 
 /** Deployments, installers, hints and the manual. */

@@ -263,6 +263,48 @@ export const effectsCases: Record<string, Case> = {
     }
   },
 
+  async "a running query survives the triggers' removal, a restore, and a copy of a table"(open) {
+    const schema = `CREATE TABLE t (id INTEGER PRIMARY KEY, n); CREATE TABLE a (x); CREATE TABLE b (x);
+      INSERT INTO t VALUES (1, 1), (2, 2), (3, 3)`;
+    const undone = ["SAVEPOINT s", "INSERT INTO a VALUES (1)", "ROLLBACK TO s", "RELEASE s"];
+    for (const step of ["update", "restore", "copy"]) {
+      const db = open();
+      const { call, machine } = calling(db, schema);
+      await call(() =>
+        step === "update" && db.exec("UPDATE t SET n = (SELECT max(n) FROM t) + 1 WHERE n > 0")
+      );
+      if (step === "restore") {
+        const items: unknown[] = [];
+        for await (const item of await machine.snapshot({ resume() {} })) items.push(item);
+        await machine.restore(
+          (async function* () {
+            yield* items;
+          })(),
+          1,
+        );
+      }
+      const statements = step === "copy" ? ["INSERT INTO b SELECT * FROM a"] : undone;
+      const [ids] = await call(() => {
+        const query = db.prepare("SELECT id, (SELECT count(*) FROM a WHERE x = id) AS c FROM t");
+        return Array.from(
+          (query as unknown as { iterate(): Iterable<{ id: number }> }).iterate(),
+          ({ id }) => {
+            for (const sql of statements) db.exec(sql);
+            return Number(id);
+          },
+        );
+      });
+      equal(ids, [1, 2, 3]);
+    }
+  },
+
+  async "numbers within a text, and short fractions, are hashed as they are"(open) {
+    const values = ["'release 1.10'", "'release 1.1'", "12345678901.25", "12345678901.29"];
+    const digests = new Set();
+    for (const value of values) digests.add(await effectsOf(open(), `INSERT INTO bag (a) VALUES (${value})`));
+    equal(digests.size, values.length);
+  },
+
   async "a frozen handle works"(open) {
     const db = open();
     const frozen = Object.freeze({ exec: db.exec.bind(db), prepare: db.prepare.bind(db), close() {} });

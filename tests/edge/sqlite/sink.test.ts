@@ -115,7 +115,7 @@ test.each(["deleted", "corrected", "allowed"])(
     await kv.put("ada", "text");
     await expect(copy.done).rejects.toThrow(
       'Cannot continue the mirror: the schema of the table "entries" refuses the change of key "ada" (malformed JSON); the copy is ' +
-        "unchanged. Correct or delete the entry, or change the schema. Then start the mirror again",
+        "unchanged. Correct or delete the entry, or change the schema or the rows that refer to it. Then start the mirror again",
     );
     await expect(kit.run()).rejects.toThrow('key "ada"');
     expect(kit.copy()).toBe("ada=1 bob=2");
