@@ -255,6 +255,8 @@ export const effectsCases: Record<string, Case> = {
     ] as const;
     for (const [statements, isChecked] of steps) {
       const db = open();
+      // better-sqlite3 otherwise refuses a write during a query.
+      (db as { unsafeMode?(): void }).unsafeMode?.();
       const [count, digest] = await calling(db, schema).call(() => {
         const running = (db.prepare(query) as unknown as { iterate(): Iterable<unknown> }).iterate();
         return Array.from(running, () => statements.forEach((sql) => db.exec(sql))).length;
@@ -368,7 +370,7 @@ export const effectsCases: Record<string, Case> = {
     };
     const digests = [];
     for (const a of [1, 1, 2]) {
-      await new Promise((resolve) => setTimeout(resolve, 2));
+      for (const now = Date.now(); Date.now() === now;);
       digests.push(await machineOn(open(), { migrations }).effectsOf(`INSERT INTO t (a) VALUES (${a})`));
     }
     equal(digests[0], digests[1]);
