@@ -442,6 +442,12 @@ const cluster: readonly Finding[] = [{
     file: "core/group/catchup.ts",
     quote: "acceptor.learn(message.promised, known, fresh);",
   },
+}, {
+  name: "deadline-is-off-after-clock-step",
+  summary:
+    "Just after one node's clock, ten years ahead, was set right, a read gave an `expiresAtMs` ten years later than a synced mirror's. Not traced. At c852287a, `npm run world -- --seed 266298404` shows it.",
+  harm: "wrong answer",
+  evidence: { kind: "code", file: "services/kv/kv.ts", quote: "expiresAtMs: unixMs(result.deadline, this.#context.times())" },
 }];
 
 /** Queues, workers and schedules. */
@@ -621,16 +627,6 @@ const applications: readonly Finding[] = [{
     quote: "this.#sockets.size >= connectionsMax",
   },
 }, {
-  name: "usage-needs-first-group",
-  summary:
-    "In a cluster that had never had a log, `usage` timed out at a node without a replica of the first group, whose log catalog it reads. `doctor` at that node then says nothing of etcd's leases. Seen once, in a test cluster.",
-  harm: "usability",
-  evidence: {
-    kind: "code",
-    file: "services/dispatch/inventory/survey.ts",
-    quote: "replicas.catalog().machine.under(",
-  },
-}, {
   name: "tenant-delays-ttls",
   summary:
     "The keys of a group expire earliest first, whoever owns them. Behind 200 000 keys that expired together, a neighbour's key was deleted 0.7 s late. `doctor` names no tenant. Reproduced.",
@@ -688,6 +684,12 @@ const applications: readonly Finding[] = [{
     "If a program drops the internal table `carillon_mirrors`, the triggers on a mirror's table fail until the mirror's next start. So do writes to that table, and any `ALTER TABLE … RENAME`. A running mirror stops with SQLite's bare error. Reproduced.",
   harm: "usability",
   evidence: { kind: "code", file: "edge/sqlite/sink_guard.ts", quote: "CREATE TRIGGER" },
+}, {
+  name: "refused-jobs-wait-without-end",
+  summary:
+    "A job that a quota refuses never becomes a dead letter. If the queue's own records fill the quota, or the write alone exceeds it, the job waits until an operator acts. Several workers can also slowly take waiting jobs above `keyMemory`. Found by reading.",
+  harm: "usability",
+  evidence: { kind: "code", file: "services/queue/quota_wait.ts", quote: "It waits for room, and keeps its attempts." },
 }];
 
 /** Deployments, installers, hints and the manual. */
