@@ -447,7 +447,11 @@ const cluster: readonly Finding[] = [{
   summary:
     "Just after one node's clock, ten years ahead, was set right, a read gave an `expiresAtMs` ten years later than a synced mirror's. Not traced. At c852287a, `npm run world -- --seed 266298404` shows it.",
   harm: "wrong answer",
-  evidence: { kind: "code", file: "services/kv/kv.ts", quote: "expiresAtMs: unixMs(result.deadline, this.#context.times())" },
+  evidence: {
+    kind: "code",
+    file: "services/kv/kv.ts",
+    quote: "expiresAtMs: unixMs(result.deadline, this.#context.times())",
+  },
 }];
 
 /** Queues, workers and schedules. */
@@ -689,7 +693,11 @@ const applications: readonly Finding[] = [{
   summary:
     "A job that a quota refuses never becomes a dead letter. If the queue's own records fill the quota, or the write alone exceeds it, the job waits until an operator acts. Several workers can also slowly take waiting jobs above `keyMemory`. Found by reading.",
   harm: "usability",
-  evidence: { kind: "code", file: "services/queue/quota_wait.ts", quote: "It waits for room, and keeps its attempts." },
+  evidence: {
+    kind: "code",
+    file: "services/queue/quota_wait.ts",
+    quote: "It waits for room, and keeps its attempts.",
+  },
 }];
 
 /** Deployments, installers, hints and the manual. */

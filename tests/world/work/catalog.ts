@@ -102,7 +102,8 @@ export class CatalogUsers implements Users {
     demand(!created || !this.#created.has(log), "catalog", () => `${log} was created twice`);
     const known = this.#groups.get(log) ?? group;
     demand(
-      (this.#mayBeIn(name, group, known) || this.#mayBeIn(name, known, group)) &&
+      (this.#mayBeIn(name, group, known) || this.#mayBeIn(name, known, group) ||
+        this.#mayBeIn(name, reply.value.group, known)) &&
         this.#mayBeIn(name, reply.value.group, group),
       "catalog",
       () => `${log} is in ${known} and ${group}`,
