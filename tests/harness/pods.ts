@@ -14,7 +14,7 @@ const manifest = String(
   )["nodes.yaml"],
 );
 const [, path, period] = /readinessProbe:\n.*path: "?([^,"]*).*\n *periodSeconds: (\d+)/.exec(manifest)!;
-const maxUnavailable = Number(/maxUnavailable: (\d+)/.exec(manifest)![1]);
+const generatedMax = Number(/maxUnavailable: (\d+)/.exec(manifest)![1]);
 const evictsUnready = manifest.includes("unhealthyPodEvictionPolicy: AlwaysAllow");
 const preStopMs = 1_000 * Number(/preStop.*"(\d+)"/.exec(manifest)![1]);
 const failureThreshold = 3;
@@ -30,6 +30,8 @@ export class Pods implements Disposable {
   readonly #cluster: Cluster;
   readonly #pods = new Map<string, Pod>();
   #isOver = false;
+  /** Of the disruption budget, which an operator may patch. */
+  maxUnavailable = generatedMax;
 
   constructor(cluster: Cluster) {
     this.#cluster = cluster;
@@ -50,7 +52,7 @@ export class Pods implements Disposable {
     return names.filter((name) => {
       const pod = this.#pods.get(name)!;
       if (pod.phase !== "running") return false;
-      const allowed = maxUnavailable - this.unready.length;
+      const allowed = this.maxUnavailable - this.unready.length;
       if (pod.isReady ? allowed < 1 : !evictsUnready && allowed < 0) return false;
       pod.phase = "terminating";
       void this.#cluster.sleep(preStopMs).then(() => this.#isOver || this.crash(name));

@@ -81,6 +81,35 @@ test("while a region is lost, each machine of another region is serviced in turn
   }
 });
 
+test("with maxUnavailable: 0, a region that is cut off costs no quorum, and drained pods are evicted", async () => {
+  const nodes = nodesIn({ fra: 3, iad: 3, sin: 3 });
+  const regions = ["fra", "iad", "sin"].map((name) => ({ name }));
+  await using world = await start(withMeta(parseCluster({ nodes, regions })), { delayMs: () => 20 });
+  const { cluster, pods, run } = world;
+  pods.maxUnavailable = 0;
+  cluster.isolate(["sin-1", "sin-2", "sin-3"]);
+  await cluster.sleep(settleMs);
+  // The budget sees nothing of the partition.
+  expect([pods.unready, pods.evict(...cluster.names)]).toEqual([[], []]);
+  expect((await run("iad-1", "nodes drain fra-1 --wait 2m")).stderr).toEndWith("fra-1 may stop\n");
+  expect(pods.evict(...cluster.names)).toEqual(["fra-1"]);
+  await cluster.sleep(10_000);
+  await cluster.node("iad-1").logs();
+});
+
+test("with maxUnavailable: 0, no healthy pod is evicted while another one becomes evictable", async () => {
+  await using world = await start(three);
+  const { cluster, pods, run } = world;
+  pods.maxUnavailable = 0;
+  await run("c1", "nodes drain a1");
+  for (let ms = 0; ms < settleMs; ms += 500) {
+    pods.evict("b1", "c1", "a1");
+    await cluster.sleep(500);
+  }
+  expect(pods.gone).toEqual(["a1"]);
+  await cluster.node("b1").kv.put("g", "");
+});
+
 test("of two drained pods that a group cannot spare together, one is evicted", async () => {
   await using world = await start(three);
   await world.run("c1", "nodes drain a1 b1");
