@@ -75,6 +75,8 @@ export interface Driver {
   discard?(node: DeployNode): Promise<void>;
   /** What `carillon --version` prints in the image, which runs apart from the node. Null if it cannot be run. */
   versionOf?(node: DeployNode, image: string): Promise<string | null>;
+  /** Applies what had to wait until the nodes have their new files. Returns a warning if it cannot. */
+  finish?(): Promise<string | null>;
   /** What the operator should know about where the nodes run. */
   warnings?(): Promise<readonly string[]>;
   /** The command that shows the node's log. */

@@ -4,6 +4,7 @@
  */
 import { fromBase64, toBase64 } from "../../../services/memory/text.ts";
 import { refuse } from "../../config/read.ts";
+import type { Ran } from "../../runtime/subprocess.ts";
 import { joinPath, readBytes } from "../../runtime/system.ts";
 import { hashOf } from "../../security/credentials/secret.ts";
 import {
@@ -20,8 +21,15 @@ import type { DeployNode } from "../deploy/platform.ts";
 import { certificateTransfer } from "./certificate_transfer.ts";
 import { clusterIdIn, withoutClusterId } from "./cluster_id_line.ts";
 import type { Driver } from "./driver.ts";
+import {
+  type Budget,
+  evictsUnready,
+  hasEvictionProbe,
+  policyField,
+  withoutPolicy,
+} from "./kubernetes_budget.ts";
 import { containerOf, type Event, outOfMemory, type Pod, whyNotRunning } from "./kubernetes_pods.ts";
-import { type ClaimingSet, type Kubectl, resizingOf, sizeWarnings } from "./kubernetes_volumes.ts";
+import { type ClaimingSet, get, type Kubectl, resizingOf, sizeWarnings } from "./kubernetes_volumes.ts";
 import { filesIn, inContainer, readScript, receiptName, receiptScript } from "./node_files.ts";
 import { documentIn } from "./survey.ts";
 import { bytesOf, textOf } from "./versions.ts";
@@ -39,7 +47,7 @@ interface Manifest {
   readonly kind: string;
   readonly data?: Readonly<Record<string, string>>;
   readonly metadata: Metadata;
-  readonly spec?: ClaimingSet["spec"] & {
+  readonly spec?: ClaimingSet["spec"] & Budget["spec"] & {
     readonly updateStrategy?: { readonly type?: string };
     readonly template?: {
       readonly metadata: Partial<Metadata>;
@@ -79,10 +87,12 @@ export function kubernetesDriver(workspace: Workspace): Driver {
     return ["kubectl", ...namespace === undefined ? [] : [`--namespace=${namespace}`], ...words];
   };
   const kubectl: Kubectl = async (...words) => workspace.run(await command(...words));
-  const apply = async (action: string, items: readonly object[], ...flags: string[]): Promise<string> =>
-    workspace.must(action, await command("apply", "--filename=-", "--output=json", ...flags), {
+  const tryApply = async (items: readonly object[], ...flags: string[]): Promise<Ran> =>
+    workspace.run(await command("apply", "--filename=-", "--output=json", ...flags), {
       input: JSON.stringify({ apiVersion: "v1", kind: "List", items }),
     });
+  const apply = async (action: string, items: readonly object[], ...flags: string[]): Promise<string> =>
+    outputOf(action, await tryApply(items, ...flags));
   const inPod = ({ name }: DeployNode, script: string, hasInput: boolean): Promise<string[]> =>
     command("exec", name, "--container=carillon", ...hasInput ? ["--stdin"] : [], "--", "sh", "-c", script);
 
@@ -152,6 +162,27 @@ export function kubernetesDriver(workspace: Workspace): Driver {
       ...manifest,
       spec: { ...manifest.spec, template: { ...template, metadata: { ...template!.metadata, annotations } } },
     };
+  }
+
+  /** The pods, and the StatefulSets in the files, that have another readiness probe than the generated one. */
+  async function otherwiseProbed(): Promise<string[]> {
+    const sets = (await manifests()).filter((one) =>
+      isSet(one) && !hasEvictionProbe(one.spec?.template?.spec)
+    );
+    if (sets.length > 0) return sets.map(({ metadata }) => metadata.name);
+    const pods = await Promise.all(workspace.plan.nodes.map(podOf));
+    return names().filter((_, at) => pods[at] !== null && !hasEvictionProbe(pods[at]!.spec));
+  }
+
+  async function hasPolicy({ metadata }: Manifest): Promise<boolean> {
+    return evictsUnready(await get<Budget>(kubectl, "poddisruptionbudget", metadata.name));
+  }
+
+  /** A budget keeps its policy only while that is safe, and gets it from `finish`. */
+  async function prepared(manifest: Manifest): Promise<Manifest> {
+    if (!evictsUnready(manifest)) return await annotated(manifest);
+    const keeps = await hasPolicy(manifest) && (await otherwiseProbed()).length === 0;
+    return keeps ? manifest : withoutPolicy(manifest);
   }
 
   /** Only the listed files leave this machine: not the CA's key, the clients' tokens or the key of the backups. */
@@ -299,7 +330,7 @@ export function kubernetesDriver(workspace: Workspace): Driver {
       await checkKubectl(workspace);
       const waiting = await uninvitedSets(nodes);
       const wanted = (await manifests()).filter((one) => !isSet(one) || !waiting.includes(one.metadata.name));
-      const sized = await Promise.all(wanted.map(async (one) => resizingOf(kubectl, await annotated(one))));
+      const sized = await Promise.all(wanted.map(async (one) => resizingOf(kubectl, await prepared(one))));
       const pods = await Promise.all(nodes.map(podOf));
       // Running pods get changed secrets, so the manifests must be known to be valid.
       await apply("apply the manifests", sized.map(({ before }) => before), "--dry-run=server");
@@ -326,6 +357,21 @@ export function kubernetesDriver(workspace: Workspace): Driver {
       }
       fresh = new Set(nodes.filter((_, index) => pods[index] === null).map(({ name }) => name));
       appliedId = await clusterId();
+    },
+    async finish() {
+      const budget = (await manifests()).find(evictsUnready);
+      if (budget === undefined || await hasPolicy(budget)) return null;
+      const warning = (why: string): string =>
+        `Kubernetes may refuse to evict drained pods, because ${why}. Until then, use kubectl delete pod on pods that may stop`;
+      const others = await otherwiseProbed();
+      if (others.length > 0) {
+        return warning(`that needs the generated readiness probe in ${others.join(", ")}`);
+      }
+      const ran = await tryApply([budget]);
+      // Kubernetes 1.26 drops the field, and earlier versions refuse it.
+      const isUnknown = ran.stderr.includes("unknown field") && ran.stderr.includes(policyField);
+      if (!isUnknown) outputOf("apply the disruption budget", ran);
+      return await hasPolicy(budget) ? null : warning(`${policyField} needs version 1.27`);
     },
     async sendClusterId(nodes, id) {
       if (appliedId === id) return;

@@ -115,7 +115,8 @@ async function smallClaims(
   return (await Promise.all(found)).flat();
 }
 
-async function get<T>(kubectl: Kubectl, kind: string, name: string): Promise<T | null> {
+/** Null if there is no such object. */
+export async function get<T>(kubectl: Kubectl, kind: string, name: string): Promise<T | null> {
   const action = `get the ${kind} ${name}`;
   const text = outputOf(action, await kubectl("get", kind, name, "--ignore-not-found", "--output=json"));
   return text.trim() === "" ? null : jsonOf<T>(action, text);

@@ -123,6 +123,8 @@ class Up {
     if (this.#options.isInterim) return void await applyEdits(rollout, found, () => {});
     const unapplied = await (appliesEdits ? applyEdits(rollout, found) : deferEdits(rollout));
     await shareClusterId(rollout, [...members, ...newcomers]);
+    const unfinished = rollout.isDryRun ? null : await rollout.driver.finish?.();
+    if (unfinished) rollout.say(`warning: ${unfinished}`);
     if (!rollout.isDryRun) await tryBackups(rollout);
     reportHold(rollout, this.#started.size === 0 ? found : await rollout.look(), held);
     for (const line of this.#options.isRestoring ? [] : unrestored(rollout.records, found.config)) {

@@ -87,6 +87,8 @@ withKubernetes("Kubernetes: a deployment is installed, changed, renewed, extende
     "token",
   ]);
   await operator.expectServing("c-1");
+  const policy = "kubectl get pdb c -o jsonpath={.spec.unhealthyPodEvictionPolicy}";
+  expect(await operator.run(policy)).toBe("AlwaysAllow");
 
   await operator.changeSetting();
   const refused = await machine.run("KUBECONFIG=/root/kube/deployer sh /root/deploy/kubernetes/up.sh");
@@ -112,6 +114,12 @@ withKubernetes("Kubernetes: a deployment is installed, changed, renewed, extende
   expect(await operator.run(claim)).not.toBe(before);
   expect(await operator.run("VIA=c-syd-1 sh deploy/kubernetes/cli.sh kv get syd/a")).toBe("1");
   expect([...new Set(await operator.starts())]).toEqual(["c-syd-1"]);
+
+  // With the probe of 0.4.0, an unready pod may be one that a quorum needs.
+  await operator.run(
+    "sed -i 's|/readyz?[^\"]*|/readyz|' deploy/kubernetes/nodes.yaml; carillon rollout up c-0",
+  );
+  expect(await operator.run(policy)).toBe("");
 }, 600_000);
 
 unlessEngine(withKubernetes)(

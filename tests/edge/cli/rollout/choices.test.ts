@@ -2,6 +2,7 @@
 import { afterAll, expect, test } from "bun:test";
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
+import { kubernetes } from "../../../../edge/cli/deploy/kubernetes.ts";
 import type { Plan } from "../../../../edge/cli/deploy/platform.ts";
 import { drivers } from "../../../../edge/cli/rollout/drivers.ts";
 import { type Pod, whyNotRunning } from "../../../../edge/cli/rollout/kubernetes_pods.ts";
@@ -20,7 +21,7 @@ afterAll(() => rmSync(root, { recursive: true, force: true }));
 const node = { name: "n1", link: "localhost:4101", http: "http://localhost:4100" };
 const plan = { label: "c", nodes: [node], regions: [], listen: null } as unknown as Plan;
 
-/** `respond` gets each command as a line, and returns its output, or null to fail. */
+/** `respond` gets each command as a line, and returns its output, or null or an error to fail. */
 function workspaceWith(respond: (line: string, options?: RunOptions) => unknown) {
   const lines: string[] = [];
   const workspace = new class extends Workspace {
@@ -37,6 +38,7 @@ function workspaceWith(respond: (line: string, options?: RunOptions) => unknown)
 }
 
 function ranWith(output: unknown = ""): Ran {
+  if (output instanceof Error) return { code: 1, stdout: "", stderr: output.message };
   if (output === null) return { code: 1, stdout: "", stderr: "refused" };
   return { code: 0, stdout: typeof output === "string" ? output : JSON.stringify(output), stderr: "" };
 }
@@ -198,6 +200,61 @@ test("an old kubectl is named before anything is applied, and the pod for a vers
   await driver.versionOf!(node, "c:1");
   expect(lines.at(-1)).toMatch(/"resources":\{"requests":.*"limits":/);
 });
+
+/** The generated objects, and a pod of 0.4.0. `field`: what the API server does with the budget's policy. */
+function upgradingPod(field: "stores" | "drops" | "refuses") {
+  const generated = String(kubernetes.files({ ...plan, image: "c:1" })["nodes.yaml"]);
+  const plain = generated.replace(/\/readyz\?[^"]*/, "/readyz");
+  type Resource = { kind: string; spec: { template?: object; unhealthyPodEvictionPolicy?: string } };
+  const objectsIn = (text: string) => Bun.YAML.parse(text) as Resource[];
+  const state = { files: generated, pod: plain, policy: undefined as string | undefined };
+  const { workspace, write } = workspaceWith((line, options) => {
+    if (line.includes("--kustomize")) {
+      return objectsIn(state.files).map((one) => JSON.stringify(one, null, 2)).join("\n");
+    }
+    if (line.includes("get pod ")) return objectsIn(state.pod).at(-1)!.spec.template;
+    if (line.includes("get poddisruption")) return { spec: { unhealthyPodEvictionPolicy: state.policy } };
+    if (!line.includes(" apply ")) return "";
+    const { items } = JSON.parse(String(options!.input)) as { items: Resource[] };
+    const budget = items.find(({ kind }) => kind === "PodDisruptionBudget");
+    const policy = budget?.spec.unhealthyPodEvictionPolicy;
+    if (policy && field === "refuses") return new Error('unknown field "spec.unhealthyPodEvictionPolicy"');
+    if (budget && field === "stores" && !line.includes("--dry-run")) state.policy = policy;
+    return { items };
+  });
+  write("secrets/token", "t");
+  return { state, generated, plain, driver: () => drivers["kubernetes"]!(workspace) };
+}
+
+test("the budget lets unready pods go only while none has, or is about to get, the plain probe", async () => {
+  const { state, generated, plain, driver } = upgradingPod("stores");
+  await driver().prepare!([node]);
+  expect([await driver().finish!(), state.policy]).toEqual([
+    expect.stringContaining("probe in n1"),
+    undefined,
+  ]);
+  state.pod = generated;
+  expect([await driver().finish!(), state.policy]).toEqual([null, "AlwaysAllow"]);
+  await driver().prepare!([node]);
+  expect(state.policy).toBe("AlwaysAllow");
+
+  for (const reverted of [{ files: plain, pod: generated }, { files: generated, pod: plain }]) {
+    Object.assign(state, reverted, { policy: "AlwaysAllow" });
+    await driver().prepare!([]);
+    await driver().finish!();
+    expect(state.policy).toBeUndefined();
+  }
+});
+
+test.each(["drops", "refuses"] as const)(
+  "an API server that %s the policy causes a warning",
+  async (field) => {
+    const { state, generated, driver } = upgradingPod(field);
+    state.pod = generated;
+    await driver().prepare!([node]);
+    expect(await driver().finish!()).toContain("needs version 1.27");
+  },
+);
 
 test("a record of another cluster, or a damaged one, counts as none", () => {
   const text = JSON.stringify({ cluster: "a", description: "here", ids: ["1"] });
