@@ -11,6 +11,7 @@ import { type Outgoing, restoreHeader } from "../requests/send.ts";
 import { sleep } from "../util/timer.ts";
 import { type Call, UsageError } from "./command.ts";
 import { bytesOf } from "./io/input.ts";
+import { isInImage, sharedToken } from "./node/in_image.ts";
 import { authoritiesOf, prefersTls } from "./trust.ts";
 
 const lagTriesMax = 50;
@@ -40,7 +41,9 @@ export function urlsOf(call: Call): string[] {
 }
 
 export function tokenOf(call: Call): string | undefined {
-  return call.text("token")?.trim() ?? (call.environment.CARILLON_TOKEN?.trim() || undefined);
+  const given = call.text("token")?.trim() ?? (call.environment.CARILLON_TOKEN?.trim() || undefined);
+  if (given !== undefined || !isInImage(call)) return given;
+  return urlsOf(call).every((url) => isLoopback(new URL(url).hostname)) ? sharedToken(call) : undefined;
 }
 
 /** Gives `work` a client, and closes the client afterwards, also after an error. */

@@ -13,7 +13,7 @@ import { sinceStartMs } from "../../runtime/system.ts";
 import { randomId } from "../../util/timer.ts";
 import { version } from "../../version.ts";
 import type { Call } from "../command.ts";
-import { isInImage, reportHealth, tryImageWithVolume } from "./in_image.ts";
+import { hasHostNetwork, isInImage, reportHealth, shareToken, tryImageWithVolume } from "./in_image.ts";
 import { ignoreLostOutput, nodeHooks, serveUntilStopped } from "./serve.ts";
 import { flagSources, standaloneOptions } from "./settings.ts";
 
@@ -29,7 +29,7 @@ export async function dev(call: Call): Promise<number> {
   const port = call.number("port", { max: 65_535 }) ?? 4_100;
   const etcdPort = call.number("etcd-port", { max: 65_535 }) ?? (call.on("etcd") ? 2_379 : undefined);
   // A published port does not reach the loopback address of a container.
-  const host = call.text("host") ?? (isInImage(call) ? "0.0.0.0" : "127.0.0.1");
+  const host = call.text("host") ?? (isInImage(call) && !await hasHostNetwork() ? "0.0.0.0" : "127.0.0.1");
   const generated = needsOwnToken(call, host) ? randomId(call.runtime) : undefined;
   const config = await configOf(call, generated);
   const options = standaloneOptions(config);
@@ -57,6 +57,8 @@ export async function dev(call: Call): Promise<number> {
     ...etcdPort !== undefined && { etcd: { host, port: etcdPort } },
     ...hooks,
   }, call.runtime).catch((error: unknown) => Promise.reject(withVolumeAdvice(call, error)));
+  // Only now, since a second `dev` in the container fails at the port.
+  if (generated !== undefined) await shareToken(call, generated);
   // Install the signal handlers before printing, so that a signal after the first line always stops the node cleanly.
   const stopped = serveUntilStopped(node, call, { ...hooks, withInput: false, reloads: false });
   const stopReporting = reportHealth(call, () => node);
@@ -178,7 +180,7 @@ async function banner(
       "",
     );
   } else if (hasToken) lines.splice(5, 0, "With the value of --token in CARILLON_TOKEN:");
-  if (isInImage(call)) {
+  if (url !== node.url) {
     const { port } = new URL(url);
     lines.splice(
       4,

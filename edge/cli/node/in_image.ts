@@ -1,6 +1,6 @@
-/** What `start` and `dev` do only in the container image. */
+/** What commands do only in the container image. */
 import type { LocalCarillon } from "../../node/options.ts";
-import { replacePrivateText } from "../../runtime/system.ts";
+import { isThere, readTextIfThere, readTextNow, replacePrivateText } from "../../runtime/system.ts";
 import { every } from "../../util/timer.ts";
 import type { Call } from "../command.ts";
 
@@ -15,6 +15,30 @@ const reportMs = 2_000;
 
 export function isInImage({ environment }: Pick<Call, "environment">): boolean {
   return Boolean(environment[readyFileVariable]);
+}
+
+/** True with `docker run --network host`, where only the engine's own bridge shows it. */
+export async function hasHostNetwork(): Promise<boolean> {
+  const devices = await readTextIfThere("/proc/net/dev").catch(() => null);
+  return /^ *docker0:/m.test(devices ?? "") && await isThere("/.dockerenv");
+}
+
+/** Leaves the token that `dev` has generated for the commands of `docker exec`. Without the file, they need the printed one. */
+export function shareToken(call: Call, token: string): Promise<void> {
+  return replacePrivateText(tokenPath(call), token).catch(() => {});
+}
+
+/** Undefined unless `dev` has generated a token in this container. */
+export function sharedToken(call: Call): string | undefined {
+  try {
+    return readTextNow(tokenPath(call));
+  } catch {
+    return undefined;
+  }
+}
+
+function tokenPath({ environment }: Call): string {
+  return `${environment[readyFileVariable]}.token`;
 }
 
 /**

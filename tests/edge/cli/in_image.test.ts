@@ -3,6 +3,8 @@ import { expect, test } from "bun:test";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import type { Call } from "../../../edge/cli/command.ts";
+import { tokenOf } from "../../../edge/cli/connect.ts";
 import { dockerfile } from "../../../edge/cli/deploy/image.ts";
 import { readyFileVariable } from "../../../edge/cli/node/in_image.ts";
 import { Running, runProgram, Started } from "../../harness/program.ts";
@@ -46,6 +48,20 @@ test("dev prints a command that works, and refuses requests without its token", 
     "",
   ]);
   await until("the node is healthy", () => Number(readFileSync(container.readyFile, "utf8")) > 0);
+});
+
+test("commands in the container use the generated token, but only for its own node", async () => {
+  using container = image();
+  await using node = await Running.start(["dev", "--port", "0"], container);
+  expect((await runProgram(["kv", "put", "k", "v", "--url", node.url], container)).code).toBe(0);
+  const { stderr } = await runProgram(["kv", "get", "k", "--url", node.url]);
+  expect(stderr).toContain("Cannot authenticate");
+  const tokenFor = (url: string): string | undefined =>
+    tokenOf({ environment: { ...container.env, CARILLON_URL: url }, text() {} } as unknown as Call);
+  expect([node.url, "http://other.example:4100"].map(tokenFor)).toEqual([
+    String(node.first["token"]),
+    undefined,
+  ]);
 });
 
 test.each([
