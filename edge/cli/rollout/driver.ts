@@ -18,6 +18,8 @@ export interface Location {
   readonly description: string;
   /** The platform's identifiers of it, as far as they can be read. No other location has one of them. */
   readonly ids: readonly string[];
+  /** Each id identifies all of it. Otherwise each is that of one machine. */
+  readonly isSingle?: true;
   /** By node, where its container keeps the data, if the operator's files choose that. */
   readonly storage?: Readonly<Record<string, string>>;
 }

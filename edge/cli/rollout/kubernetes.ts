@@ -244,14 +244,17 @@ export function kubernetesDriver(workspace: Workspace): Driver {
     async location() {
       // Each lasts as long as its namespace, and a role may be allowed to read only some.
       const objects = ["configmap/kube-root-ca.crt", "serviceaccount/default", `secret/${label}-secrets`];
-      const uids = objects.map((one) =>
-        kubectl("get", one, "--output=jsonpath={.metadata.uid}").catch(() => null)
-      );
-      const ids = (await Promise.all(uids)).flatMap((ran) => ran?.code === 0 && ran.stdout.trim() || []);
+      const [system, ...uids] = await Promise.all(["namespace/kube-system", ...objects].map(async (one) => {
+        const ran = await kubectl("get", one, "--output=jsonpath={.metadata.uid}").catch(() => null);
+        return ran?.code === 0 ? ran.stdout.trim() : "";
+      }));
+      // The first outlasts the namespace, which a script may delete to start over.
+      const ids = [system && `${system}/${namespace ?? "default"}`, ...uids].filter((id) => id) as string[];
       const context = (await workspace.run(["kubectl", "config", "current-context"])).stdout.trim();
       return {
         description: `in the namespace ${namespace ?? "default"}${context && ` of the context ${context}`}`,
         ids,
+        isSingle: true,
       };
     },
     async whyDown(node) {

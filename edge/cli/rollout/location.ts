@@ -143,5 +143,5 @@ function overlap(recorded: Location | null, here: Location | undefined): boolean
 }
 
 function isWithin(recorded: Location | null, here: Location | undefined): boolean {
-  return overlap(recorded, here) && here!.ids.every((id) => recorded!.ids.includes(id));
+  return overlap(recorded, here) && (here!.isSingle ?? here!.ids.every((id) => recorded!.ids.includes(id)));
 }

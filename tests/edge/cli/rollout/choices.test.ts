@@ -7,8 +7,9 @@ import type { Plan } from "../../../../edge/cli/deploy/platform.ts";
 import { drivers } from "../../../../edge/cli/rollout/drivers.ts";
 import { type Pod, whyNotRunning } from "../../../../edge/cli/rollout/kubernetes_pods.ts";
 import { type Kubectl, resizingOf, sizeWarnings } from "../../../../edge/cli/rollout/kubernetes_volumes.ts";
-import { locationIn } from "../../../../edge/cli/rollout/location.ts";
+import { checkRemoved, locationIn } from "../../../../edge/cli/rollout/location.ts";
 import { dockerOptionsIn, withoutServices } from "../../../../edge/cli/deploy/own_files.ts";
+import type { Records } from "../../../../edge/cli/rollout/rollout.ts";
 import { sight, troubleOf } from "../../../../edge/cli/rollout/survey.ts";
 import { versionsIn } from "../../../../edge/cli/rollout/versions.ts";
 import { Workspace } from "../../../../edge/cli/rollout/workspace.ts";
@@ -255,6 +256,32 @@ test.each(["drops", "refuses"] as const)(
     expect(await driver().finish!()).toContain("needs version 1.27");
   },
 );
+
+test("a namespace that was created again is the same location, but not in another Kubernetes cluster", async () => {
+  const driverIn = (system: string | null, namespace: string, uid: string) =>
+    drivers["kubernetes"]!(
+      workspaceWith((line) =>
+        line.includes("--kustomize")
+          ? { metadata: { namespace } }
+          : line.includes("kube-system")
+          ? system
+          : uid
+      ).workspace,
+    );
+  const recorded = await driverIn("live", "prod", "1").location!();
+  const records = {
+    path: ".",
+    nodes: [node],
+    location: () => Promise.resolve(recorded),
+  } as unknown as Records;
+  await checkRemoved(driverIn("live", "prod", "2"), records, "a");
+  await checkRemoved(driverIn(null, "prod", "1"), records, "a");
+  for (const [system, namespace] of [["staging", "prod"], ["live", "other"], [null, "prod"]] as const) {
+    await expect(checkRemoved(driverIn(system, namespace, "2"), records, "a")).rejects.toThrow(
+      "--new-cluster",
+    );
+  }
+});
 
 test("a record of another cluster, or a damaged one, counts as none", () => {
   const text = JSON.stringify({ cluster: "a", description: "here", ids: ["1"] });
