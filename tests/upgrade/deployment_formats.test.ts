@@ -1,6 +1,7 @@
 /** Reads the files that rollouts of 0.3.0 to 0.5.0 keep in a deployment directory, and on its machines. */
 import { expect, test } from "bun:test";
-import { readFileSync } from "node:fs";
+import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { extended, rebuiltIn } from "../../edge/cli/deploy/added.ts";
 import type { Cluster } from "../../edge/cli/deploy/cluster.ts";
@@ -11,8 +12,8 @@ import { Directory } from "../../edge/cli/rollout/directory.ts";
 import { layoutIn } from "../../edge/cli/rollout/file_layout.ts";
 import { locationIn } from "../../edge/cli/rollout/location.ts";
 import { Seen } from "../../edge/cli/rollout/seen.ts";
-import { SystemdDriver } from "../../edge/cli/rollout/systemd.ts";
-import { installedOn } from "../../edge/cli/rollout/versions.ts";
+import { putDropIns, SystemdDriver } from "../../edge/cli/rollout/systemd.ts";
+import { installedOn, textOf } from "../../edge/cli/rollout/versions.ts";
 import { Workspace } from "../../edge/cli/rollout/workspace.ts";
 
 const path = join(import.meta.dir, "../data/deployment_0.3.0");
@@ -47,6 +48,33 @@ test("the location of a cluster, and the fingerprints of generated files", async
   const files = { "cli.sh": "first\nnew\nthird\nfourth\n" };
   const regeneration = await Regeneration.of(directory, "c", "");
   expect(await regeneration.notes(files, files, {} as Plan)).toEqual([expect.stringMatching(/:\n +- mine$/)]);
+});
+
+test("the operator's overrides in a receipt", () => {
+  const files = new Map([["receipt", readFileSync(join(path, "../deployment_0.5.0/receipt"))]]);
+  const { receipt, recorded } = installedOn({} as DeployNode, files, new Map());
+  expect([receipt!.hasOverrides, textOf(recorded.get("carillon@.service.d/mine.conf")?.content)]).toEqual([
+    true,
+    "[Service]\nNice=1\n",
+  ]);
+});
+
+test("the drop-ins that rollouts have installed, so that only those are removed", () => {
+  const cwd = mkdtempSync(join(tmpdir(), "carillon-drop-ins-"));
+  try {
+    cpSync(join(path, "../deployment_0.5.0/.started"), join(cwd, ".started"), { recursive: true });
+    const installed = join(cwd, "units/carillon@.service.d");
+    mkdirSync(installed, { recursive: true });
+    for (const name of ["admin.conf", "mine.conf", "other.conf"]) writeFileSync(join(installed, name), "");
+    const script = putDropIns([]).join("\n").replaceAll(dataPath, ".").replaceAll(
+      "/etc/systemd/system",
+      "units",
+    );
+    Bun.spawnSync(["sh", "-ec", script], { cwd });
+    expect(readdirSync(installed)).toEqual(["admin.conf"]);
+  } finally {
+    rmSync(cwd, { recursive: true });
+  }
 });
 
 test("the roles that an interrupted restore has yet to set", async () => {

@@ -381,7 +381,8 @@ export function certificateHolder(node: DeployNode, { nodes }: Plan): string {
   return nodes.findLast((other) => machineOf(other) === machineOf(node))?.name ?? node.name;
 }
 
-function putDropIns(paths: readonly string[]): string[] {
+/** Installs these drop-ins, and removes those of earlier rollouts. */
+export function putDropIns(paths: readonly string[]): string[] {
   return [
     `for old in $(cat ${dropInsPath} 2>/dev/null); do [ -f "$old" ] || rm -f "${unitDirectory}/$old"; done`,
     paths.length === 0 ? `rm -f ${dropInsPath}` : `echo ${paths.join(" ")} > ${dropInsPath}
