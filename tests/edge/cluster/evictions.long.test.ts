@@ -87,7 +87,7 @@ test("with maxUnavailable: 0, a region that is cut off costs no quorum, and drai
   await using world = await start(withMeta(parseCluster({ nodes, regions })), { delayMs: () => 20 });
   const { cluster, pods, run } = world;
   pods.maxUnavailable = 0;
-  cluster.isolate(["sin-1", "sin-2", "sin-3"]);
+  cluster.partition(["sin-1", "sin-2", "sin-3"]);
   await cluster.sleep(settleMs);
   // The budget sees nothing of the partition.
   expect([pods.unready, pods.evict(...cluster.names)]).toEqual([[], []]);
