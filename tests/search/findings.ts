@@ -555,7 +555,7 @@ const applications: readonly Finding[] = [{
 }, {
   name: "replay-without-effects-is-unchecked",
   summary:
-    "Changed code under an unchanged `rulesVersion` can change the effects of commands that have no digest: those of a machine without `effects`, of a package of 0.4.0, or whose results retention has deleted. A later digest of the state stops it, and so does a running replica that is not silent for two seconds. Otherwise it only warns, if both builds are named. Under `earlierVersions`, the first new replica does not warn.",
+    "Changed code under an unchanged `rulesVersion` can change the effects of commands that have no digest: those of a machine without `digestEffects`, of a package of 0.4.0, or whose results retention has deleted. A later digest of the state stops it, and so does a running replica that is not silent for two seconds. Otherwise it only warns, if both builds are named. Under `earlierVersions`, the first new replica does not warn.",
   harm: "wrong data",
   evidence: { kind: "code", file: "edge/state_machine/comparison.ts", quote: "async continueUnchecked()" },
 }, {
@@ -573,7 +573,7 @@ const applications: readonly Finding[] = [{
 }, {
   name: "edited-migration-is-skipped",
   summary:
-    "After a rollback, an edited migration does not run. Nothing warns if it is a function, or if the edit changes only rows and the file is new.",
+    "After a rollback, an edited migration does not run. Nothing warns if it is a function, or if the edit changes only rows and the file is new. It warns wrongly if a command has dropped or renamed what a migration has created.",
   harm: "usability",
   evidence: { kind: "code", file: "edge/sqlite/schema_checks.ts", quote: "export function checkMigrated(" },
 }, {
@@ -698,6 +698,18 @@ const applications: readonly Finding[] = [{
     file: "services/queue/quota_wait.ts",
     quote: "It waits for room, and keeps its attempts.",
   },
+}, {
+  name: "sqlite-digest-counts-writes",
+  summary:
+    "The SQLite digest includes a row that is written with its old values. If `apply` skips such writes by a cache in memory, a replay after a restart stops as `diverged`, although the state is equal.",
+  harm: "broken program",
+  evidence: { kind: "code", file: "edge/sqlite/tracking.ts", quote: 'trigger("update", "UPDATE"' },
+}, {
+  name: "sqlite-triggers-meet-running-query",
+  summary:
+    "While `apply` iterates over a query, the SQLite adapter cannot drop its triggers, so `total_changes()`, a copy of a whole table or an `UPDATE` whose order matters can give another result than in 0.4.0. After a change of the triggers, a `ROLLBACK TO` first reads the query's remaining rows, which then miss later writes.",
+  harm: "broken program",
+  evidence: { kind: "code", file: "edge/sqlite/effects.ts", quote: "#suspendUnlessReading(): void" },
 }];
 
 /** Deployments, installers, hints and the manual. */
