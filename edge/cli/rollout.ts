@@ -17,7 +17,7 @@ import { refreshScripts } from "./deploy/scripts.ts";
 import { noNodeRuns } from "./no_response.ts";
 import { word } from "./failure.ts";
 import { renew as renewCertificates } from "./rollout/certificates.ts";
-import { adoptClusterId, checkTornDown, haveStartedEmpty } from "./rollout/cluster_id.ts";
+import { adoptClusterId, checkTornDown, haveStartedEmpty, refuseLeftData } from "./rollout/cluster_id.ts";
 import { Directory, onlyDeployment, platformIn } from "./rollout/directory.ts";
 import type { Driver } from "./rollout/driver.ts";
 import { drivers } from "./rollout/drivers.ts";
@@ -323,16 +323,20 @@ async function beforeUp(
     return unchanged;
   }
   const driver = driverOf(call, directory);
+  const named = call.operands.flatMap((name) => nodesCalled(call, directory, name));
   if (!isAsked) {
     // The rollout's first survey stops it, unless the cluster has moved. Even a look into a volume may create one.
     if (await isElsewhere(driver, directory)) return unchanged;
-    await checkStorage(
-      driver,
-      directory,
-      call.operands.flatMap((name) => nodesCalled(call, directory, name)),
-    );
+    await checkStorage(driver, directory, named);
   }
   if (!await isBlank(driver, directory.nodes) && !(isAsked && await haveStartedEmpty(driver, directory))) {
+    if (!isAsked) return unchanged;
+    // Without an id, this may repeat an interrupted run.
+    if (clusterId !== undefined) await refuseLeftData(driver, directory);
+    if (!await isElsewhere(driver, directory)) await checkStorage(driver, directory, named);
+    await call.output.note(
+      "warning: --new-cluster has no effect, because not all nodes are known to be empty",
+    );
     return unchanged;
   }
   if (clusterId !== undefined) {

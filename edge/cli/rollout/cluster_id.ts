@@ -3,6 +3,7 @@ import type { CarillonError } from "../../../core/errors.ts";
 import { errorFrom } from "../../../core/reasons.ts";
 import type { ClusterStatus } from "../../../services/api.ts";
 import { clusterIdLevel } from "../../network/link/cluster_gate.ts";
+import { printable } from "../../util/escape.ts";
 import { sleep } from "../../util/timer.ts";
 import { configFile, locationFile } from "../deploy/files.ts";
 import type { DeployNode } from "../deploy/platform.ts";
@@ -84,6 +85,27 @@ export async function haveStartedEmpty(driver: Driver, records: Records): Promis
   const found = await survey(driver, records.nodes, new Map());
   return areWaitingEmpty(found) &&
     await isBlank(driver, records.nodes.filter((node) => !found.responding.includes(node)));
+}
+
+/** For `--new-cluster`. Throws if no node runs and some have data, on which they would start as the old cluster. */
+export async function refuseLeftData(driver: Driver, records: Records): Promise<void> {
+  const places: string[] = [];
+  for (const node of records.nodes) {
+    // The rollout's survey reports a node that cannot be checked.
+    if (await driver.stateOf(node).catch(() => "running") === "running") return;
+  }
+  for (const node of records.nodes) {
+    if (await isBlank(driver, [node])) continue;
+    const storage = await driver.storageFor?.(node);
+    places.push(storage === undefined ? node.name : `${node.name} (${printable(storage)})`);
+  }
+  if (places.length === 0) return;
+  throw errorFrom("check-failed", {
+    action: "begin an empty cluster",
+    text: `there is still data on ${places.join(", ")}`,
+    remark: ". Nothing was changed. If you no longer need it, delete it and repeat this command. " +
+      "To keep the cluster, omit --new-cluster",
+  });
 }
 
 /** Throws if every node has started without its data, since `cluster.id` would make them wait forever. */

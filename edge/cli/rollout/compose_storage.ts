@@ -79,7 +79,7 @@ export function otherStorage(path: string, node: string, had: string, wanted: st
         composeOverrides[0]
       }. To move it, one node at a time, ` +
       `run "${remove}". Then move its data there and run "${rolloutLine({ path }, `up ${node}`)}", ` +
-      "or let it fetch the data from the other nodes",
+      "or let it fetch the data from the other nodes. Afterwards, delete the old storage",
     next: `${remove} && ${rolloutLine({ path }, `replace ${node}`)}`,
   });
 }

@@ -1,4 +1,6 @@
 /** The drivers for Docker and Compose. A node's secrets are in its volume, because the image is shared and may be pushed. */
+import { CarillonError } from "../../../core/errors.ts";
+import { extended } from "../../../core/reasons.ts";
 import { isOwnHost, type Ran, type RunOptions } from "../../runtime/subprocess.ts";
 import { joinPath, readBytes, removeTree, replacePrivateText } from "../../runtime/system.ts";
 import { superblockFile } from "../../storage/journal/superblock.ts";
@@ -379,6 +381,39 @@ export class ComposeDriver extends ContainerDriver {
     };
   }
 
+  /** Invalid files make every command fail, which must not look like a lost machine. */
+  override async stateOf(node: DeployNode): Promise<NodeState> {
+    try {
+      return await super.stateOf(node);
+    } catch (error) {
+      if (!(error instanceof CarillonError) || await this.#config() !== null) throw error;
+      if (await this.ask(node, ["compose", "version"]) === null) throw error;
+      throw extended(error, {
+        remark: ". Compose cannot load its files, so correct them",
+        next: this.#line("config --quiet"),
+      });
+    }
+  }
+
+  /** A rollout starts only nodes: it cannot tell when another service may start or restart. */
+  async warnings(): Promise<string[]> {
+    const { nodes } = this.workspace.plan;
+    const absent: string[] = [];
+    for (const name of Object.keys((await this.#config())?.services ?? {})) {
+      if (nodes.some((node) => node.name === name)) continue;
+      const listing = await this.ask(nodes[0]!, this.stateArguments({ name }));
+      if (listing !== null && stateIn(listing) === "absent") absent.push(quote(name));
+    }
+    if (absent.length === 0) return [];
+    const start = this.#line(`up --detach --no-deps ${absent.join(" ")}`);
+    return [`a rollout starts only the nodes; to start your other services: ${start}`];
+  }
+
+  async storageFor({ name }: DeployNode): Promise<string | undefined> {
+    const project = await this.#config();
+    return project === null ? undefined : storageInProject(project, name);
+  }
+
   async checkStorage(node: DeployNode, storage: string, mayHaveMoved: boolean): Promise<void> {
     const project = await this.#config();
     if (project === null || storageInProject(project, node.name) === storage) return;
@@ -470,10 +505,15 @@ export class ComposeDriver extends ContainerDriver {
   }
 
   logOf({ name }: DeployNode): string {
-    return `docker compose --project-directory ${quote(this.workspace.directory)} logs ${name}`;
+    return this.#line(`logs ${name}`);
   }
 
-  protected stateArguments({ name }: DeployNode): string[] {
+  /** A command to paste. */
+  #line(words: string): string {
+    return `docker compose --project-directory ${quote(this.workspace.directory)} ${words}`;
+  }
+
+  protected stateArguments({ name }: Pick<DeployNode, "name">): string[] {
     return ["compose", "ps", "--all", "--format", "{{.State}} {{.Name}}", name];
   }
 

@@ -35,6 +35,8 @@ export interface Driver {
   whyDown?(node: DeployNode): Promise<string | undefined>;
   /** Throws if the files give a node other storage than the one that `location` has reported. `mayHaveMoved`: unless its data is there. */
   checkStorage?(node: DeployNode, storage: string, mayHaveMoved: boolean): Promise<void>;
+  /** Where the operator's files put the node's data, in the form of `Location.storage`. */
+  storageFor?(node: DeployNode): Promise<string | undefined>;
   /** For the driver of a temporary copy of `directory`: makes relative paths of mounts refer to the original. */
   mountFrom?(directory: string): Promise<void>;
   /** For an `absent` node: whether its machine would still start it, as when only its volume is missing. */

@@ -115,17 +115,21 @@ export async function isElsewhere(driver: Driver, records: Records): Promise<boo
 
 function notFound(records: Records, id: string, recorded: Location | null, here?: Location): CarillonError {
   const moved = recorded === null ? "" : `If you have moved the nodes' data, delete ${locationFile}. `;
+  // In another place, a wrong setting is likelier than a loss, and a restore would begin a second cluster.
+  const isOtherPlace = recorded !== null && recorded.description !== here?.description;
+  const restore = restoreLine(records, []);
   return errorFrom("check-failed", {
     action: `find the nodes of cluster ${id}`,
     text: told(recorded, here),
     remark: `. Nothing was changed. ${remedy}. ${moved}To begin an EMPTY cluster with the same tokens, run "${
       rolloutLine(records, "up --new-cluster")
-    }". If the disks are lost, they need a restore`,
-    next: restoreLine(records, []),
+    }". If the disks are lost, they need a restore${isOtherPlace ? `: "${restore}"` : ""}`,
+    next: isOtherPlace ? rolloutLine(records, "up --dry-run") : restore,
   });
 }
 
-const remedy = "If that is the wrong place, correct your context, namespace, Docker host or account";
+const remedy =
+  "If that is the wrong place, correct your context, namespace, Docker host, Compose project or account";
 
 function told(recorded: Location | null, here: Location | undefined): string {
   const now = here?.description ?? "on its machines";

@@ -4,6 +4,8 @@ import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync
 import { dirname, join } from "node:path";
 import { kubernetes } from "../../../../edge/cli/deploy/kubernetes.ts";
 import type { Plan } from "../../../../edge/cli/deploy/platform.ts";
+import { refuseLeftData } from "../../../../edge/cli/rollout/cluster_id.ts";
+import type { Records } from "../../../../edge/cli/rollout/rollout.ts";
 import { drivers } from "../../../../edge/cli/rollout/drivers.ts";
 import { type Pod, whyNotRunning } from "../../../../edge/cli/rollout/kubernetes_pods.ts";
 import { type Kubectl, resizingOf, sizeWarnings } from "../../../../edge/cli/rollout/kubernetes_volumes.ts";
@@ -105,6 +107,31 @@ test("Compose starts no node on other storage, unless its data was moved there",
   await expect(removed.checkStorage!(node, "volume c_n1", false)).rejects.toThrow(refusal);
   await removed.checkStorage!(node, "volume c_n1", true);
   await removed.checkStorage!(node, "volume deleted", false);
+});
+
+test("a new cluster names the storage that still has data", async () => {
+  const driver = drivers["compose"]!(composeWith(() => "/srv/n1", false).workspace);
+  await expect(refuseLeftData(driver, plan as unknown as Records)).rejects.toThrow("data on n1 (/srv/n1)");
+});
+
+test("Compose names the operator's services that have no container", async () => {
+  const { workspace } = workspaceWith((line) =>
+    line.includes("compose config")
+      ? { name: "c", services: { n1: {}, side: {}, job: {} } }
+      : line.endsWith(" job")
+      ? "exited c-job-1"
+      : ""
+  );
+  expect(await drivers["compose"]!(workspace).warnings!()).toEqual([
+    expect.stringMatching(/ up --detach --no-deps side$/),
+  ]);
+});
+
+test("invalid Compose files get their own advice, unlike an engine that is down", async () => {
+  const stateIf = (works: RegExp) =>
+    drivers["compose"]!(workspaceWith((line) => works.test(line) ? {} : null).workspace).stateOf(node);
+  await expect(stateIf(/version/)).rejects.toThrow(/refused. Compose cannot load its files.*config --quiet/);
+  await expect(stateIf(/version|config/)).rejects.toThrow(/refused$/);
 });
 
 test("a temporary copy of a Compose directory mounts the original's folders", async () => {

@@ -25,6 +25,9 @@ slow.test("where no node is, only a restore proceeds, and the directory learns t
       "ran in production, and this command has looked in staging",
     );
   }
+  expect((await site.rollout("up")).stderr).toMatch(
+    /Compose project.*rollout restore.*\s+try: .* up --dry-run/,
+  );
   await site.must("restore --yes");
   expect(await site.at("fra-1", "kv get paid")).toBe("yes");
   expect(JSON.parse(readFileSync(recordOf(site), "utf8"))).toMatchObject({
@@ -52,8 +55,21 @@ slow.test("a directory without a record learns it from its nodes, and otherwise 
   expect([id, undefined]).not.toContain(next);
 
   await site.at("fra-1", "kv put paid yes");
-  await site.must("up --new-cluster");
+  const { code, stderr } = await site.rollout("up --new-cluster");
+  expect([code, stderr]).toEqual([0, expect.stringContaining("--new-cluster has no effect")]);
   expect([idOf(site), await site.at("fra-1", "kv get paid")]).toEqual([next, "yes"]);
+});
+
+slow.test("--new-cluster starts no node on data that was left behind", async () => {
+  await using site = new Site();
+  await site.start({ fra: 2 });
+  const id = idOf(site);
+  site.stop("");
+  await site.lose("fra-2");
+  expect(await site.refused("up --new-cluster")).toContain("there is still data on fra-1.");
+  await site.lose("fra-1");
+  await site.must("up --new-cluster");
+  expect([id, undefined]).not.toContain(idOf(site));
 });
 
 slow.test("--new-cluster also restarts nodes that wait on empty volumes", async () => {
