@@ -57,9 +57,9 @@ export function keptKustomization(present: string, plan: Plan, manifests: string
   const text = isKustomizationOf(present, plan)
     ? withImage(present, plan.image ?? ownImage)
     : kustomization(plan);
-  const namespace = valueAt(present, ["namespace"]) ??
-    manifests.split(/^---/m).map((one) => valueAt(one, ["metadata"])).find(Boolean);
-  if (namespace === undefined || valueAt(text, ["namespace"]) !== undefined) return text;
+  const namespace = namespaceAt(present) ??
+    manifests.split(/^---/m).map((one) => namespaceAt(one, "metadata")).find(Boolean);
+  if (namespace === undefined || namespaceAt(text) !== undefined) return text;
   const end = text.includes("\r\n") ? "\r\n" : "\n";
   return `${text.trimEnd()}${end}namespace: ${
     /^[a-z].{3}/.test(namespace) ? namespace : `"${namespace}"`
@@ -73,9 +73,13 @@ export function isKustomizationOf(text: string, { label }: Plan): boolean {
 
 const flowEntry = /\{[^{}]*\bname["']? *: *["']?carillon["']?\s*(?:,[^{}]*)?\}/;
 
-function valueAt(text: string, path: readonly string[]): string | undefined {
-  const block = blockAt(linesOf(text), ...path);
-  return block && fieldOf(linesIn(linesOf(text), block), "namespace");
+/** Only a direct field counts, because a label or an annotation may have the same key. */
+function namespaceAt(text: string, ...path: readonly string[]): string | undefined {
+  const lines = linesOf(text);
+  const [parent, field] = [blockAt(lines, ...path), blockAt(lines, ...path, "namespace")];
+  const flow = parent && /^[^:]*:\s*\{([^]*)/.exec(linesIn(lines, parent).join("\n"))?.[1];
+  if (flow) return fieldOf(linesOf(flow.replace(/\{[^{}]*\}/g, "")), "namespace");
+  return field && fieldOf(linesIn(lines, field), "namespace");
 }
 
 function itemIn(lines: readonly string[]): Block | undefined {

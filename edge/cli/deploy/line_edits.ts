@@ -4,7 +4,7 @@
  */
 import { contentDigest } from "../../runtime/copies.ts";
 import { toBase64 } from "../../../services/memory/text.ts";
-import { linesOf } from "./yaml_blocks.ts";
+import { fieldOf, linesOf } from "./yaml_blocks.ts";
 
 /** Neighbouring lines that both texts have, or in which they differ. A line includes the empty ones before it. */
 export interface Hunk {
@@ -12,6 +12,10 @@ export interface Hunk {
   readonly generated: readonly string[];
   /** `deleted`: the operator has only removed lines. `both`: the generator has changed the edited lines too. */
   readonly change: "none" | "generator" | "operator" | "deleted" | "both";
+  /** The lines around it show that the earlier text had more between them. */
+  readonly isCut?: boolean;
+  /** Of `present`, the lines that no known fingerprint covers. */
+  readonly edited?: readonly string[];
 }
 
 export function fingerprintsOf(text: string): string[] {
@@ -32,12 +36,25 @@ export function hunksOf(
   const hunks: Hunk[] = [];
   let [i, j] = [0, 0];
   for (
-    const [x, y] of [...commonLines(old.map(keyOf), next.map(keyOf)), [old.length, next.length] as const]
+    const [x, y] of [...commonLines(placesOf(old), placesOf(next)), [old.length, next.length] as const]
   ) {
     if (x > i || y > j) {
       const [isEdited, isNew] = [oldKnown.slice(i, x).includes(false), nextKnown.slice(j, y).includes(false)];
-      const change = isEdited ? isNew ? "both" : "operator" : x === i && !isNew ? "deleted" : "generator";
-      hunks.push({ present: old.slice(i, x), generated: next.slice(j, y), change });
+      const isCut = x === i &&
+        (nextKnown[j - 1] === true && !oldKnown[i - 1] || nextKnown[y] === true && !oldKnown[x]);
+      const edited = old.slice(i, x).filter((_, at) =>
+        !oldKnown.slice(Math.max(i + at - 1, 0), i + at + 2).includes(true)
+      );
+      // With both neighbours known, the text is that of a release that lacked the lines.
+      const isDeleted = x === i && !isNew && !(oldKnown[i - 1] && oldKnown[x]);
+      const change = isNew && (isEdited || isCut)
+        ? "both"
+        : isEdited
+        ? "operator"
+        : isDeleted
+        ? "deleted"
+        : "generator";
+      hunks.push({ present: old.slice(i, x), generated: next.slice(j, y), change, isCut, edited });
     }
     if (x < old.length) hunks.push({ present: [old[x]!], generated: [next[y]!], change: "none" });
     [i, j] = [x + 1, y + 1];
@@ -51,6 +68,15 @@ function significant(text: string): string[] {
 
 function keyOf(line: string): string {
   return line.replace(/[\s"']/g, "");
+}
+
+/** Keys that match only within the same Kubernetes object, because StatefulSets have most lines in common. */
+function placesOf(lines: readonly string[]): string[] {
+  return lines.join("").split(/(?=^---)/m).flatMap((text) => {
+    const kind = fieldOf(linesOf(text).filter((line) => line.startsWith("kind:")), "kind");
+    const object = kind === undefined ? "" : `${kind} ${fieldOf(linesOf(text), "name")}`;
+    return significant(text).map((line) => `${object} ${keyOf(line)}`);
+  });
 }
 
 /** A longest common subsequence, as pairs of indexes. */

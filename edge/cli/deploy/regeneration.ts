@@ -1,6 +1,7 @@
 /** What becomes of an operator's edits when a directory's files are generated again: each is carried over, or listed. */
 import { joinPath, readTextIfThere, writeText } from "../../runtime/system.ts";
-import { printable } from "../../util/escape.ts";
+import { newSetNotes, withClaims } from "./claims.ts";
+import { listed } from "./edit_listing.ts";
 import {
   composeOverrides,
   configFile,
@@ -15,7 +16,7 @@ import type { Plan } from "./platform.ts";
 import { scrapesName } from "./prometheus.ts";
 import { releasedFingerprints } from "./released_fingerprints.ts";
 import { unitFile } from "./systemd.ts";
-import { blockAt, blocksIn, fieldOf, indentOf, linesIn, linesOf, withBlockOf } from "./yaml_blocks.ts";
+import { blockAt, blocksIn, indentOf, linesOf, withBlockOf } from "./yaml_blocks.ts";
 
 /** Contents by name. */
 type Files = Readonly<Record<string, string>>;
@@ -86,22 +87,28 @@ export class Regeneration {
       if (present === null || generated[name] === undefined) continue;
       if (isMerged(name)) {
         const hunks = this.#hunks(name, present, generated[name]).filter(({ change, generated }) =>
-          ["both", "generator"].includes(change) && generated.some((line) => !text.includes(line.trim()))
+          ["both", "generator"].includes(change) &&
+          generated.some((line) => !/^\s*#/.test(line) && !text.includes(line.trim()))
         );
         if (hunks.length > 0) {
           notes.push(
-            `${path} keeps your edits (-), so check whether it needs these lines (+):${listed(hunks)}`,
+            `${path} keeps your edits (-), so check whether it needs these lines (+):${
+              listed(hunks, present)
+            }`,
           );
         }
         continue;
       }
       if (present === text || name === kustomizationFile && isKustomizationOf(present, plan)) continue;
+      if (name === "nodes.yaml") notes.push(...newSetNotes(path, present, text));
       const hunks = this.#hunks(name, present, text).filter(isEdit);
       if (hunks.length === 0) continue;
       const doubt = this.#record.has(name) ? "" : ", unless 0.2.0 or earlier wrote them";
       const home = homes[name] === undefined ? "" : `; to keep them, put them into ${homes[name]}`;
       notes.push(
-        `${path} loses these edits (- yours${doubt}; + generated)${home}:${listed(hunks, generatedLinesMax)}`,
+        `${path} loses these edits (- yours${doubt}; + generated)${home}:${
+          listed(hunks, present, generatedLinesMax)
+        }`,
       );
     }
     return notes;
@@ -133,7 +140,10 @@ export class Regeneration {
     });
     // They cover several releases and configurations, so lines that are missing may just be new to this one.
     if (recorded !== undefined || !this.#isReconfigured && name in homes) return hunks;
-    return hunks.map((hunk) => hunk.change === "deleted" ? { ...hunk, change: "generator" } : hunk);
+    return hunks.map((hunk) => {
+      if (hunk.present.length > 0) return hunk;
+      return { ...hunk, change: hunk.isCut && name !== scrapesName ? "both" : "generator" };
+    });
   }
 }
 
@@ -157,22 +167,6 @@ function merged(name: string, present: string, hunks: readonly Hunk[]): string {
     .map((line) => line.endsWith("\n") ? line : `${line}\n`).join("");
 }
 
-/** Kubernetes refuses a change of a StatefulSet's claims, so each set keeps its size and storage class. */
-function withClaims(present: string, generated: string): string {
-  const documentsOf = (text: string): string[][] => text.split(/(?=^---)/m).map(linesOf);
-  const nameOf = (lines: readonly string[]): string | undefined => {
-    const metadata = blockAt(lines, "metadata");
-    return metadata && blockAt(lines, "spec", "volumeClaimTemplates") &&
-      fieldOf(linesIn(lines, metadata), "name");
-  };
-  return documentsOf(generated).map((lines) => {
-    const old = documentsOf(present).find((one) =>
-      nameOf(one) !== undefined && nameOf(one) === nameOf(lines)
-    );
-    return withBlockOf(lines, old ?? [], "spec", "volumeClaimTemplates").join("\n");
-  }).join("");
-}
-
 /** With other mounts, volumes or another project name, the nodes would start empty. */
 function withStorage(present: string, generated: string): string {
   const [old, next] = [linesOf(present), linesOf(generated)];
@@ -186,21 +180,8 @@ function withStorage(present: string, generated: string): string {
     ...keysIn(next, "services").map((name) => ["services", name, "volumes"]),
     ...keysIn(old, "volumes").filter((name) => !dropped.includes(name)).map((name) => ["volumes", name]),
   ];
-  return paths.reduce<readonly string[]>((lines, path) => withBlockOf(lines, old, ...path), next).join("\n");
-}
-
-/** The output may end up in the log of a CI job, so the values of likely secrets are hidden. */
-function listed(hunks: readonly Hunk[], generatedMax: number = Infinity): string {
-  const shown = (mark: string) => (line: string): string =>
-    `\n    ${mark} ${
-      printable(line.trim().replace(/((?:token|secret|password|access_?key)["']?\s*[=:]\s*)\S.*/i, "$1***"))
-    }`;
-  return hunks.flatMap((
-    { present, generated },
-  ) => [
-    ...present.map(shown("-")),
-    ...generated.slice(0, generatedMax).map(shown("+")),
-    generated.length > generatedMax ? "\n    + …" : "",
-  ])
-    .join("");
+  // Without a name, the project is called after its directory.
+  const isUnnamed = blockAt(old, "services") !== undefined && blockAt(old, "name") === undefined;
+  return paths.reduce<readonly string[]>((lines, path) => withBlockOf(lines, old, ...path), next)
+    .filter((line) => !(isUnnamed && line.startsWith("name:"))).join("\n");
 }

@@ -57,8 +57,9 @@ slow.test.each(savings)(
     expect(await files.force()).toEqual([
       "- restart: always",
       "+ restart: unless-stopped",
-      "+ read_only: true",
       "- API_TOKEN: ***",
+      "you had removed:",
+      "+ read_only: true",
     ]);
     expect(files.yaml("compose.yaml")).toMatchObject({
       name: "live",
@@ -97,6 +98,76 @@ slow.test.each(savings)("Kubernetes keeps its namespace and its claims, saved %s
     ...before,
     images: [{ name: "carillon", newName: "c", newTag: "2" }],
   });
+});
+
+/** Releases before 0.5.0 have left no fingerprints. */
+async function unrecorded(platform: string, flags: string = "") {
+  const files = await generated(platform, flags);
+  rmSync(join(files.path, ".generated"));
+  return files;
+}
+
+slow.test.each([
+  [/^# A ready pod[^]*?^---\n/m, "+ kind: PodDisruptionBudget"],
+  [/^ *# Like \/readyz[^]*?(?=^ *lifecycle:)/m, "+ readinessProbe:"],
+])("the deletion of %s is listed, although this release has changed those lines", async (lines, shown) => {
+  const files = await unrecorded("kubernetes", "--image c:1");
+  files.edit("nodes.yaml", (text) => text.replace(lines, ""));
+  const listed = await files.force();
+  expect([listed[0], listed]).toEqual(["you had removed:", expect.arrayContaining([shown])]);
+});
+
+slow.test("a Compose project stays without a name, and a Fly app without its size", async () => {
+  const compose = await unrecorded("compose");
+  compose.edit("compose.yaml", (text) => text.replace(/^#\n#.*\nname:.*\n/m, ""));
+  expect([await compose.force(), compose.yaml("compose.yaml").name]).toEqual([[], undefined]);
+
+  const fly = await unrecorded("fly", "--nodes n1,n2,n3 --regions fra");
+  fly.edit("n1.toml", (text) => text.replace(/^\[\[vm[^]*?^memory.*\n/m, ""));
+  expect((await fly.force()).slice(0, 2)).toEqual(["you had removed:", "+ [[vm]]"]);
+  expect(fly.read("n1.toml")).not.toContain("[[vm]]");
+});
+
+slow.test("generated lines beside an edit are not listed", async () => {
+  const files = await unrecorded("compose");
+  const limits = "  # Each connection uses a file descriptor.\n  ulimits:\n    nofile: 65536\n";
+  files.edit("compose.yaml", (text) => text.replace("30s\n", `60s\n${limits}`));
+  expect(await files.force()).toEqual(["- stop_grace_period: 60s", "+ stop_grace_period: 30s"]);
+});
+
+slow.test.each(savings)(
+  "a renamed claim keeps its mounts, and a new set is pointed out, saved %s",
+  async (_, saved) => {
+    const files = await generated("kubernetes", "--image c:1");
+    files.edit(
+      "nodes.yaml",
+      (text) => saved(text.replaceAll("name: data", "name: store").replace("10Gi", "50Gi")),
+    );
+    expect(await files.force()).toEqual([]);
+    expect(JSON.stringify(files.yaml("nodes.yaml")).match(/"(data|store)"/g)).toEqual(
+      Array(3).fill('"store"'),
+    );
+    const { notes } = await deployment(files.path, "kubernetes --out . --force --add-region syd".split(" "));
+    expect(notes.filter((note) => note.includes("nodes.yaml"))).toEqual([
+      expect.stringContaining("carillon-syd gets the default storage class and 10Gi, unlike carillon"),
+    ]);
+  },
+);
+
+slow.test("an annotation is no namespace, and no secret is listed", async () => {
+  const files = await generated("kubernetes", "--image c:1");
+  files.edit(
+    "nodes.yaml",
+    (text) =>
+      text.replace("metadata:\n", "$&  annotations:\n    namespace: team\n").replace(
+        /^( *)- \{ name: CARILLON_URL.*\n/m,
+        "$&$1- name: A\n$1  value: hush\n$1- name: B\n$1  value: |\n$1    hush\n",
+      ) + "---\nkind: Secret\nmetadata: { name: s, labels: { namespace: team } }\nstringData:\n  id: hush\n",
+  );
+  const listed = (await files.force()).join("\n");
+  expect(listed).toContain("name: A\n- value: ***");
+  expect(listed).not.toContain("hush");
+  expect(files.yaml("kustomization.yaml").namespace).toBeUndefined();
 });
 
 test.each([
