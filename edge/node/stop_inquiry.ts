@@ -104,8 +104,12 @@ export class StopInquiry implements Stops {
     };
   }
 
+  /** `/readyz` ignores the groups that span regions. The budget must see a voter that one of them has lost, or it grants another. */
   failsPodProbe(condition: Condition): Promise<boolean> {
-    return this.#probe.fails(condition);
+    const { view, resolved: { self } } = this.#options;
+    const isMissed = condition === "ready" &&
+      view().groups.some(({ acceptors, coordinator }) => coordinator === 0 && acceptors.includes(self));
+    return this.#probe.fails(isMissed ? "unready" : condition);
   }
 
   own(): Fitness {

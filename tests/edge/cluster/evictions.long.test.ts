@@ -81,20 +81,22 @@ test("while a region is lost, each machine of another region is serviced in turn
   }
 });
 
-test("with maxUnavailable: 0, a region that is cut off costs no quorum, and drained pods are evicted", async () => {
+test("a region that is cut off keeps serving, costs no quorum, and lets drained pods go elsewhere", async () => {
   const nodes = nodesIn({ fra: 3, iad: 3, sin: 3 });
   const regions = ["fra", "iad", "sin"].map((name) => ({ name }));
   await using world = await start(withMeta(parseCluster({ nodes, regions })), { delayMs: () => 20 });
   const { cluster, pods, run } = world;
-  pods.maxUnavailable = 0;
-  cluster.partition(["sin-1", "sin-2", "sin-3"]);
+  const heal = cluster.partition(["sin-1", "sin-2", "sin-3"]);
   await cluster.sleep(settleMs);
-  // The budget sees nothing of the partition.
-  expect([pods.unready, pods.evict(...cluster.names)]).toEqual([[], []]);
+  expect(pods.unready).toEqual([expect.stringMatching(/^sin-/)]);
+  expect(pods.evict(...cluster.names.filter((name) => !pods.unready.includes(name)))).toEqual([]);
   expect((await run("iad-1", "nodes drain fra-1 --wait 2m")).stderr).toEndWith("fra-1 may stop\n");
-  expect(pods.evict(...cluster.names)).toEqual(["fra-1"]);
+  expect(pods.evict("fra-1", "fra-2", "iad-1")).toEqual(["fra-1"]);
   await cluster.sleep(10_000);
   await cluster.node("iad-1").logs();
+  heal();
+  await cluster.sleep(settleMs);
+  expect(pods.unready).toEqual(["fra-1"]);
 });
 
 test("with maxUnavailable: 0, no healthy pod is evicted while another one becomes evictable", async () => {

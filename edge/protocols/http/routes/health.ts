@@ -123,7 +123,11 @@ async function readiness(
 }
 
 async function podChecks(access: Access, readiness: Readiness): Promise<readonly Check[]> {
-  return await access.failsPodProbe(readiness) ? readiness.checks : readiness.checks.filter(({ ok }) => ok);
+  const { checks } = readiness;
+  if (!await access.failsPodProbe(readiness)) return checks.filter(({ ok }) => ok);
+  if (checks.some(({ ok }) => !ok)) return checks;
+  const reason = "a group in which this node votes has no coordinator";
+  return checks.map((check) => check.name === "quorum" ? { ...check, ok: false, reason } : check);
 }
 
 /** `facts`: additional fields for `verbose`; null without it. */
