@@ -786,27 +786,11 @@ const operations: readonly Finding[] = [{
   harm: "lasting",
   evidence: { kind: "code", file: "edge/node/eviction_probe.ts", quote: "const settleMs" },
 }, {
-  name: "budget-misses-ready-pods",
-  summary:
-    "A pod that passes `/readyz` counts as healthy, also if its region is cut off or it is sick in a group. Without `nodes drain --wait`, Kubernetes may then evict another member of that group.",
-  harm: "lasting",
-  evidence: { kind: "code", file: "edge/cli/deploy/kubernetes.ts", quote: "maxUnavailable: 1" },
-}, {
   name: "silent-peers-free-last-replica",
   summary:
     "A node cannot tell lost machines from a partition. If a quorum of its group is silent, and refuses no connection, its pod may be evicted although it has the last running replica. Its volume stays.",
   harm: "usability",
   evidence: { kind: "code", file: "edge/cluster/stop/answer.ts", quote: "get #isCutOff" },
-}, {
-  name: "older-pods-always-evictable",
-  summary:
-    "Until a rollout has replaced them, pods from a manifest of 0.4.0 keep the plain `/readyz` under the new budget. One that is drained or lags may be evicted although a quorum needs it.",
-  harm: "lasting",
-  evidence: {
-    kind: "code",
-    file: "edge/cli/deploy/kubernetes.ts",
-    quote: "unhealthyPodEvictionPolicy: AlwaysAllow",
-  },
 }, {
   name: "unrecorded-location-trusts-stopped-nodes",
   summary:
@@ -823,6 +807,18 @@ const operations: readonly Finding[] = [{
     file: "edge/cli/rollout/file_layout.ts",
     quote: "return claimsOf(region).flatMap(within)[0];",
   },
+}, {
+  name: "compose-keeps-project-of-renamed-cluster",
+  summary:
+    "`deploy compose --force` keeps the project's name even if nobody has edited it. A cluster that is generated into the same directory under another name silently gets the earlier one's volumes.",
+  harm: "usability",
+  evidence: { kind: "code", file: "edge/cli/deploy/regeneration.ts", quote: "function withStorage" },
+}, {
+  name: "budget-misses-ready-pods",
+  summary:
+    "A pod counts as healthy if it passes `/readyz` and only its coordinator finds it sick, or if it is cut off and its own region cannot spare it. Without `nodes drain --wait`, Kubernetes may then evict another member of its group. A budget with `maxUnavailable: 0` prevents that. Found by reading.",
+  harm: "lasting",
+  evidence: { kind: "code", file: "edge/cli/deploy/kubernetes.ts", quote: "maxUnavailable: 1" },
 }];
 
 export const findings: readonly Finding[] = [...seeds, ...cluster, ...jobs, ...applications, ...operations];
