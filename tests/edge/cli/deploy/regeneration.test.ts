@@ -145,7 +145,7 @@ slow.test.each(savings)(
     );
     expect(await files.force()).toEqual([]);
     expect(JSON.stringify(files.yaml("nodes.yaml")).match(/"(data|store)"/g)).toEqual(
-      Array(3).fill('"store"'),
+      ['"store"', '"store"', '"store"'],
     );
     const { notes } = await deployment(files.path, "kubernetes --out . --force --add-region syd".split(" "));
     expect(notes.filter((note) => note.includes("nodes.yaml"))).toEqual([

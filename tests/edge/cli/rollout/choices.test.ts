@@ -5,7 +5,6 @@ import { dirname, join } from "node:path";
 import { kubernetes } from "../../../../edge/cli/deploy/kubernetes.ts";
 import type { Plan } from "../../../../edge/cli/deploy/platform.ts";
 import { refuseLeftData } from "../../../../edge/cli/rollout/cluster_id.ts";
-import type { Records } from "../../../../edge/cli/rollout/rollout.ts";
 import { drivers } from "../../../../edge/cli/rollout/drivers.ts";
 import { type Pod, whyNotRunning } from "../../../../edge/cli/rollout/kubernetes_pods.ts";
 import { type Kubectl, resizingOf, sizeWarnings } from "../../../../edge/cli/rollout/kubernetes_volumes.ts";
