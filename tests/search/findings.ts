@@ -452,6 +452,16 @@ const cluster: readonly Finding[] = [{
     file: "services/kv/kv.ts",
     quote: "expiresAtMs: unixMs(result.deadline, this.#context.times())",
   },
+}, {
+  name: "watch-fails-before-first-quorum",
+  summary:
+    "While a new cluster has yet to form, a watch with a position fails with `no-quorum` instead of waiting. At c852287a, `npm run world -- --with tenants,history,watches --seed 557712861` shows it.",
+  harm: "transient",
+  evidence: {
+    kind: "code",
+    file: "tests/world/check/errors.ts",
+    quote: "unknownYet.test(message)) return [",
+  },
 }];
 
 /** Queues, workers and schedules. */
@@ -659,7 +669,7 @@ const applications: readonly Finding[] = [{
 }, {
   name: "stateless-replica-recreates-erased-logs",
   summary:
-    "A replica without a cursor that restarts after its tenant's erase creates the partition's logs again, with its initial state. It cannot be told from a tenant that begins again.",
+    "A replica without a cursor that restarts after its tenant's erase creates the partition's logs again, with its initial state, and only warns. It cannot be told from a tenant that begins again. Once a cluster has swept the tombstones of deleted logs, the first replica of a new partition warns too.",
   harm: "lasting",
   evidence: { kind: "code", file: "edge/state_machine/create_logs.ts", quote: "if (hasCursor) {" },
 }, {
@@ -710,6 +720,16 @@ const applications: readonly Finding[] = [{
     "While `apply` iterates over a query, the SQLite adapter cannot drop its triggers, so `total_changes()`, a copy of a whole table or an `UPDATE` whose order matters can give another result than in 0.4.0. After a change of the triggers, a `ROLLBACK TO` first reads the query's remaining rows, which then miss later writes.",
   harm: "broken program",
   evidence: { kind: "code", file: "edge/sqlite/effects.ts", quote: "#suspendUnlessReading(): void" },
+}, {
+  name: "erased-partner-splits-command",
+  summary:
+    "In a command of three or more partitions, a replica of an erased one that was paused during the erase may still send its value to one partner, after another has continued without it. A new replica under the erased name, the advice of a partner that still waits, also gives `undefined` where another had a value. From reading the code.",
+  harm: "wrong data",
+  evidence: {
+    kind: "code",
+    file: "edge/cluster/erase/partners.ts",
+    quote: "All partitions of a command must get the same value",
+  },
 }];
 
 /** Deployments, installers, hints and the manual. */

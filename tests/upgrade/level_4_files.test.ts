@@ -104,7 +104,11 @@ test("the file `erasure` says where the node has left groups, so that it erases 
       replace: (_: string, written: Uint8Array) => saved.push(written),
     };
     const options = {
-      node: { disk, takeDepartures: () => [{ group: 2, last, hadEntries: false }] },
+      node: {
+        disk,
+        view: () => ({ groups: [] }),
+        takeDepartures: () => [{ group: 2, last, hadEntries: false }],
+      },
       topology: { groups: [], nodes: [] },
       machines: { kvs: new Map(), logMoves: new Map() },
       tracked: [],
