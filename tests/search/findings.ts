@@ -839,6 +839,24 @@ const operations: readonly Finding[] = [{
     "A pod counts as healthy if it passes `/readyz` and only its coordinator finds it sick, or if it is cut off and its own region cannot spare it. Without `nodes drain --wait`, Kubernetes may then evict another member of its group. A budget with `maxUnavailable: 0` prevents that. Found by reading.",
   harm: "lasting",
   evidence: { kind: "code", file: "edge/cli/deploy/kubernetes.ts", quote: "maxUnavailable: 1" },
+}, {
+  name: "deletion-that-matches-a-release-is-undone",
+  summary:
+    "In a directory without `.generated`, as of 0.4.0, `deploy --force` silently puts deleted lines back if an earlier release also lacked them, such as the `resources` of the init containers, or if they were in `prometheus.yml`. The replaced file is kept.",
+  harm: "usability",
+  evidence: { kind: "code", file: "edge/cli/deploy/line_edits.ts", quote: "const isDeleted =" },
+}, {
+  name: "added-region-gets-default-claims",
+  summary:
+    "The StatefulSet of an added region gets the default size and storage class, even if the others were edited. `deploy --add-region` says so, but `rollout add-region` leaves no time to edit them.",
+  harm: "usability",
+  evidence: { kind: "code", file: "edge/cli/deploy/claims.ts", quote: "export function newSetNotes" },
+}, {
+  name: "listed-edits-may-show-secrets",
+  summary:
+    "`deploy --force` recognizes secrets in the lines that it drops by their keys. It prints one under an unusual key, or in a command's arguments.",
+  harm: "usability",
+  evidence: { kind: "code", file: "edge/cli/deploy/edit_listing.ts", quote: "const secretKey" },
 }];
 
 export const findings: readonly Finding[] = [...seeds, ...cluster, ...jobs, ...applications, ...operations];
