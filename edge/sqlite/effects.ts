@@ -366,13 +366,12 @@ function digestOfRow(table: string, [image, , hasWholeReal]: Row): string {
 
 /** Drivers bind 42 as an integer or as a real, and versions of SQLite differ in the last digits of a real. */
 function canonical(real: string): string {
-  // A short fraction is printed alike everywhere, and may be a part of a text such as "1.10".
+  // A short fraction may be a part of a text such as "1.10".
   if (real.replace(/^[-0.]+|\./g, "").length < 15 && !/e|\.0$/.test(real)) return real;
   const value = Number(real);
-  return String(Number.isSafeInteger(value) ? value : Number(value.toPrecision(12))).replace(
-    "Infinity",
-    "Inf",
-  );
+  // SQLite 3.40 prints 398.00838818681 as it is, and 3.53 as 398.00838818681001.
+  const isShort = Number.isSafeInteger(value) || Number(value.toPrecision(14)) === value;
+  return String(isShort ? value : Number(value.toPrecision(12))).replace("Infinity", "Inf");
 }
 
 /** Even white space after a semicolon counts as the next statement. */

@@ -307,6 +307,13 @@ export const effectsCases: Record<string, Case> = {
     equal(digests.size, values.length);
   },
 
+  async "a real has one digest, however a version of SQLite prints it"(open) {
+    // The digest does not tell a number in a text from a real, so texts stand in for the output of 3.40 and 3.53.
+    const digestOf = (printed: string) => effectsOf(open(), `INSERT INTO bag (a) VALUES ('${printed}')`);
+    equal(await digestOf("398.00838818681"), await digestOf("398.00838818681001"));
+    equal(await digestOf("51171255275.221"), await digestOf("51171255275.221001"));
+  },
+
   async "a frozen handle works"(open) {
     const db = open();
     const frozen = Object.freeze({ exec: db.exec.bind(db), prepare: db.prepare.bind(db), close() {} });
