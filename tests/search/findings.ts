@@ -857,6 +857,12 @@ const operations: readonly Finding[] = [{
     "`deploy --force` recognizes secrets in the lines that it drops by their keys. It prints one under an unusual key, or in a command's arguments.",
   harm: "usability",
   evidence: { kind: "code", file: "edge/cli/deploy/edit_listing.ts", quote: "const secretKey" },
+}, {
+  name: "fetch-corrupts-files-that-are-not-utf-8",
+  summary:
+    "A receipt keeps files as UTF-8 text. If `kustomization.yaml` was rolled out in UTF-16 or Windows-1252, `rollout fetch` writes it with replacement characters, without a warning. Save it as UTF-8.",
+  harm: "usability",
+  evidence: { kind: "code", file: "edge/cli/rollout/versions.ts", quote: "text: textOf(content)" },
 }];
 
 export const findings: readonly Finding[] = [...seeds, ...cluster, ...jobs, ...applications, ...operations];

@@ -32,7 +32,7 @@ import { Seen, wasReplaced } from "./seen.ts";
 import { isUnreachable, type Survey } from "./survey.ts";
 import { certificateHolder } from "./systemd.ts";
 import {
-  checkToken,
+  checkEncodings,
   differing,
   executableFile,
   executableOf,
@@ -82,7 +82,7 @@ export class DirectoryLedger implements Ledger {
   async review(rollout: Rollout, found: Survey, { isQuiet = false } = {}): Promise<void> {
     const seen = await Seen.in(this.#workspace);
     this.#own = await versionsIn(this.#workspace);
-    checkToken(this.#workspace.directory, this.#own);
+    checkEncodings(this.#workspace.directory, this.#own);
     this.#members = membersIn(rollout, found);
     this.#installed = await readNodes(rollout, found, this.#own);
     const unseen = [

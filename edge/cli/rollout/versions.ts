@@ -107,9 +107,10 @@ export async function versionsIn(workspace: Workspace): Promise<Versions> {
 /**
  * Throws if the root token is not UTF-8, as after PowerShell's `>`. A node can read UTF-16, but the shell commands
  * beside it cannot: once such a token was installed, no rollout could reach the node again.
+ * The same applies to an operator's overrides, which a receipt keeps as UTF-8 text for `fetch`.
  */
-export function checkToken(directory: string, versions: Versions): void {
-  for (const path of [secretPaths.token, secretPaths.tokenEnv]) {
+export function checkEncodings(directory: string, versions: Versions): void {
+  for (const path of [secretPaths.token, secretPaths.tokenEnv, ...[...versions.keys()].filter(isOwnFile)]) {
     const decoded = decodeText(versions.get(path)?.content ?? new Uint8Array());
     if ("encoding" in decoded && decoded.encoding === "UTF-8") continue;
     const problem = "problem" in decoded ? decoded.problem : "it is UTF-16; save it as UTF-8";

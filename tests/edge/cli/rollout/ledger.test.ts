@@ -333,3 +333,20 @@ test("a root token in UTF-16 is refused before a node gets it", async () => {
   expect(textOf(team.files.get(nodes[0]!)!.get(token))).toBe("leaked");
   await team.up(edit(team.mine, { [token]: "new\r\n" }));
 });
+
+test.each(["compose.override.yaml", "docker-run.options", "carillon@.service.d/20-mine.conf"])(
+  "%s must be UTF-8, so that a colleague fetches it unchanged",
+  async (path) => {
+    const team = new Team();
+    await team.up(team.mine);
+    const [theirs, text] = [copyOf(team.mine), "\ufeff# größer\r\n"];
+    edit(team.mine, { [path]: "" });
+    for (const saved of [Buffer.from(text, "utf16le"), Buffer.from(text.slice(1), "latin1")]) {
+      writeFileSync(join(team.mine, path), saved);
+      await expect(team.up(team.mine)).rejects.toThrow("save it as UTF-8. No node was changed");
+    }
+    await team.up(edit(team.mine, { [path]: text }));
+    await team.fetch(theirs);
+    expect(readFileSync(join(theirs, path), "utf8")).toBe(text);
+  },
+);
