@@ -30,6 +30,46 @@ const seeds: readonly Finding[] = [{
       ],
     },
   },
+}, {
+  name: "unvoted-message-arrives-twice",
+  summary:
+    "A message to two groups was sent eight times with one idempotency key, and a listener received it twice. The run used the unvoted multi-group commands of 0.1.0 and 0.1.1, and a very small idempotency table. The cause is not traced. The seed also fails at c852287a.",
+  harm: "wrong data",
+  evidence: {
+    kind: "seed",
+    message: /listener received #\d+# twice/,
+    counted: [
+      "features: legacy-commit",
+      "features: few-idempotency-keys",
+      "marks: commit: a retry supersedes a parked attempt",
+    ],
+    oracle: "integrity",
+    seen: {
+      commit: "8f70ff99",
+      target: { simulator: "world" },
+      seed: 678604288,
+      message: "n1's listener received #000000125# twice",
+      plan: [
+        "features: regions,pipelines,messages,transfers,relaxed-reads,job-restores,deno-kv,remote,batching,hasty,legacy-commit,tight-limits,small-files,few-idempotency-keys,global-data,key-moves,policies,skew,far-skew,crash,slow-path,silences,confined",
+        "384.4 slow-path from=3 to=2 byMs=400 lastsMs=801.28",
+        '771.2 crash how="stop" target=3 downMs=0.41',
+        '775.8 crash how="power" target=3 downMs=213.46',
+        '1077.7 cut shape="isolated" target=3 lastsMs=2052.93 breaks=false',
+        '1196.5 order {"kind":"remove-global","prefix":"z-","group":"g2"}',
+        "1230.9 clock-step target=3 byMs=-3000",
+        '1247.1 order {"kind":"policy","region":"g1","update":{"localReads":"none","replicas":["g2"],"survive":"region"}}',
+        "1499.9 slow-path from=2 to=3 byMs=400 lastsMs=8629.78",
+        '1838.5 crash how="power" target=3 downMs=12.82',
+        '1975.5 order {"kind":"move-keys","from":"deno/world/","to":"deno/world0","group":"global"}',
+        '2424.9 crash how="power" target=3 downMs=561.82',
+        '2596.5 order {"kind":"policy","region":"g3","update":{"localReads":"none","replicas":"home","survive":"region"}}',
+        '3128.3 order {"kind":"move-keys","from":"a-","to":"b","group":"g2"}',
+        '3365.1 crash how="kill" target=3 downMs=12.52',
+        '3685.4 crash how="power" target=3 downMs=66.92',
+        "fails: n1's listener received #000000125# twice",
+      ],
+    },
+  },
 }];
 
 /** Calls, storage, recoveries and changes of the cluster. */
