@@ -903,6 +903,12 @@ const operations: readonly Finding[] = [{
     "A receipt keeps files as UTF-8 text. If `kustomization.yaml` was rolled out in UTF-16 or Windows-1252, `rollout fetch` writes it with replacement characters, without a warning. Save it as UTF-8.",
   harm: "usability",
   evidence: { kind: "code", file: "edge/cli/rollout/versions.ts", quote: "text: textOf(content)" },
+}, {
+  name: "moved-node-may-start-on-old-volume",
+  summary:
+    "After a move with Compose, the node's former volume remains. A rollout that names the node accepts it as new storage, although its data is outdated. Only the manual says to delete it. Found by reading.",
+  harm: "lost data",
+  evidence: { kind: "code", file: "edge/cli/rollout/location.ts", quote: "await driver.checkStorage?.(" },
 }];
 
 export const findings: readonly Finding[] = [...seeds, ...cluster, ...jobs, ...applications, ...operations];
