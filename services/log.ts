@@ -24,9 +24,9 @@ import type {
   ReplayOptions,
   Value,
 } from "./api.ts";
-import { replayed } from "./call/idempotency.ts";
+import { replayed } from "./call/idempotency/idempotency.ts";
 import { logClaim } from "./machines/parking/claims.ts";
-import { parseCount } from "./call/parse.ts";
+import { parseCount } from "./call/arguments/parse.ts";
 import { declareSchedule, deleteSchedule, listSchedules } from "./queue/schedule/calls.ts";
 import { appendDelayed, cancelJob, delayRecords } from "./queue/delays.ts";
 import { restoreJobs } from "./queue/restore.ts";
@@ -37,7 +37,7 @@ import { infoOf } from "./queue/info.ts";
 import { parseJobOptions } from "./queue/times.ts";
 import { expectRecords } from "./queue/waiting.ts";
 import { within } from "./call/ready.ts";
-import { passedByAll } from "./call/strict.ts";
+import { passedByAll } from "./call/ordering/strict.ts";
 import { encodeAppend, encodeTrim, generationOf, type Homed } from "./machines/log/command.ts";
 import { deleted, findToRead, type Found, orderFor } from "./log/find.ts";
 import { type Logs, unexpectedResult } from "./log/logs.ts";

@@ -1,7 +1,7 @@
 /** Removes from lists and diagnostics the names of keys and logs that a caller must not learn. */
 import type { Blocked, Erased, LogInfo, LogsOptions } from "../../services/api.ts";
 import type { HistoryStatus } from "../../services/api/status.ts";
-import { parseCount } from "../../services/call/parse.ts";
+import { parseCount } from "../../services/call/arguments/parse.ts";
 import type { LogVisibility } from "../../services/dispatch/inventory/inventory.ts";
 import { prefixEnd } from "../../services/machines/keys.ts";
 import { textBinary } from "../../services/memory/text.ts";

@@ -4,7 +4,7 @@
  */
 import { CarillonError, restated } from "../../core/errors.ts";
 import { substituted } from "../../core/reasons.ts";
-import { parseIdempotencyKey } from "../../services/call/idempotency.ts";
+import { parseIdempotencyKey } from "../../services/call/idempotency/idempotency.ts";
 import { withTenant } from "../../services/machines/idempotency/tenant.ts";
 import { toBase64Url } from "../../services/memory/text.ts";
 import { sha256 } from "../security/credentials/secret.ts";

@@ -3,7 +3,7 @@
  * reserved before it is read. When room is short, stalled clients are dropped, the longest stalled first. A client that reads
  * is never dropped: streams wait for room instead, in turn. The exception is `limitServerBuffers`.
  */
-import { type StreamRoom, unreservedBytes } from "../../services/call/stream_room.ts";
+import { type StreamRoom, unreservedBytes } from "../../services/call/memory/stream_room.ts";
 import { every, type Timers } from "../util/timer.ts";
 
 /** The client of one stream. */

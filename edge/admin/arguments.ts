@@ -1,5 +1,5 @@
 /** The objects that administration calls take. */
-import { durationMsMax } from "../../services/call/duration.ts";
+import { durationMsMax } from "../../services/call/arguments/duration.ts";
 import { auditIdPattern, auditPageMax } from "../security/credentials/audit_record.ts";
 import { fields, listUpTo } from "../security/credentials/fields.ts";
 import { issuerKeysMax } from "../security/credentials/issuer.ts";

@@ -2,7 +2,7 @@
  * A command is a row in a table, from which parsing, help and "did you mean" suggestions are derived. Its
  * implementation is imported only when it runs, to keep startup fast.
  */
-import { type DurationRange, readDuration } from "../../services/call/duration.ts";
+import { type DurationRange, readDuration } from "../../services/call/arguments/duration.ts";
 import type { Runtime } from "../runtime.ts";
 import type { Timers } from "../util/timer.ts";
 import type { Output } from "./io/output.ts";

@@ -8,7 +8,7 @@ import { commandHelp, familyHelp, overview } from "./help.ts";
 import { Output } from "./io/output.ts";
 import { ownSystem, type System } from "./system.ts";
 import { version } from "../version.ts";
-import { durationWarnings } from "../../services/call/duration.ts";
+import { durationWarnings } from "../../services/call/arguments/duration.ts";
 
 type Environment = Readonly<Record<string, string | undefined>>;
 

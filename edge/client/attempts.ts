@@ -4,8 +4,8 @@
  */
 import type { CarillonError } from "../../core/errors.ts";
 import { withOutcome } from "../../services/call/effects.ts";
-import { isOverQuota } from "../../services/call/rate_pacer.ts";
-import { Resends, resendsOf, type Sent } from "../../services/call/resends.ts";
+import { isOverQuota } from "../../services/call/pacing/rate_pacer.ts";
+import { Resends, resendsOf, type Sent } from "../../services/call/idempotency/resends.ts";
 import { backoffMs, policies } from "../../services/call/retry.ts";
 import { isRefusedStream, neverSent, NoResponse } from "../requests/failure.ts";
 import { randomFraction } from "../util/timer.ts";

@@ -1,6 +1,6 @@
 /** Streams a backup from a node. */
 import { CarillonError } from "../../core/errors.ts";
-import { checkDuration } from "../../services/call/duration.ts";
+import { checkDuration } from "../../services/call/arguments/duration.ts";
 import { readU32 } from "../../services/memory/bytes.ts";
 import { type BackupOptions, readTimeoutMs } from "../admin/api.ts";
 import {

@@ -1,5 +1,5 @@
 /** What the client's methods ask the transport to do. */
-import { checkDuration } from "../../services/call/duration.ts";
+import { checkDuration } from "../../services/call/arguments/duration.ts";
 import type { Document } from "./items.ts";
 
 export interface CallSettings {

@@ -1,7 +1,7 @@
 /** The deletion of a range over HTTP. A large one takes several requests. */
 import { CarillonError } from "../../core/errors.ts";
 import type { CallOptions, DeleteRangeOptions, RangeDeleted } from "../../services/api.ts";
-import { RatePacer } from "../../services/call/rate_pacer.ts";
+import { RatePacer } from "../../services/call/pacing/rate_pacer.ts";
 import { deleteInPages } from "../../services/kv/deletion_pages.ts";
 import type { KeyRange } from "../../services/machines/keys.ts";
 import { binaryBytes } from "../../services/memory/bytes.ts";

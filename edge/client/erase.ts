@@ -2,7 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import { reworded } from "../../core/reasons.ts";
 import type { Erased, EraseOptions, PrefixErasing } from "../../services/api.ts";
-import { checkDuration } from "../../services/call/duration.ts";
+import { checkDuration } from "../../services/call/arguments/duration.ts";
 import { changeTimeoutMs } from "../admin/api.ts";
 import { checkedErase } from "../library/erase.ts";
 import { randomId } from "../util/timer.ts";

@@ -9,7 +9,7 @@ import type {
   LogRecord,
   Value,
 } from "../../services/api.ts";
-import { parseValue, Reading } from "../../services/call/values.ts";
+import { parseValue, Reading } from "../../services/call/arguments/values.ts";
 import { widestServiceLimits } from "../../services/limits.ts";
 import { binaryBytes } from "../../services/memory/bytes.ts";
 import type { Content } from "../../services/memory/content.ts";

@@ -31,9 +31,9 @@ import type {
   WriteOptions,
   WriteResult,
 } from "../../services/api.ts";
-import { refuseIdempotencyKey, whyNotDeleteNothing } from "../../services/call/idempotency.ts";
-import { momentText } from "../../services/call/moment.ts";
-import { parseAfter } from "../../services/call/parse.ts";
+import { refuseIdempotencyKey, whyNotDeleteNothing } from "../../services/call/idempotency/idempotency.ts";
+import { momentText } from "../../services/call/arguments/moment.ts";
+import { parseAfter } from "../../services/call/arguments/parse.ts";
 import { requiredVersion } from "../../services/kv/condition.ts";
 import { getMany } from "../../services/kv/get_many.ts";
 import { list } from "../../services/kv/list.ts";

@@ -1,7 +1,7 @@
 /** What the scheduler records about a call until it has ended. */
 import { CarillonError } from "../../core/errors.ts";
 import { withOutcome } from "../../services/call/effects.ts";
-import { resendsOf, type Sent } from "../../services/call/resends.ts";
+import { resendsOf, type Sent } from "../../services/call/idempotency/resends.ts";
 import type { Attempts } from "./attempts.ts";
 import type { Operation } from "./call.ts";
 import type { InContext } from "./context.ts";

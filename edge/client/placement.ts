@@ -2,7 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import { reasonOf, reworded } from "../../core/reasons.ts";
 import type { Located, LocateOptions, Placed, Placement, PlaceOptions } from "../../services/api.ts";
-import { checkDuration } from "../../services/call/duration.ts";
+import { checkDuration } from "../../services/call/arguments/duration.ts";
 import { changeTimeoutMs } from "../admin/api.ts";
 import { checkedPlacement } from "../library/placement.ts";
 import { NoResponse } from "../requests/failure.ts";

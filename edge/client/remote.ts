@@ -16,7 +16,7 @@ import type {
   Multicasted,
   Value,
 } from "../../services/api.ts";
-import { checkDuration } from "../../services/call/duration.ts";
+import { checkDuration } from "../../services/call/arguments/duration.ts";
 import { tracked } from "../../services/call/effects.ts";
 import { carillonOperations } from "../../services/operations/carillon.ts";
 import type { Admin, CarillonWithAdmin } from "../admin/api.ts";

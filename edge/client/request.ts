@@ -3,10 +3,10 @@
  * response is turned into the result that a batch would have, so that one function reads both.
  */
 import type { CallOptions, IdempotentOptions, Key } from "../../services/api.ts";
-import { checkDuration } from "../../services/call/duration.ts";
+import { checkDuration } from "../../services/call/arguments/duration.ts";
 import { carrying, effectsOf } from "../../services/call/effects.ts";
-import { parseIdempotencyKey } from "../../services/call/idempotency.ts";
-import { resendsOf, withResends } from "../../services/call/resends.ts";
+import { parseIdempotencyKey } from "../../services/call/idempotency/idempotency.ts";
+import { resendsOf, withResends } from "../../services/call/idempotency/resends.ts";
 import { checkTtl } from "../../services/kv/ttl.ts";
 import { defaultServiceLimits } from "../../services/limits.ts";
 import { type KeyRange, parseBound } from "../../services/machines/keys.ts";

@@ -1,8 +1,8 @@
 /** A revert over HTTP: one request for each step, so that no request outlasts its timeout. */
 import type { Kv, Reverted, RevertedKey } from "../../services/api.ts";
 import { carrying, Effects } from "../../services/call/effects.ts";
-import { momentText } from "../../services/call/moment.ts";
-import { RatePacer } from "../../services/call/rate_pacer.ts";
+import { momentText } from "../../services/call/arguments/moment.ts";
+import { RatePacer } from "../../services/call/pacing/rate_pacer.ts";
 import { defaultServiceLimits } from "../../services/limits.ts";
 import { inSteps, parseReverted } from "../../services/revert/steps.ts";
 import { type Document, documentsOf, keyIn, maybeNumber, numberOf, textOf } from "./items.ts";

@@ -7,7 +7,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import { errorFrom } from "../../core/reasons.ts";
 import { effectsOf } from "../../services/call/effects.ts";
-import { type Sent, sentNow } from "../../services/call/resends.ts";
+import { type Sent, sentNow } from "../../services/call/idempotency/resends.ts";
 import { cancelled, closed, errorOfProblem, NoResponse } from "../requests/failure.ts";
 import type { Send } from "../requests/send.ts";
 import type { Timers } from "../util/timer.ts";

@@ -1,6 +1,6 @@
 /**
  * The greatest position that a client has seen. Its writes carry it, so that they keep their order at nodes whose clocks
- * differ (services/call/client_order.ts).
+ * differ (services/call/ordering/client_order.ts).
  */
 import type { CarillonError } from "../../core/errors.ts";
 import { parsePosition } from "../../core/position.ts";

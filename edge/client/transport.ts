@@ -2,9 +2,9 @@
 import { CarillonError } from "../../core/errors.ts";
 import { errorFrom } from "../../core/reasons.ts";
 import { type Activities, sleep } from "../../services/call/activities.ts";
-import { checkDuration } from "../../services/call/duration.ts";
+import { checkDuration } from "../../services/call/arguments/duration.ts";
 import { effectsOf } from "../../services/call/effects.ts";
-import { sentNow } from "../../services/call/resends.ts";
+import { sentNow } from "../../services/call/idempotency/resends.ts";
 import {
   cancelled,
   closed,

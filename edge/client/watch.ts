@@ -1,7 +1,7 @@
 /** A watch over HTTP. It resumes when its connection breaks, and reconnects to report its progress. */
 import { CarillonError } from "../../core/errors.ts";
 import type { Change, Renewal, RenewalWatchOptions, Stall, Watch } from "../../services/api.ts";
-import { momentText } from "../../services/call/moment.ts";
+import { momentText } from "../../services/call/arguments/moment.ts";
 import { eventsFrom } from "./follow.ts";
 import { changeOf, type Document, keyIn, numberOf, textOf } from "./items.ts";
 import type { Transport } from "./transport.ts";

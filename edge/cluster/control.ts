@@ -5,7 +5,7 @@ import { errorFrom } from "../../core/reasons.ts";
 import { groupName, type KeyRange, metaId } from "../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../core/view.ts";
 import type { CallOptions, Erasing } from "../../services/api.ts";
-import { currentLevel } from "../../services/call/command_levels.ts";
+import { currentLevel } from "../../services/call/levels/command_levels.ts";
 import { carrying, type Effects } from "../../services/call/effects.ts";
 import { partitionsOf } from "../../services/call/partitions.ts";
 import type { LogSelection } from "../../services/log/selection.ts";

@@ -1,5 +1,5 @@
 /** The settings of scheduled backups. */
-import { readDuration } from "../../services/call/duration.ts";
+import { readDuration } from "../../services/call/arguments/duration.ts";
 import { refined, reject } from "../util/schema.ts";
 import { between, name } from "./read.ts";
 

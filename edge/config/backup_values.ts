@@ -1,5 +1,5 @@
 /** Turns `[backup]` of a configuration into the option of a node, and that into a checked plan. */
-import { readDuration } from "../../services/call/duration.ts";
+import { readDuration } from "../../services/call/arguments/duration.ts";
 import { isS3, locationOfRegion, parseLocation } from "../backups/destinations/location.ts";
 import type { BackupPlan } from "../backups/schedule/plan.ts";
 import {

@@ -1,6 +1,6 @@
 /** The schemas of configuration values. Unlike those of credentials, their errors show the value. */
 import { CarillonError } from "../../core/errors.ts";
-import { parseDuration } from "../../services/call/duration.ts";
+import { parseDuration } from "../../services/call/arguments/duration.ts";
 import {
   among,
   closed,

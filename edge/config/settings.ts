@@ -3,7 +3,7 @@
  * `config show` are made from this table. Nodes, groups and simulated delays are lists, which only the file can
  * have (`tables.ts`).
  */
-import { parseDuration, readDuration } from "../../services/call/duration.ts";
+import { parseDuration, readDuration } from "../../services/call/arguments/duration.ts";
 import { integer, number, prepared, refined, reject, rule, type Schema, unchecked } from "../util/schema.ts";
 import { backupEvery, backupKeep, defaultBackup } from "./backup.ts";
 import {

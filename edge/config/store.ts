@@ -1,5 +1,5 @@
 /** The settings of the store: the largest value, and the length of the history. */
-import { readDuration } from "../../services/call/duration.ts";
+import { readDuration } from "../../services/call/arguments/duration.ts";
 import { defaultServiceLimits, type ServiceLimits, valueBytesCeiling } from "../../services/limits.ts";
 import { refined, reject } from "../util/schema.ts";
 import { between, name, read } from "./read.ts";

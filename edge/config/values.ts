@@ -1,5 +1,5 @@
 /** The single-valued settings of one configuration, each looked up as flag, variable, file entry, default. */
-import { durationWarnings } from "../../services/call/duration.ts";
+import { durationWarnings } from "../../services/call/arguments/duration.ts";
 import { describeSystemError } from "../runtime/system_errors.ts";
 import { isPemText } from "../security/tls/pem.ts";
 import { didYouMean, suggest } from "../util/suggest.ts";

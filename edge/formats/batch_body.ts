@@ -1,7 +1,7 @@
 /** Parses a batch from JSON or CBOR: `{ "calls": [ … ] }`. Each call is parsed separately, so an invalid one fails alone. */
 import { CarillonError } from "../../core/errors.ts";
 import type { CallOptions, Key } from "../../services/api.ts";
-import { checkDuration, parseDuration } from "../../services/call/duration.ts";
+import { checkDuration, parseDuration } from "../../services/call/arguments/duration.ts";
 import type { ServiceLimits } from "../../services/limits.ts";
 import { parseOperandText } from "../../services/machines/txn/numbers.ts";
 import { fromBase64 } from "../../services/memory/text.ts";

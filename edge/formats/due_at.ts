@@ -1,7 +1,7 @@
 /** The due time of a job in a URL, a body or a flag. */
 import { CarillonError } from "../../core/errors.ts";
 import { wallBeginsAtMs } from "../../core/ids.ts";
-import { parseMoment } from "../../services/call/moment.ts";
+import { parseMoment } from "../../services/call/arguments/moment.ts";
 
 /** Returns Unix milliseconds, which `parseJobOptions` checks. Throws `bad-request`. */
 export function dueAtOf(value: unknown, parameter = "dueAt"): number {

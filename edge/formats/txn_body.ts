@@ -5,7 +5,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import { extended } from "../../core/reasons.ts";
 import type { CheckOptions, JobOptions, JobTxn, Key, KeyBounds, Txn, TxnResult } from "../../services/api.ts";
-import { parseDuration } from "../../services/call/duration.ts";
+import { parseDuration } from "../../services/call/arguments/duration.ts";
 import { parseOperandText } from "../../services/machines/txn/numbers.ts";
 import { fromBase64 } from "../../services/memory/text.ts";
 import { decodeCbor } from "../codec/cbor.ts";

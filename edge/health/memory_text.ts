@@ -1,7 +1,7 @@
 /** Describes the memory of a node's state, for `status` and `doctor`. */
 import type { StateKind } from "../../core/advisory.ts";
 import type { MemoryStatus, StateBytes } from "../../services/api/status.ts";
-import { largestKind } from "../../services/call/key_space.ts";
+import { largestKind } from "../../services/call/memory/key_space.ts";
 import { bytesText } from "../util/units.ts";
 
 const shownBytesMin = 100 << 10;

@@ -3,7 +3,7 @@
  * retried. An invalid argument stays invalid, and the call reports it.
  */
 import type { Value } from "../../services/api.ts";
-import { encodeValue } from "../../services/call/values.ts";
+import { encodeValue } from "../../services/call/arguments/values.ts";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
 
 type Fields = Record<string, unknown>;

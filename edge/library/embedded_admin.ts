@@ -1,6 +1,6 @@
 /** `admin` of an embedded node. It adds what a remote caller gets from its transport: timeouts, cancellation and outcomes. */
 import { CarillonError } from "../../core/errors.ts";
-import { checkDuration } from "../../services/call/duration.ts";
+import { checkDuration } from "../../services/call/arguments/duration.ts";
 import { carrying, Effects } from "../../services/call/effects.ts";
 import { type Admin, type AdminOptions, type AdminService, changeTimeoutMs } from "../admin/api.ts";
 import { adminCalls, type AdminMethod, optionsAt } from "../admin/calls.ts";

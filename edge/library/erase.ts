@@ -1,6 +1,6 @@
 /** Validates the arguments of `erase`, with the same errors for an embedded node and over HTTP. */
 import type { PrefixErasing } from "../../services/api.ts";
-import { parseIdempotencyKey } from "../../services/call/idempotency.ts";
+import { parseIdempotencyKey } from "../../services/call/idempotency/idempotency.ts";
 import { AdminOptions } from "../admin/arguments.ts";
 import { flag, nonEmpty, object, optional } from "../util/schema.ts";
 import { parseBound } from "../../services/machines/keys.ts";

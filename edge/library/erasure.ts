@@ -1,6 +1,6 @@
 /** Validates the arguments of `erasure`, with the same errors for an embedded node and over HTTP. */
 import type { ErasureOptions } from "../../services/api.ts";
-import { checkDuration } from "../../services/call/duration.ts";
+import { checkDuration } from "../../services/call/arguments/duration.ts";
 import { AdminOptions } from "../admin/arguments.ts";
 import { nonEmpty, number, object, optional } from "../util/schema.ts";
 import { checkArgument } from "./validated_admin.ts";

@@ -1,6 +1,6 @@
 /** Validates the arguments of `usage`, `largest` and `queues`, with the same errors for an embedded node and over HTTP. */
 import type { Inventory } from "../../services/api.ts";
-import { checkDuration } from "../../services/call/duration.ts";
+import { checkDuration } from "../../services/call/arguments/duration.ts";
 import { AdminOptions } from "../admin/arguments.ts";
 import { flag, integer, nonEmpty, object, one, optional, type Schema, text } from "../util/schema.ts";
 import { checkArgument } from "./validated_admin.ts";

@@ -1,13 +1,13 @@
 /**
  * Sessions, for an embedded node and for the client (docs/design/reads.md). A session is the latest position in the results of its
- * calls. Its reads pass that on in the option `session`, which services/call/freshness.ts serves.
+ * calls. Its reads pass that on in the option `session`, which services/call/reads/freshness.ts serves.
  */
 import { formatPosition, start } from "../../core/position.ts";
 import type * as api from "../../services/api.ts";
-import type { ClientOrder } from "../../services/call/client_order.ts";
-import { parseAfter } from "../../services/call/parse.ts";
-import type { Pausing } from "../../services/call/rate_pacer.ts";
-import { isStrictRead, tightened } from "../../services/call/strict_read.ts";
+import type { ClientOrder } from "../../services/call/ordering/client_order.ts";
+import { parseAfter } from "../../services/call/arguments/parse.ts";
+import type { Pausing } from "../../services/call/pacing/rate_pacer.ts";
+import { isStrictRead, tightened } from "../../services/call/arguments/strict_read.ts";
 import type { TakeSnapshot } from "../../services/dispatch/gather/snapshot.ts";
 import { getMany } from "../../services/kv/get_many.ts";
 import { list } from "../../services/kv/list.ts";

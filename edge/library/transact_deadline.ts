@@ -2,8 +2,8 @@
 import type { CarillonError } from "../../core/errors.ts";
 import { errorFrom } from "../../core/reasons.ts";
 import type * as api from "../../services/api.ts";
-import { checkDuration } from "../../services/call/duration.ts";
-import { RatePacer } from "../../services/call/rate_pacer.ts";
+import { checkDuration } from "../../services/call/arguments/duration.ts";
+import { RatePacer } from "../../services/call/pacing/rate_pacer.ts";
 import { defaultServiceLimits as limits } from "../../services/limits.ts";
 import type { Timers } from "../util/timer.ts";
 

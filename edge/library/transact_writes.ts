@@ -4,7 +4,7 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import type * as api from "../../services/api.ts";
-import { encodeValue, Reading } from "../../services/call/values.ts";
+import { encodeValue, Reading } from "../../services/call/arguments/values.ts";
 import { contains, encloses, type KeyRange, overlap } from "../../services/machines/keys.ts";
 import { combine, numberText, parseExact, parseOperand } from "../../services/machines/txn/numbers.ts";
 import { binaryBytes } from "../../services/memory/bytes.ts";

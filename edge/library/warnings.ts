@@ -3,7 +3,7 @@
  * arguments. The same for an embedded node and a client. The calls that Carillon makes internally are not checked.
  */
 import type * as api from "../../services/api.ts";
-import { refuseIdempotencyKey, unusableKey } from "../../services/call/idempotency.ts";
+import { refuseIdempotencyKey, unusableKey } from "../../services/call/idempotency/idempotency.ts";
 import { refuseUndefined } from "../../services/machines/destructive.ts";
 import { carillonOperations } from "../../services/operations/carillon.ts";
 import { bounds, InvokedKv, kvOperations } from "../../services/operations/kv.ts";

@@ -11,7 +11,7 @@ import { sleep } from "../../services/call/activities.ts";
 import type { ConfigStore } from "../cluster/store/config_store.ts";
 import { failureLog } from "../util/failure_log.ts";
 import type { RunningNode } from "./start_node.ts";
-import { recordDurability } from "../../services/call/synced.ts";
+import { recordDurability } from "../../services/call/ordering/synced.ts";
 
 const pollMsMin: Millis = 5;
 const pollMsMax: Millis = 250;

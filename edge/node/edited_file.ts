@@ -18,7 +18,7 @@ import { everyGroup } from "../../core/view.ts";
 import type { CallOptions, Kv } from "../../services/api.ts";
 import { sleep } from "../../services/call/activities.ts";
 import type { Context } from "../../services/call/context.ts";
-import { factsCall } from "../../services/call/facts.ts";
+import { factsCall } from "../../services/call/reads/facts.ts";
 import { partitionsOf } from "../../services/call/partitions.ts";
 import { peerCall } from "../../services/call/peers/operations.ts";
 import { catalogGroup } from "../../services/log/catalog_calls.ts";

@@ -12,8 +12,8 @@ import {
   type KeySpace,
   type ParkedClaim,
   remedyText,
-} from "../../services/call/key_space.ts";
-import type { StreamRoom } from "../../services/call/stream_room.ts";
+} from "../../services/call/memory/key_space.ts";
+import type { StreamRoom } from "../../services/call/memory/stream_room.ts";
 import { peerRoom, type Readers } from "../access/readers.ts";
 import { nameOf } from "../health/status.ts";
 import type { Clock } from "../runtime.ts";

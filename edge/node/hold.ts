@@ -1,6 +1,6 @@
 /** Stores the hold of an upgrade (docs/design/releases.md) as a marker in the data directory. */
-import { currentLevel, type Level, oldestPeerLevel } from "../../services/call/command_levels.ts";
-import type { Hold } from "../../services/call/upgraded.ts";
+import { currentLevel, type Level, oldestPeerLevel } from "../../services/call/levels/command_levels.ts";
+import type { Hold } from "../../services/call/levels/upgraded.ts";
 import type { Disk } from "../runtime.ts";
 import { holdMarker } from "./markers.ts";
 

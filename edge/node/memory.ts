@@ -1,6 +1,6 @@
 /** Enforces a node's memory budget while it runs, and reports its use. */
 import type { MemoryStatus, StateBytes } from "../../services/api/status.ts";
-import { sharedBytes } from "../../services/call/key_space.ts";
+import { sharedBytes } from "../../services/call/memory/key_space.ts";
 import { blockedBytes, heldBytes, largeRecordBytes } from "../../services/replica/held.ts";
 import type { Services } from "../../services/services.ts";
 import { CounterTrimmer } from "../../services/dispatch/txn/counter_trimmer.ts";

@@ -2,7 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import { metaId } from "../../core/topology.ts";
 import type { Carillon, ClusterStatus, DeliveryEvent, Extensions } from "../../services/api.ts";
-import { checkDuration } from "../../services/call/duration.ts";
+import { checkDuration } from "../../services/call/arguments/duration.ts";
 import type { Services } from "../../services/services.ts";
 import { Access, type AccessOptions } from "../access/access.ts";
 import { Admission, limitsWithin } from "../access/admission.ts";

@@ -3,7 +3,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { NodeId } from "../../core/ids.ts";
 import { reasonOf } from "../../core/reasons.ts";
 import { replaceTopology, type Topology } from "../../core/topology.ts";
-import { checkDuration } from "../../services/call/duration.ts";
+import { checkDuration } from "../../services/call/arguments/duration.ts";
 import type { ServiceLimits } from "../../services/limits.ts";
 import { copyWith } from "../../services/memory/copy.ts";
 import type { Services } from "../../services/services.ts";

@@ -1,6 +1,6 @@
 /** Checks the arguments with which `open` starts an embedded node: refuses invalid values, and warns about likely mistakes. */
 import type { TopologyInput } from "../../core/topology.ts";
-import { durationWarnings } from "../../services/call/duration.ts";
+import { durationWarnings } from "../../services/call/arguments/duration.ts";
 import { defined, type Known } from "../../services/operations/options.ts";
 import type { ClusterInput, GlobalInput, RegionInput } from "../cluster/regions/input.ts";
 import { type Address, read, refuse } from "../config/read.ts";

@@ -3,7 +3,7 @@
  * admitted before any of it is parked (docs/design/store.md#waiting-for-room).
  */
 import type { Millis } from "../../core/ids.ts";
-import type { ParkedClaim } from "../../services/call/key_space.ts";
+import type { ParkedClaim } from "../../services/call/memory/key_space.ts";
 
 /** The commands that wait may have this many times the bytes of the room. They are far smaller than when they are parked. */
 const waitingFactor = 4;

@@ -5,7 +5,7 @@
 import type { GroupId, Millis } from "../../core/ids.ts";
 import type { NodeView } from "../../core/view.ts";
 import type { Context } from "../../services/call/context.ts";
-import { nextTick } from "../../services/call/stepwise.ts";
+import { nextTick } from "../../services/call/pacing/stepwise.ts";
 import { hasArrived, knownLog } from "../../services/log/find.ts";
 import { generationOf, type Homed, plainName } from "../../services/machines/log/command.ts";
 import type { UnmetReason } from "../cluster/document/unmet.ts";

@@ -1,6 +1,6 @@
 /** Opens a node's data directory and restores the core from its journal. */
 import { CarillonError } from "../../core/errors.ts";
-import type { Hold } from "../../services/call/upgraded.ts";
+import type { Hold } from "../../services/call/levels/upgraded.ts";
 import type { NodeId } from "../../core/ids.ts";
 import { defaultLimits, type Limits } from "../../core/limits.ts";
 import { CoreNode, type Durability } from "../../core/node.ts";

@@ -3,7 +3,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { NodeId } from "../../core/ids.ts";
 import type { Durability } from "../../core/node.ts";
 import type { NodeSpec, Topology } from "../../core/topology.ts";
-import { checkDuration } from "../../services/call/duration.ts";
+import { checkDuration } from "../../services/call/arguments/duration.ts";
 import type { ServiceLimits } from "../../services/limits.ts";
 import { defaultSlowRequestMs } from "../access/latency.ts";
 import type { NodeInfo } from "../cluster/changes/membership.ts";

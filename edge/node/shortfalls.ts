@@ -1,7 +1,7 @@
 /** Decides which growth a node refuses, from the size of its state (docs/design/store.md#one-memory-budget). */
 import type { Growth, Shortfall } from "../../core/advisory.ts";
 import type { StateBytes } from "../../services/api/status.ts";
-import { largestKind, sharedBytes } from "../../services/call/key_space.ts";
+import { largestKind, sharedBytes } from "../../services/call/memory/key_space.ts";
 import type { Budget } from "./budget.ts";
 
 export type StateLimits = Pick<

@@ -4,7 +4,7 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { Appended, IdempotentOptions, Log, Txn, TxnResult, Version } from "../../services/api.ts";
-import { Resends, withResends } from "../../services/call/resends.ts";
+import { Resends, withResends } from "../../services/call/idempotency/resends.ts";
 import { isTemporary } from "../../services/call/retry.ts";
 import { hasCode } from "../util/errors.ts";
 import { type Platform, randomId, sleep } from "../util/timer.ts";

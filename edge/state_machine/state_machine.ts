@@ -1,7 +1,7 @@
 /** Replicated state machines, on logs and transactions alone (docs/design/state-machines.md). This file checks the arguments. */
 import { CarillonError } from "../../core/errors.ts";
-import { checkDuration } from "../../services/call/duration.ts";
-import { parseIdempotencyKey } from "../../services/call/idempotency.ts";
+import { checkDuration } from "../../services/call/arguments/duration.ts";
+import { parseIdempotencyKey } from "../../services/call/idempotency/idempotency.ts";
 import { type Platform, randomId } from "../util/timer.ts";
 import { checkOptions, warnOnce } from "../util/warnings.ts";
 import type * as api from "./api.ts";

@@ -2,7 +2,7 @@
  * Finds the options that a library call would silently ignore. Most calls warn about them and continue. A call that
  * deletes refuses them, because they may have been meant to limit it.
  */
-import { durationWarnings } from "../../services/call/duration.ts";
+import { durationWarnings } from "../../services/call/arguments/duration.ts";
 import { refuseUndefined, unclearArgument } from "../../services/machines/destructive.ts";
 import type { Known, Names, Rule } from "../../services/operations/options.ts";
 import { printable } from "./escape.ts";

@@ -4,7 +4,7 @@
  */
 import { groupName, type Topology } from "../../core/topology.ts";
 import type { LogInfo, LogRecord, Retention } from "../api.ts";
-import { closedSuccessor } from "../call/restoring.ts";
+import { closedSuccessor } from "../call/restore/restoring.ts";
 import type { Context } from "../call/context.ts";
 import type { Catalog } from "../machines/log/catalog.ts";
 import { generationOf, plainName, storedName } from "../machines/log/command.ts";
@@ -13,7 +13,7 @@ import { OneRecord } from "../log/record.ts";
 import type { BackedUpQueue, JobPage } from "../queue/backup.ts";
 import type { StoredRecord } from "../machines/log/tail_run.ts";
 import type { GroupView } from "./view.ts";
-import { stepwise } from "../call/stepwise.ts";
+import { stepwise } from "../call/pacing/stepwise.ts";
 import { sortedUnion } from "../memory/sorted_union.ts";
 import type { ReceivedLog } from "./log_lists.ts";
 

@@ -8,7 +8,7 @@ import type { Position } from "../../core/position.ts";
 import type { CallOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { opErase, opPurgeEntries } from "../machines/kv/command.ts";
-import { until } from "../call/blocked.ts";
+import { until } from "../call/reads/blocked.ts";
 import { type Claim, keysOf, logOf } from "../machines/parking/claims.ts";
 import type { Parked } from "../machines/parking/parked.ts";
 import { kvService } from "../machines/command.ts";

@@ -25,8 +25,8 @@ import { type Undecided, undecidedIn } from "./missing.ts";
 import { complete, Cut, takeAt } from "./parked.ts";
 import { type Absence, reach } from "./reach.ts";
 import type { ReplicaView } from "./view.ts";
-import { pause } from "../call/move_steps.ts";
-import { logsPerStep } from "../call/stepwise.ts";
+import { pause } from "../call/ordering/move_steps.ts";
+import { logsPerStep } from "../call/pacing/stepwise.ts";
 import type { NamedSummary } from "./log_lists.ts";
 import { floorKey } from "../machines/log/floor.ts";
 

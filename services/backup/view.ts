@@ -21,7 +21,7 @@ import { partitionsOf } from "../call/partitions.ts";
 import { unassignedIn } from "./copies.ts";
 import { type KeyFiles, KeysView } from "./keys.ts";
 import type { Times } from "../../core/timekeeper.ts";
-import { stepwise } from "../call/stepwise.ts";
+import { stepwise } from "../call/pacing/stepwise.ts";
 import type { StoredView } from "../machines/log/stored_map.ts";
 import { queueNames, type QueuesView } from "../machines/queue/state.ts";
 import { sortedUnion } from "../memory/sorted_union.ts";

@@ -5,10 +5,10 @@ import { comparePositions, formatPosition, type Position } from "../../core/posi
 import { metaId } from "../../core/topology.ts";
 import type { CallOptions, ReadOptions } from "../api.ts";
 import type { Context } from "./context.ts";
-import { isRelaxed, parseWanted } from "./freshness.ts";
-import { checkHistory } from "./history_check.ts";
-import { parseAfter } from "./parse.ts";
-import { isStrictRead } from "./strict_read.ts";
+import { isRelaxed, parseWanted } from "./reads/freshness.ts";
+import { checkHistory } from "./reads/history_check.ts";
+import { parseAfter } from "./arguments/parse.ts";
+import { isStrictRead } from "./arguments/strict_read.ts";
 import { type Phase, timerOf } from "../phases.ts";
 import type { Claim } from "../machines/parking/claims.ts";
 import type { Replica } from "../replica/replica.ts";

@@ -8,7 +8,7 @@ import { parseGroups } from "../call/group_names.ts";
 import { partitionsOf } from "../call/partitions.ts";
 import { type PeerCall, peerCall } from "../call/peers/operations.ts";
 import { trailOf } from "../call/peers/trail.ts";
-import { parseValue } from "../call/values.ts";
+import { parseValue } from "../call/arguments/values.ts";
 import { requiredVersion } from "../kv/condition.ts";
 import { Logs } from "../log/logs.ts";
 import type { Content } from "../memory/content.ts";

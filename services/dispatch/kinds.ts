@@ -3,7 +3,7 @@ import { parsePosition } from "../../core/position.ts";
 import { noTimes, type Times } from "../../core/timekeeper.ts";
 import type { Job } from "../api.ts";
 import type { Kind } from "../call/peers/codec.ts";
-import type { Cbor } from "../call/values.ts";
+import type { Cbor } from "../call/arguments/values.ts";
 import { KvEntry } from "../kv/entry.ts";
 import { OverwrittenEntry } from "../kv/overwritten.ts";
 import { OneRecord } from "../log/record.ts";

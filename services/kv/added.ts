@@ -6,13 +6,13 @@
 import type { GroupId, Micros } from "../../core/ids.ts";
 import { formatPosition, latest, type Position, start } from "../../core/position.ts";
 import type { CallOptions, IdempotentOptions } from "../api.ts";
-import { executed } from "../call/blocked.ts";
+import { executed } from "../call/reads/blocked.ts";
 import type { Context } from "../call/context.ts";
-import { parseScopedKey } from "../call/idempotency.ts";
+import { parseScopedKey } from "../call/idempotency/idempotency.ts";
 import type { Partitions } from "../call/partitions.ts";
 import { passed } from "../call/ready.ts";
-import { resendsOf } from "../call/resends.ts";
-import { withSince } from "../call/resent_since.ts";
+import { resendsOf } from "../call/idempotency/resends.ts";
+import { withSince } from "../call/idempotency/resent_since.ts";
 import type { AddAttempt } from "../call/anywhere.ts";
 import { idempotencyLimits } from "../machines/idempotency/table.ts";
 import { type KeyRange, within } from "../machines/keys.ts";

@@ -10,7 +10,7 @@ import type { Leap, Times } from "../../core/timekeeper.ts";
 import { toleranceMicros } from "../../core/witnesses.ts";
 import type { KvReadOptions, Moment, Page, ScanOptions, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
-import { isPosition, momentText, parseMoment, timeText, unusableMoment } from "../call/moment.ts";
+import { isPosition, momentText, parseMoment, timeText, unusableMoment } from "../call/arguments/moment.ts";
 import { checkTimed, stampBefore, unixMs } from "../call/time.ts";
 
 /** Throws `bad-position`, `bad-request` under the merge `rr`, or `joining`. */

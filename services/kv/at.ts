@@ -2,7 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import { comparePositions, type Position } from "../../core/position.ts";
 import type { KvReadOptions } from "../api.ts";
-import { parseAfter } from "../call/parse.ts";
+import { parseAfter } from "../call/arguments/parse.ts";
 import type { Hosted } from "../replica/replicas.ts";
 import type { KeyRange } from "../machines/keys.ts";
 import type { KvMachine, KvPage, KvRange } from "../machines/kv/machine.ts";

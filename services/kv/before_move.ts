@@ -6,7 +6,7 @@ import { comparePositions, type Position } from "../../core/position.ts";
 import { hasGroup } from "../../core/topology.ts";
 import type { CallOptions } from "../api.ts";
 import type { KeySpan, Replaced, Replacement } from "../call/anywhere.ts";
-import { executed } from "../call/blocked.ts";
+import { executed } from "../call/reads/blocked.ts";
 import type { Context } from "../call/context.ts";
 import { passed } from "../call/ready.ts";
 import type { Arrival } from "../machines/kv/arrivals.ts";

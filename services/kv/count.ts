@@ -2,9 +2,9 @@
 import type { GroupId } from "../../core/ids.ts";
 import type { Position } from "../../core/position.ts";
 import type { KvReadOptions } from "../api.ts";
-import { executed, readable } from "../call/blocked.ts";
+import { executed, readable } from "../call/reads/blocked.ts";
 import type { Context } from "../call/context.ts";
-import { isRelaxed } from "../call/freshness.ts";
+import { isRelaxed } from "../call/reads/freshness.ts";
 import { ready } from "../call/ready.ts";
 import { rangeClaim } from "../machines/parking/claims.ts";
 import { arrived } from "./arrived.ts";

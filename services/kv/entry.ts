@@ -5,7 +5,7 @@ import type { Entry } from "../api.ts";
 import { binaryBytes } from "../memory/bytes.ts";
 import { binaryText } from "../memory/text.ts";
 import type { Context } from "../call/context.ts";
-import { Reading } from "../call/values.ts";
+import { Reading } from "../call/arguments/values.ts";
 import type { Stored } from "../machines/kv/outcome.ts";
 import { unixMs } from "../call/time.ts";
 

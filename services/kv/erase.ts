@@ -10,7 +10,7 @@ import { encodeErase } from "../machines/kv/command.ts";
 import type { KeyRange } from "../machines/keys.ts";
 import type { KvResult } from "../machines/kv/outcome.ts";
 import { rangeClaim } from "../machines/parking/claims.ts";
-import { readable } from "../call/blocked.ts";
+import { readable } from "../call/reads/blocked.ts";
 import { ready } from "../call/ready.ts";
 import { withoutConsistency } from "../log/find.ts";
 import { arrived } from "./arrived.ts";

@@ -1,8 +1,8 @@
 /** `Kv.getMany`, for an embedded node, the service boundary and the client. */
 import { CarillonError } from "../../core/errors.ts";
 import type { Entry, Key, Kv, KvReadOptions } from "../api.ts";
-import { isPosition } from "../call/moment.ts";
-import { type Pausing, RatePacer } from "../call/rate_pacer.ts";
+import { isPosition } from "../call/arguments/moment.ts";
+import { type Pausing, RatePacer } from "../call/pacing/rate_pacer.ts";
 
 const getManyKeysMax = 1_000;
 

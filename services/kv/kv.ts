@@ -19,20 +19,20 @@ import type {
   WriteResult,
 } from "../api.ts";
 import type { Context } from "../call/context.ts";
-import { refuseIdempotencyKey, replayed, whyNotDeleteNothing } from "../call/idempotency.ts";
+import { refuseIdempotencyKey, replayed, whyNotDeleteNothing } from "../call/idempotency/idempotency.ts";
 import { binaryBytes } from "../memory/bytes.ts";
 import { binaryText } from "../memory/text.ts";
-import { gatedBytes } from "../call/read_gate.ts";
+import { gatedBytes } from "../call/pacing/read_gate.ts";
 import { order } from "../call/order.ts";
-import { readable } from "../call/blocked.ts";
+import { readable } from "../call/reads/blocked.ts";
 import { keyClaim } from "../machines/parking/claims.ts";
-import { parseAfter } from "../call/parse.ts";
+import { parseAfter } from "../call/arguments/parse.ts";
 import type { Partitions } from "../call/partitions.ts";
 import { ready, within } from "../call/ready.ts";
 import { kvService } from "../machines/command.ts";
 import type { Hosted } from "../replica/replicas.ts";
-import { passedByAll } from "../call/strict.ts";
-import { parseValue } from "../call/values.ts";
+import { passedByAll } from "../call/ordering/strict.ts";
+import { parseValue } from "../call/arguments/values.ts";
 import { positionDigits } from "../machines/txn/ranges.ts";
 import { earlierAttempt, routeAdd } from "./added.ts";
 import { arrived } from "./arrived.ts";

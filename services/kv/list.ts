@@ -1,6 +1,6 @@
 /** `Kv.list` for the client and for sessions. */
 import type { Entry, Kv, Page, ScanOptions } from "../api.ts";
-import { type Pausing, RatePacer } from "../call/rate_pacer.ts";
+import { type Pausing, RatePacer } from "../call/pacing/rate_pacer.ts";
 
 /** `pausing`: for a caller that may have a rate. */
 export async function* list(

@@ -19,7 +19,7 @@ import { binaryText } from "../memory/text.ts";
 import type { Hosted } from "../replica/replicas.ts";
 import type { Feed } from "../stream/feed.ts";
 import type { GroupSource, Merger } from "../stream/merger.ts";
-import { unreservedBytes } from "../call/stream_room.ts";
+import { unreservedBytes } from "../call/memory/stream_room.ts";
 import { KvEntry } from "./entry.ts";
 import type { RenewedEntries } from "./renewed.ts";
 

@@ -8,8 +8,8 @@
 import { CarillonError } from "../../core/errors.ts";
 import { Activities, type After, sleep } from "../call/activities.ts";
 import type { Kv, Lock, LockOptions, Version } from "../api.ts";
-import { checkDuration, type DurationRange, formatDuration } from "../call/duration.ts";
-import { isOverQuota } from "../call/rate_pacer.ts";
+import { checkDuration, type DurationRange, formatDuration } from "../call/arguments/duration.ts";
+import { isOverQuota } from "../call/pacing/rate_pacer.ts";
 import { lockPrefix } from "./lock_prefix.ts";
 
 const ttlMsDefault = 10_000;

@@ -6,7 +6,7 @@
 import type { Position } from "../../core/position.ts";
 import type { CallOptions } from "../api.ts";
 import type { FormerEntries, FormerPart, FormerRead } from "../call/anywhere.ts";
-import { executed } from "../call/blocked.ts";
+import { executed } from "../call/reads/blocked.ts";
 import type { Context } from "../call/context.ts";
 import { passed } from "../call/ready.ts";
 import type { KeyRange } from "../machines/keys.ts";

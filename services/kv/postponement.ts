@@ -7,7 +7,7 @@ import type { Micros } from "../../core/ids.ts";
 import { type Position, start } from "../../core/position.ts";
 import type { Leap } from "../../core/timekeeper.ts";
 import type { Context } from "../call/context.ts";
-import { pause } from "../call/move_steps.ts";
+import { pause } from "../call/ordering/move_steps.ts";
 import { order } from "../call/order.ts";
 import { lastBefore } from "../call/time.ts";
 import { kvService } from "../machines/command.ts";

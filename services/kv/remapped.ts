@@ -3,7 +3,7 @@ import type { GroupId } from "../../core/ids.ts";
 import type { CallOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import type { Partitions } from "../call/partitions.ts";
-import { polled } from "../call/polled.ts";
+import { polled } from "../call/pacing/polled.ts";
 
 /**
  * Resolves when the key no longer maps to `group`, or has returned to it. Throws `timeout`. `isDone`: the

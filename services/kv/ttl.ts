@@ -1,7 +1,7 @@
 /** Validates TTLs, for an embedded node and for the client. */
 import { CarillonError } from "../../core/errors.ts";
 import type { Micros } from "../../core/ids.ts";
-import { durationMsMax } from "../call/duration.ts";
+import { durationMsMax } from "../call/arguments/duration.ts";
 
 /** Throws `bad-request`. */
 export function checkTtl(ttlMs: number): Micros {

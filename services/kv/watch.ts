@@ -9,7 +9,7 @@ import { comparePositions, formatPosition, latest, type Position, start } from "
 import { groupName } from "../../core/topology.ts";
 import type { Change, Renewal, Stall } from "../api.ts";
 import type { Context } from "../call/context.ts";
-import { followHistory } from "../call/history_check.ts";
+import { followHistory } from "../call/reads/history_check.ts";
 import type { KeyRange } from "../machines/keys.ts";
 import { lostError } from "../machines/kv/losses.ts";
 import type { KvMachine } from "../machines/kv/machine.ts";

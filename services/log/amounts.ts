@@ -1,6 +1,6 @@
 /** Parses and formats retention limits with units, such as 7d and 10GB. */
 import type { Retention } from "../api.ts";
-import { durationUnits, parseDuration } from "../call/duration.ts";
+import { durationUnits, parseDuration } from "../call/arguments/duration.ts";
 
 type Units = readonly (readonly [unit: string, size: number])[];
 

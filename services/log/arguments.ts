@@ -1,7 +1,7 @@
 /** Validates the retention and the append times that callers pass. Shared with the HTTP client. */
 import { CarillonError } from "../../core/errors.ts";
 import type { Retention } from "../api.ts";
-import { parseCount } from "../call/parse.ts";
+import { parseCount } from "../call/arguments/parse.ts";
 import { isTime } from "../machines/log/time.ts";
 
 /** Throws `bad-request`. `isTimed`: positions contain timestamps. */

@@ -12,11 +12,11 @@ import { order } from "../call/order.ts";
 import { ready } from "../call/ready.ts";
 import { catalogService } from "../machines/command.ts";
 import type { BadRequest, Reply } from "../machines/machine.ts";
-import { checkStrict, passedByAll } from "../call/strict.ts";
+import { checkStrict, passedByAll } from "../call/ordering/strict.ts";
 import { type Catalog, encodeRemove, type Moved, type RemoveResult } from "../machines/log/catalog.ts";
 import { copyCatalog } from "./catalog_move.ts";
 import { generationOf, type Homed, plainName } from "../machines/log/command.ts";
-import { syncGroup } from "../call/synced.ts";
+import { syncGroup } from "../call/ordering/synced.ts";
 
 /**
  * Whether this node knows that the first group's catalog is sealed. From then on, each log's group stores its

@@ -20,7 +20,7 @@ import {
   encodeSeal,
   isOutcomeOfWhich,
 } from "../machines/log/catalog.ts";
-import { durably, mayLoseCommands } from "../call/synced.ts";
+import { durably, mayLoseCommands } from "../call/ordering/synced.ts";
 
 /** An entry takes at most 162 bytes. */
 const entriesPerCommand = 500;

@@ -2,11 +2,11 @@
 import { start } from "../../core/position.ts";
 import type { CallOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
-import { parseScopedKey } from "../call/idempotency.ts";
+import { parseScopedKey } from "../call/idempotency/idempotency.ts";
 import { type Command, order } from "../call/order.ts";
 import { ready } from "../call/ready.ts";
-import { withSince } from "../call/resent_since.ts";
-import { checkStrict } from "../call/strict.ts";
+import { withSince } from "../call/idempotency/resent_since.ts";
+import { checkStrict } from "../call/ordering/strict.ts";
 import { headerBytes, logService, queueService, readKey, withKey } from "../machines/command.ts";
 import { plainKey } from "../machines/idempotency/tenant.ts";
 import { encodeTrim, type Homed } from "../machines/log/command.ts";

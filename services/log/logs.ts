@@ -7,12 +7,12 @@ import { groupById, isOpen } from "../../core/topology.ts";
 import type { CallOptions, LogInfo, LogSettings, ReadOptions, Retention, Value } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import type { Content } from "../memory/content.ts";
-import { readable } from "../call/blocked.ts";
+import { readable } from "../call/reads/blocked.ts";
 import { logClaim } from "../machines/parking/claims.ts";
 import { createWithinQuotas } from "../call/quotas/new_log.ts";
 import { ready } from "../call/ready.ts";
 import type { BadRequest } from "../machines/machine.ts";
-import { parseValue } from "../call/values.ts";
+import { parseValue } from "../call/arguments/values.ts";
 import { type CatalogResult, encodeCreate, encodeReplace, type Fenced } from "../machines/log/catalog.ts";
 import { hasLeftFirstGroup, orderInCatalog, readCatalog } from "./catalog_calls.ts";
 import { generationOf, type Homed, plainName, storedName } from "../machines/log/command.ts";
@@ -22,7 +22,7 @@ import { retentionOf } from "./retain.ts";
 import { timeOfMajor } from "../machines/log/time.ts";
 import { parseRetention } from "./arguments.ts";
 import { pastMs } from "../call/time.ts";
-import { untilBegun } from "../call/new_groups.ts";
+import { untilBegun } from "../call/ordering/new_groups.ts";
 import { pastFence } from "./fences.ts";
 
 export class Logs {

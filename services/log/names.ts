@@ -1,7 +1,7 @@
 /** Validates the names of logs and consumers, for an embedded node and for the client. */
 import { CarillonError } from "../../core/errors.ts";
 import { consumerName, logName, scheduleName } from "../machines/log/names.ts";
-import { parseCount } from "../call/parse.ts";
+import { parseCount } from "../call/arguments/parse.ts";
 
 /** Throws `bad-request`. */
 export function parseLogName(name: string): string {

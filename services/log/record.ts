@@ -1,7 +1,7 @@
 /** The implementation of `LogRecord`. */
 import { formatPosition } from "../../core/position.ts";
 import type { LogRecord } from "../api.ts";
-import { type Cbor, Reading } from "../call/values.ts";
+import { type Cbor, Reading } from "../call/arguments/values.ts";
 import type { StoredRecord } from "../machines/log/tail_run.ts";
 import { timeOfMajor } from "../machines/log/time.ts";
 import { pastMs } from "../call/time.ts";

@@ -18,8 +18,8 @@ import type { LogMachine } from "../machines/log/machine.ts";
 import { piecesPerTrim, sameRetention } from "../machines/log/retention.ts";
 import { encodeSetRetention, type SetResult } from "../machines/log/retentions.ts";
 import { rowsPerStep } from "../machines/queue/jobs.ts";
-import { pause } from "../call/move_steps.ts";
-import { logsPerStep } from "../call/stepwise.ts";
+import { pause } from "../call/ordering/move_steps.ts";
+import { logsPerStep } from "../call/pacing/stepwise.ts";
 import { logsToCheck } from "./retention_pass.ts";
 import { isSweepDue, sweepTombstones } from "./sweep.ts";
 

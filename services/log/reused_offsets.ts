@@ -3,7 +3,7 @@ import type { GroupId } from "../../core/ids.ts";
 import { comparePositions } from "../../core/position.ts";
 import type { CallOptions, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
-import { parseAfter } from "../call/parse.ts";
+import { parseAfter } from "../call/arguments/parse.ts";
 import { lostError } from "../machines/kv/losses.ts";
 import { plainName } from "../machines/log/command.ts";
 import type { Found } from "./find.ts";

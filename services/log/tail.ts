@@ -6,7 +6,7 @@ import type { GroupId } from "../../core/ids.ts";
 import { formatPosition } from "../../core/position.ts";
 import type { LogRecord, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
-import { parseAfter } from "../call/parse.ts";
+import { parseAfter } from "../call/arguments/parse.ts";
 import { generationOf, plainName } from "../machines/log/command.ts";
 import type { StoredRecord } from "../machines/log/tail_run.ts";
 import { deleted, type Found, hasArrived, knownLog } from "./find.ts";

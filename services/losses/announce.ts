@@ -4,13 +4,13 @@ import { comparePositions, type Position, start } from "../../core/position.ts";
 import type { GroupSpec } from "../../core/topology.ts";
 import type { CallOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
-import { factsCall } from "../call/facts.ts";
-import { orderAt } from "../call/order_at.ts";
+import { factsCall } from "../call/reads/facts.ts";
+import { orderAt } from "../call/ordering/order_at.ts";
 import { kvService } from "../machines/command.ts";
 import { counterKey } from "../machines/kv/etcd_layout.ts";
 import { encodeAnnounce, type Loss, type LossId } from "../machines/kv/losses.ts";
 import { ownsCounter, revisionAfterLoss } from "./revisions.ts";
-import { durably } from "../call/synced.ts";
+import { durably } from "../call/ordering/synced.ts";
 
 /** Idempotent, and needs command level 4. All earlier history of the group counts as lost. */
 export async function announceLoss(

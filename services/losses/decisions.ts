@@ -5,7 +5,7 @@
  */
 import type { GroupId } from "../../core/ids.ts";
 import { latest } from "../../core/position.ts";
-import { type FactsCall, factsCall } from "../call/facts.ts";
+import { type FactsCall, factsCall } from "../call/reads/facts.ts";
 import type { Context } from "../call/context.ts";
 import { passed } from "../call/ready.ts";
 import type { Claim } from "../machines/parking/claims.ts";

@@ -22,9 +22,9 @@ import {
 } from "../stream/merged.ts";
 import { eachDelivered, headerBytes, keyedBit, multicastService, readKey } from "../machines/command.ts";
 import { type Filter, refill, shareOf } from "../stream/source.ts";
-import { type Cbor, Reading } from "../call/values.ts";
+import { type Cbor, Reading } from "../call/arguments/values.ts";
 import { type Message as Sent, parseMessage } from "../machines/multicast/command.ts";
-import { unreservedBytes } from "../call/stream_room.ts";
+import { unreservedBytes } from "../call/memory/stream_room.ts";
 import type { StreamContext } from "../stream/shared.ts";
 import { Recall } from "./recall.ts";
 import { ReplicaWait } from "./replica_wait.ts";

@@ -6,18 +6,18 @@ import type { IdempotentOptions, Multicasted, Value } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { withOutcome } from "../call/effects.ts";
 import type { Content } from "../memory/content.ts";
-import { replayed } from "../call/idempotency.ts";
+import { replayed } from "../call/idempotency/idempotency.ts";
 import { orderParts } from "../call/order.ts";
-import { executed } from "../call/blocked.ts";
+import { executed } from "../call/reads/blocked.ts";
 import { messagesClaim } from "../machines/parking/claims.ts";
 import { parseGroups } from "../call/group_names.ts";
 import { multicastService } from "../machines/command.ts";
-import { parseValue } from "../call/values.ts";
+import { parseValue } from "../call/arguments/values.ts";
 import { encodeMessage } from "../machines/multicast/command.ts";
 import type { Reply } from "../machines/machine.ts";
 import type { MulticastResult } from "../machines/multicast/machine.ts";
-import { routeTo } from "../call/route.ts";
-import { untilBegun } from "../call/new_groups.ts";
+import { routeTo } from "../call/ordering/route.ts";
+import { untilBegun } from "../call/ordering/new_groups.ts";
 import { pastFences } from "./fence.ts";
 
 export async function multicast(

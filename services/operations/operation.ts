@@ -4,7 +4,7 @@
  */
 import type { IdempotentOptions, WatchRange } from "../api.ts";
 import { tracked } from "../call/effects.ts";
-import { unusableKey } from "../call/idempotency.ts";
+import { unusableKey } from "../call/idempotency/idempotency.ts";
 import type { Known, Names } from "./options.ts";
 
 /** An argument before the options. One that is an object with known fields is given by their names. */

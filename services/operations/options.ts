@@ -1,6 +1,6 @@
 /** The names of the options that many operations share. */
 import type { CallOptions, IdempotentOptions, ReadOptions } from "../api.ts";
-import { durationWarnings } from "../call/duration.ts";
+import { durationWarnings } from "../call/arguments/duration.ts";
 
 /** Checks the value of a known option, and returns what is wrong with it, or null. */
 export type Rule = (value: unknown, call: string, options: object) => string | null;

@@ -15,7 +15,7 @@ import type {
   TakeOptions,
 } from "../api.ts";
 import type { Activities } from "../call/activities.ts";
-import { parseCount } from "../call/parse.ts";
+import { parseCount } from "../call/arguments/parse.ts";
 import { policies, retry, type RetryHost, type RetryPolicy } from "../call/retry.ts";
 import { openMax } from "../machines/queue/consumer.ts";
 import { awaitsDeadLetterLog } from "./dead_letter_wait.ts";

@@ -9,7 +9,7 @@ import type { Homed } from "../machines/log/command.ts";
 import { type Found, orderFor, withoutConsistency } from "../log/find.ts";
 import { parseOffset, pastTail } from "../log/offsets.ts";
 import type { LogResult } from "../machines/log/outcome.ts";
-import { parseCount } from "../call/parse.ts";
+import { parseCount } from "../call/arguments/parse.ts";
 import { queueService } from "../machines/command.ts";
 import {
   type Due,
@@ -27,7 +27,7 @@ import { checkTimed, unixMs } from "../call/time.ts";
 import type { Reply } from "../machines/machine.ts";
 import type { Times } from "../../core/timekeeper.ts";
 import { textBinary } from "../memory/text.ts";
-import { replayed } from "../call/idempotency.ts";
+import { replayed } from "../call/idempotency/idempotency.ts";
 import { msMax, type ParsedJobOptions, parseId } from "./times.ts";
 
 /** Without `times`, the result is the same at every node and time, as the fingerprint of a request must be. */

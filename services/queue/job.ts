@@ -7,7 +7,7 @@ import type { StoredNames } from "../machines/queue/jobs.ts";
 import { binaryBytes } from "../memory/bytes.ts";
 import type { Content } from "../memory/content.ts";
 import { toBase64, utf8OrNull } from "../memory/text.ts";
-import type { Cbor } from "../call/values.ts";
+import type { Cbor } from "../call/arguments/values.ts";
 import type { LeasedRecord } from "../machines/queue/machine.ts";
 import { stackLengthMax } from "./times.ts";
 

@@ -4,7 +4,7 @@ import type { Settlement, TakeOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { defaultFailures, parseLogName } from "../log/names.ts";
 import { parseOffset } from "../log/offsets.ts";
-import { parseCount } from "../call/parse.ts";
+import { parseCount } from "../call/arguments/parse.ts";
 import type { Disposition } from "../machines/queue/command.ts";
 import { delayedMax, openMax } from "../machines/queue/consumer.ts";
 import { parseJobId } from "./job.ts";

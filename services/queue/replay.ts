@@ -2,7 +2,7 @@
 import { formatPosition } from "../../core/position.ts";
 import type { CallOptions, Replayed, ReplayOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
-import { parseCount } from "../call/parse.ts";
+import { parseCount } from "../call/arguments/parse.ts";
 import { checkTimed } from "../call/time.ts";
 import { orderFor, withoutConsistency } from "../log/find.ts";
 import { parseConsumer, parseLogName } from "../log/names.ts";

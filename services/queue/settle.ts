@@ -31,7 +31,7 @@ import { hasLevel } from "./level.ts";
 import type { DeadLetterLog } from "./options.ts";
 import type { DispositionResult, QueueResult } from "../machines/queue/machine.ts";
 import { removeFromCatalog } from "../log/catalog_calls.ts";
-import { durably, mayLoseCommands, syncGroup } from "../call/synced.ts";
+import { durably, mayLoseCommands, syncGroup } from "../call/ordering/synced.ts";
 
 /** A consumer and its log, as users name them. */
 export interface ConsumerRef {

@@ -3,8 +3,8 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { JobOptions } from "../api.ts";
-import { durationMsMax } from "../call/duration.ts";
-import { parseCount } from "../call/parse.ts";
+import { durationMsMax } from "../call/arguments/duration.ts";
+import { parseCount } from "../call/arguments/parse.ts";
 
 export const whyLost =
   "the lease was lost, because the record was redelivered or finished, or the consumer was moved or deleted";

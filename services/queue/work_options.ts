@@ -1,8 +1,8 @@
 /** Validates the arguments of `Log.work`. */
 import { CarillonError } from "../../core/errors.ts";
 import type { ConsumeOptions, WorkOptions } from "../api.ts";
-import { durationMsMax } from "../call/duration.ts";
-import { parseCount } from "../call/parse.ts";
+import { durationMsMax } from "../call/arguments/duration.ts";
+import { parseCount } from "../call/arguments/parse.ts";
 import type { RetryPolicy } from "../call/retry.ts";
 import { parseDelay, parseLease, recordsMax, triesDefault, wholeMs } from "./times.ts";
 

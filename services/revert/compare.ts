@@ -6,7 +6,7 @@ import type { GroupId, Micros } from "../../core/ids.ts";
 import { comparePositions, formatPosition, type Position } from "../../core/position.ts";
 import type { CallOptions, Entry, RevertedKey, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
-import { parseAfter } from "../call/parse.ts";
+import { parseAfter } from "../call/arguments/parse.ts";
 import { partitionsOf } from "../call/partitions.ts";
 import { type PeerCall, peerCall } from "../call/peers/operations.ts";
 import { keysMoving } from "../call/peers/redirects.ts";

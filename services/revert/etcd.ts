@@ -1,6 +1,6 @@
 /** What a revert does to a key of the etcd adapter: the same as an etcd put of its old value, with its old lease. */
 import type { Entry, Version } from "../api.ts";
-import { parseAfter } from "../call/parse.ts";
+import { parseAfter } from "../call/arguments/parse.ts";
 import {
   attachedPrefixOf,
   etcdType,

@@ -4,7 +4,7 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { Endable } from "../call/context.ts";
-import { roomOf, type StreamRoom } from "../call/stream_room.ts";
+import { roomOf, type StreamRoom } from "../call/memory/stream_room.ts";
 
 export interface FeedSource<T> {
   /** The next item if there is one now. May throw, which ends the stream with that error. */

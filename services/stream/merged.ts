@@ -20,12 +20,12 @@ import {
 import { metaId } from "../../core/topology.ts";
 import type { Version } from "../api.ts";
 import { Feed } from "./feed.ts";
-import { followHistory } from "../call/history_check.ts";
-import { parseAfter } from "../call/parse.ts";
+import { followHistory } from "../call/reads/history_check.ts";
+import { parseAfter } from "../call/arguments/parse.ts";
 import { boundary } from "../call/peers/positions.ts";
 import { type Loss, type Losses, lostError } from "../machines/kv/losses.ts";
 import { learns, unreachableGroup } from "../replica/replicas.ts";
-import { unreservedBytes } from "../call/stream_room.ts";
+import { unreservedBytes } from "../call/memory/stream_room.ts";
 import { type Joinable, Shared, type StreamContext, type Subscriber } from "./shared.ts";
 import { type Filter, type Notice, type Positioned, Source, type StartPoint } from "./source.ts";
 

@@ -1,7 +1,7 @@
 /** Reads an entry that a transaction needs before it is ordered, from this node's replica. */
 import type { GroupId } from "../../core/ids.ts";
 import type { CallOptions } from "../api.ts";
-import { readable } from "../call/blocked.ts";
+import { readable } from "../call/reads/blocked.ts";
 import type { Context } from "../call/context.ts";
 import { ready, within } from "../call/ready.ts";
 import { withoutConsistency } from "../log/find.ts";

@@ -5,7 +5,7 @@
 import type { GroupId } from "../../core/ids.ts";
 import { comparePositions, formatPosition, latest, type Position } from "../../core/position.ts";
 import type { CallOptions } from "../api.ts";
-import { executed } from "../call/blocked.ts";
+import { executed } from "../call/reads/blocked.ts";
 import type { Context } from "../call/context.ts";
 import { ready } from "../call/ready.ts";
 import type { KeyRange } from "../machines/keys.ts";

@@ -20,7 +20,7 @@ import type {
   Version,
 } from "../api.ts";
 import { tracked } from "../call/effects.ts";
-import { refuseIdempotencyKey } from "../call/idempotency.ts";
+import { refuseIdempotencyKey } from "../call/idempotency/idempotency.ts";
 import { versionOf } from "../kv/condition.ts";
 import {
   type KeyRange,
@@ -36,8 +36,8 @@ import type { ServiceLimits } from "../limits.ts";
 import { parseConsumer, parseLogName } from "../log/names.ts";
 import type { Content } from "../memory/content.ts";
 import { binaryText } from "../memory/text.ts";
-import { parseAfter, parseCount } from "../call/parse.ts";
-import { type Cbor, parseValue } from "../call/values.ts";
+import { parseAfter, parseCount } from "../call/arguments/parse.ts";
+import { type Cbor, parseValue } from "../call/arguments/values.ts";
 import { noteAcknowledgement } from "../queue/acknowledgements.ts";
 import { parseJobId } from "../queue/job.ts";
 import { type ParsedJobOptions, parseId, parseJobOptions } from "../queue/times.ts";

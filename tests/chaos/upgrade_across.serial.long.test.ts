@@ -1,6 +1,6 @@
 /** Two regions of an earlier release are upgraded, with commands for both of their groups in flight all the time. */
 import { expect } from "bun:test";
-import { currentLevel } from "../../services/call/command_levels.ts";
+import { currentLevel } from "../../services/call/levels/command_levels.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { builtCommand, type RealNode } from "../harness/real_cluster.ts";
 import { Regions, restart } from "../harness/regions.ts";

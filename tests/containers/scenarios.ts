@@ -1,7 +1,7 @@
 /** What an operator does on every platform, by the manual's commands and beside a writer. */
 import { expect } from "bun:test";
 import { version } from "../../edge/version.ts";
-import { currentLevel } from "../../services/call/command_levels.ts";
+import { currentLevel } from "../../services/call/levels/command_levels.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { Deployment, lastRelease, type Platform } from "./deployment.ts";
 import { testMsMax, withEngine } from "./engine.ts";

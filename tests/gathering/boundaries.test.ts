@@ -6,7 +6,7 @@ import * as pb from "../../edge/protocols/facades/protobuf.ts";
 import { globalPlatform } from "../../edge/requests/platform.ts";
 import type { Carillon } from "../../mod.ts";
 import * as copies from "../../services/backup/copies.ts";
-import { givenResends, Resends, sentNow, withResends } from "../../services/call/resends.ts";
+import { givenResends, Resends, sentNow, withResends } from "../../services/call/idempotency/resends.ts";
 import { packed } from "../edge/protocols/facades/deno/kit.ts";
 import type { Cluster } from "../harness/cluster.ts";
 import { failure } from "../harness/failure.ts";

@@ -4,7 +4,7 @@ import { formatPosition } from "../../core/position.ts";
 import { noTimes } from "../../core/timekeeper.ts";
 import type { Change } from "../../services/api.ts";
 import { PeerCodec } from "../../services/call/peers/codec.ts";
-import type { Cbor } from "../../services/call/values.ts";
+import type { Cbor } from "../../services/call/arguments/values.ts";
 import { byPosition, ChangeList } from "../../services/dispatch/gather/change_list.ts";
 import { type GroupItem, repliesOf } from "../../services/dispatch/gather/remote_source.ts";
 import { kindsOf } from "../../services/dispatch/kinds.ts";

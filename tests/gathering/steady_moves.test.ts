@@ -2,7 +2,7 @@
 import { expect } from "bun:test";
 import { withMeta } from "../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../edge/cluster/regions/input.ts";
-import { pauseMsMax, PauseRequest } from "../../services/call/move_pause.ts";
+import { pauseMsMax, PauseRequest } from "../../services/move/steps/move_pause.ts";
 import { nodesIn } from "../edge/cluster/regional.ts";
 import { tenant } from "../edge/cluster/tenants.ts";
 import { Cluster } from "../harness/cluster.ts";

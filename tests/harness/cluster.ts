@@ -16,7 +16,7 @@ import type { RunningNode } from "../../edge/node/start_node.ts";
 import type { Runtime } from "../../edge/runtime.ts";
 import { sleep } from "../../edge/util/timer.ts";
 import { type CarillonHandle, type CarillonWithAdmin, type NodeOptions, open } from "../../mod.ts";
-import { currentLevel } from "../../services/call/command_levels.ts";
+import { currentLevel } from "../../services/call/levels/command_levels.ts";
 import { partitionsOf } from "../../services/call/partitions.ts";
 import type { PeerTransport } from "../../services/call/peers/transport.ts";
 import type { Services } from "../../services/services.ts";

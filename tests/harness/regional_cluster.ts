@@ -5,7 +5,7 @@
  */
 import { parseTopology, type TopologyInput } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document/document.ts";
-import { currentLevel } from "../../services/call/command_levels.ts";
+import { currentLevel } from "../../services/call/levels/command_levels.ts";
 import { Cluster, type ClusterOptions } from "./cluster.ts";
 import { until } from "./until.ts";
 

@@ -3,7 +3,12 @@ import { afterAll, beforeAll, expect, jest, test } from "bun:test";
 import { millis, read } from "../../edge/config/read.ts";
 import { later } from "../../edge/util/timer.ts";
 import { type Carillon, type LocalCarillon, open } from "../../mod.ts";
-import { checkDuration, formatDuration, parseDuration, readDuration } from "../../services/call/duration.ts";
+import {
+  checkDuration,
+  formatDuration,
+  parseDuration,
+  readDuration,
+} from "../../services/call/arguments/duration.ts";
 import { failure } from "../harness/failure.ts";
 import { runProgram } from "../harness/program.ts";
 import { until } from "../harness/until.ts";

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { sendBy } from "../../edge/requests/send.ts";
 import { open } from "../../mod.ts";
 import { partitionsOf } from "../../services/call/partitions.ts";
-import { givenResends, withResends } from "../../services/call/resends.ts";
+import { givenResends, withResends } from "../../services/call/idempotency/resends.ts";
 import type { Cluster } from "../harness/cluster.ts";
 import { failure } from "../harness/failure.ts";
 import { onMark, reaching } from "../harness/marks.ts";

@@ -1,7 +1,7 @@
 /** Records carry the time of their append. */
 import { expect, test } from "bun:test";
 import { open } from "../../edge/open.ts";
-import { levelOf } from "../../services/call/command_levels.ts";
+import { levelOf } from "../../services/call/levels/command_levels.ts";
 import { encodeAppend, opAppend } from "../../services/machines/log/command.ts";
 import { LogMachine } from "../../services/machines/log/machine.ts";
 import { Reader } from "../../services/memory/bytes.ts";

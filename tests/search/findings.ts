@@ -241,7 +241,7 @@ const cluster: readonly Finding[] = [{
   summary:
     "A new standalone node that cannot write `commands/native` counts as upgraded, so its etcd revisions begin at a timestamp. Found by reading.",
   harm: "usability",
-  evidence: { kind: "code", file: "services/call/upgraded.ts", quote: "this.#noteNative({}).catch(" },
+  evidence: { kind: "code", file: "services/call/levels/upgraded.ts", quote: "this.#noteNative({}).catch(" },
 }, {
   name: "empty-flag-means-true",
   summary: "An empty query flag is true, even `?everything=` in a deletion.",
@@ -345,7 +345,11 @@ const cluster: readonly Finding[] = [{
   summary:
     "A region that restarts while it is cut off can have timestamps over 10 s behind. It takes a session's token for that of another cluster, and orders the write before those that the session has seen. A client that reaches only such nodes drops its position likewise. Reproduced with a session, after a downtime of 80 s.",
   harm: "wrong answer",
-  evidence: { kind: "code", file: "services/call/client_order.ts", quote: "> foreignAheadMs * 1_000" },
+  evidence: {
+    kind: "code",
+    file: "services/call/ordering/client_order.ts",
+    quote: "> foreignAheadMs * 1_000",
+  },
 }, {
   name: "leap-delivers-job-early",
   summary:

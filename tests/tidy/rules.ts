@@ -9,7 +9,7 @@ import { ports, sleeps, suites } from "./testing.ts";
 /** All that a library on top of Carillon may import. It then works alike embedded and in a browser. */
 const publicInterface = [
   "services/api",
-  "services/call/resends.ts",
+  "services/call/idempotency/resends.ts",
   "services/call/retry.ts",
   "core/errors.ts",
   "core/reasons.ts",
@@ -83,8 +83,8 @@ const layers: readonly (readonly [from: string, to: readonly string[]])[] = [
     "edge/util/errors.ts",
     "edge/util/warnings.ts",
     "services/call/activities.ts",
-    "services/call/duration.ts",
-    "services/call/idempotency.ts",
+    "services/call/arguments/duration.ts",
+    "services/call/idempotency/idempotency.ts",
     "services/machines/log/time.ts",
     "services/memory/hash.ts",
     "core/position.ts",
@@ -168,7 +168,7 @@ const impure = [
 const convertDates = [
   "services/api/common.ts",
   "services/api/queue.ts",
-  "services/call/moment.ts",
+  "services/call/arguments/moment.ts",
   "services/queue/schedule/cron.ts",
   "services/queue/times.ts",
 ];

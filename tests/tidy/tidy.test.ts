@@ -231,7 +231,7 @@ describe("tidy finds", () => {
     ]);
     expect(found({ "edge/runtime/a.ts": text })).toEqual([]);
     const dates = (code: string): number =>
-      found({ "services/call/moment.ts": `/** A. */\n${code};\n` }).length;
+      found({ "services/call/arguments/moment.ts": `/** A. */\n${code};\n` }).length;
     expect(["new Date(1)", "new Date()", "Date.now()"].map(dates)).toEqual([0, 1, 1]);
   });
 

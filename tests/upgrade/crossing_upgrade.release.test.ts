@@ -1,5 +1,5 @@
 /** A cluster is upgraded while both of its regions send commands for both groups. */
-import { currentLevel } from "../../services/call/command_levels.ts";
+import { currentLevel } from "../../services/call/levels/command_levels.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { PairLoad } from "../harness/outage/pair_load.ts";
 import { Regions, restart } from "../harness/regions.ts";

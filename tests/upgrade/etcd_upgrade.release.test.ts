@@ -1,6 +1,6 @@
 /** etcd clients keep writing and watching while a cluster of 0.1.2 is upgraded with all nodes stopped. */
 import { expect } from "bun:test";
-import { currentLevel } from "../../services/call/command_levels.ts";
+import { currentLevel } from "../../services/call/levels/command_levels.ts";
 import { Client, span, text } from "../edge/protocols/facades/etcd/kit.ts";
 import { startCluster } from "../edge/protocols/facades/etcd/programs.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";

@@ -1,6 +1,6 @@
 /** A node of 0.3.0 cannot see a hold at its own level, and reports that level as final. */
 import { expect, test } from "bun:test";
-import { currentLevel } from "../../services/call/command_levels.ts";
+import { currentLevel } from "../../services/call/levels/command_levels.ts";
 import { runProgram } from "../harness/program.ts";
 import { startServer } from "../harness/server.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";

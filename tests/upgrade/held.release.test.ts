@@ -3,7 +3,7 @@ import { expect } from "bun:test";
 import { readdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { open } from "../../mod.ts";
-import { currentLevel } from "../../services/call/command_levels.ts";
+import { currentLevel } from "../../services/call/levels/command_levels.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { ownCopy } from "../harness/operator.ts";
 import { runProgram } from "../harness/program.ts";

@@ -4,7 +4,7 @@ import { existsSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { parseTopology } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document/document.ts";
-import { currentLevel } from "../../services/call/command_levels.ts";
+import { currentLevel } from "../../services/call/levels/command_levels.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { heldAtLevel, holdFile } from "../harness/held.ts";
 import { reaching } from "../harness/marks.ts";

@@ -1,7 +1,7 @@
 /** Until all nodes are upgraded, checkpoints and data files stay readable for 0.2.0, with their history. */
 import { expect } from "bun:test";
 import { open } from "../../mod.ts";
-import { currentLevel } from "../../services/call/command_levels.ts";
+import { currentLevel } from "../../services/call/levels/command_levels.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { ownCopy } from "../harness/operator.ts";
 import { RealCluster, type RealNode } from "../harness/real_cluster.ts";

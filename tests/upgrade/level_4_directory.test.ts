@@ -5,7 +5,7 @@
 import { expect, test } from "bun:test";
 import { runtime } from "#runtime";
 import { openNode } from "../../edge/node/open.ts";
-import { currentLevel } from "../../services/call/command_levels.ts";
+import { currentLevel } from "../../services/call/levels/command_levels.ts";
 import written from "../data/1c42a026.json";
 import { Scratch } from "../edge/protocols/facades/etcd/programs.ts";
 import { runProgram } from "../harness/program.ts";

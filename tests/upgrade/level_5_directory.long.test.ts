@@ -8,7 +8,7 @@ import { expect, test } from "bun:test";
 import { runtime } from "#runtime";
 import { openNode } from "../../edge/node/open.ts";
 import type { Carillon, JobLog } from "../../mod.ts";
-import { currentLevel } from "../../services/call/command_levels.ts";
+import { currentLevel } from "../../services/call/levels/command_levels.ts";
 import { sqliteMachine } from "../../sqlite.ts";
 import { stateMachine } from "../../state-machine.ts";
 import written from "../data/337f80f8.json";

@@ -1,7 +1,7 @@
 /** Command level 5's formats for jobs in transactions, and for replays. Journals and data files have these bytes. */
 import { expect, test } from "bun:test";
 import { headerBytes, txnService } from "../../services/machines/command.ts";
-import { levelOf } from "../../services/call/command_levels.ts";
+import { levelOf } from "../../services/call/levels/command_levels.ts";
 import { LogMachine } from "../../services/machines/log/machine.ts";
 import { encodeSettle, encodeTake, opSettleV3 } from "../../services/machines/queue/command.ts";
 import { encodeReplay } from "../../services/machines/queue/letters.ts";

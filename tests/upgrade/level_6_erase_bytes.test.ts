@@ -5,7 +5,7 @@ import { Jobs } from "../../edge/cluster/erase/jobs.ts";
 import { Receipts } from "../../edge/cluster/erase/receipts.ts";
 import { erasedPartitionRecord } from "../../edge/formats/erased_partition.ts";
 import { open } from "../../mod.ts";
-import { levelOf } from "../../services/call/command_levels.ts";
+import { levelOf } from "../../services/call/levels/command_levels.ts";
 import { kvService } from "../../services/machines/command.ts";
 import { encodePurgeEntries } from "../../services/machines/kv/command.ts";
 import { Erased } from "../../services/machines/kv/erased.ts";

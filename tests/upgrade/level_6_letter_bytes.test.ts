@@ -1,6 +1,6 @@
 /** Command level 6's commands and rows for dead letters. Journals and data files have these bytes. */
 import { expect, test } from "bun:test";
-import { levelOf } from "../../services/call/command_levels.ts";
+import { levelOf } from "../../services/call/levels/command_levels.ts";
 import { headerBytes, queueService } from "../../services/machines/command.ts";
 import { LogMachine } from "../../services/machines/log/machine.ts";
 import { encodeClear } from "../../services/machines/queue/clear.ts";

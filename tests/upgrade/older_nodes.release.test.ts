@@ -1,7 +1,7 @@
 /** Nodes of 0.1.x are refused, so none is sent a command that it would skip. They are upgraded with all nodes stopped. */
 import { expect } from "bun:test";
 import { open } from "../../mod.ts";
-import { currentLevel } from "../../services/call/command_levels.ts";
+import { currentLevel } from "../../services/call/levels/command_levels.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { carillon, ownCopy } from "../harness/operator.ts";
 import { RealCluster, type RealNode } from "../harness/real_cluster.ts";

@@ -10,7 +10,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { inflateRawSync } from "node:zlib";
 import { type Carillon, open } from "../../mod.ts";
-import { currentLevel } from "../../services/call/command_levels.ts";
+import { currentLevel } from "../../services/call/levels/command_levels.ts";
 import written from "../data/c2bd5cb.json";
 import { runProgram } from "../harness/program.ts";
 import { slow } from "../harness/slow.ts";

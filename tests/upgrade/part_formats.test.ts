@@ -1,7 +1,7 @@
 /** The formats of voted and delegated commands keep their bytes and their meaning. tests/data/parts_*.json have the bytes. */
 import { expect, test } from "bun:test";
 import { packMultiGroup, readMultiGroup } from "../../core/multi_group.ts";
-import { levelOf } from "../../services/call/command_levels.ts";
+import { levelOf } from "../../services/call/levels/command_levels.ts";
 import { PeerCodec } from "../../services/call/peers/codec.ts";
 import { headerBytes, parkingService, txnService } from "../../services/machines/command.ts";
 import { encodeAppendPart } from "../../services/machines/log/command.ts";

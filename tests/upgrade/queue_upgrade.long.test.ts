@@ -1,7 +1,7 @@
 /** A queue of an earlier release continues after an upgrade, and gets the new commands. */
 import { expect } from "bun:test";
 import { open } from "../../mod.ts";
-import { currentLevel } from "../../services/call/command_levels.ts";
+import { currentLevel } from "../../services/call/levels/command_levels.ts";
 import { failure } from "../harness/failure.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { RealCluster } from "../harness/real_cluster.ts";

@@ -1,7 +1,7 @@
 /** What command level 6 stores for late attempts keeps its bytes and its meaning. tests/data/resends_6.json has the bytes. */
 import { expect, test } from "bun:test";
 import type { Position } from "../../core/position.ts";
-import { levelOf } from "../../services/call/command_levels.ts";
+import { levelOf } from "../../services/call/levels/command_levels.ts";
 import {
   headerBytes,
   keyedBit,

@@ -1,7 +1,7 @@
 /** A cluster of an earlier release is upgraded node by node. All the time, every kind of call works through nodes of both releases. */
 import { expect, test } from "bun:test";
 import { type Carillon, open } from "../../mod.ts";
-import { currentLevel } from "../../services/call/command_levels.ts";
+import { currentLevel } from "../../services/call/levels/command_levels.ts";
 import { sample } from "../harness/exhaustive.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { newMachine, succeed } from "../harness/operator.ts";

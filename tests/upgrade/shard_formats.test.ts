@@ -6,10 +6,10 @@ import { balanceReports, usageAt } from "../../edge/cluster/regions/balance/call
 import { callsIn, cpuBetween, samplesIn, shardsIn } from "../../edge/cluster/regions/balance/survey.ts";
 import type { RegionalTopology } from "../../edge/cluster/document/policy.ts";
 import type { Context } from "../../services/call/context.ts";
-import { pauseBefore, PauseRequest } from "../../services/call/move_pause.ts";
+import { pauseBefore, PauseRequest } from "../../services/move/steps/move_pause.ts";
 import { PeerCodec } from "../../services/call/peers/codec.ts";
 import { callNamed } from "../../services/call/peers/operations.ts";
-import { replicaShortage } from "../../services/call/replica_room.ts";
+import { replicaShortage } from "../../services/call/memory/replica_room.ts";
 import stored from "../data/peer_calls_4.json" with { type: "json" };
 import { Balanced, tenant } from "../edge/cluster/balanced.ts";
 import { slow } from "../harness/slow.ts";

@@ -1,7 +1,7 @@
 /** Injects the plan's faults, and heals them at the end, except for a permanent fault. */
 import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
 import { metaId, type Topology } from "../../core/topology.ts";
-import { currentLevel } from "../../services/call/command_levels.ts";
+import { currentLevel } from "../../services/call/levels/command_levels.ts";
 import { excused } from "../search/excusing.ts";
 import { harmless } from "./datagrams.ts";
 import { type Fault, type FaultKind, type Moment, pathsOf, reachedBy, type Victim } from "./fault.ts";

@@ -1,7 +1,7 @@
 /** Divides a cluster's groups into the parts of a backup. Every node computes the same division. */
 import type { NodeId } from "../../../core/ids.ts";
 import type { GroupSpec, NodeSpec } from "../../../core/topology.ts";
-import { awaitedBackup } from "../../../services/call/restoring.ts";
+import { awaitedBackup } from "../../../services/call/restore/restoring.ts";
 import { policyOf, type RegionalTopology } from "../../cluster/document/policy.ts";
 import { wholePart } from "./layout.ts";
 

@@ -1,6 +1,6 @@
 /** carillon backup close and open: keep applications away from data during a restore. */
 import { CarillonError } from "../../../core/errors.ts";
-import { closedText } from "../../../services/call/restoring.ts";
+import { closedText } from "../../../services/call/restore/restoring.ts";
 import type { ClusterConfig, RestoringOptions } from "../../admin/api.ts";
 import { checkCanClose } from "../../cluster/changes/restoring.ts";
 import { type Call, exits } from "../command.ts";

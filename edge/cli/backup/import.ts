@@ -2,7 +2,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import { extended } from "../../../core/reasons.ts";
 import type { Log, LogInfo } from "../../../services/api.ts";
-import { Resends, withResends } from "../../../services/call/resends.ts";
+import { Resends, withResends } from "../../../services/call/idempotency/resends.ts";
 import { widestServiceLimits } from "../../../services/limits.ts";
 import { keysPrefix, metadataOf } from "../../../services/machines/kv/etcd_layout.ts";
 import { binaryString } from "../../../services/memory/bytes.ts";

@@ -6,7 +6,7 @@ import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 import { reportErasure } from "../erasure.ts";
 import { interruptible } from "../io/interruptible.ts";
-import { alsoCovered, lacksSeparator } from "../../../services/call/neighbours.ts";
+import { alsoCovered, lacksSeparator } from "../../../services/call/arguments/neighbours.ts";
 import { refuseWildcard } from "../prefixes.ts";
 import { warnOfHistory, withinMs } from "./cluster.ts";
 

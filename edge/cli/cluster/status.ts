@@ -1,8 +1,8 @@
 /** carillon status: shows the health of the cluster, the role of each node, and what is stalled. */
-import { stateTexts } from "../../../services/call/key_space.ts";
+import { stateTexts } from "../../../services/call/memory/key_space.ts";
 import { fullestKind, kindsText } from "../../health/memory_text.ts";
 import type { ClusterStatus, GroupStatus } from "../../../services/api.ts";
-import { describeHold } from "../../../services/call/upgraded.ts";
+import { describeHold } from "../../../services/call/levels/upgraded.ts";
 import type { UnmetList } from "../../admin/api.ts";
 import { notReadyReasonsOf } from "../../admin/older_reasons.ts";
 import { blockedIn, describeBlocked } from "../../health/blocked_text.ts";

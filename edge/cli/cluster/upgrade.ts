@@ -1,7 +1,7 @@
 /** carillon upgrade hold and finish. */
 import { CarillonError } from "../../../core/errors.ts";
 import { errorFrom } from "../../../core/reasons.ts";
-import { currentLevel, oldestPeerLevel } from "../../../services/call/command_levels.ts";
+import { currentLevel, oldestPeerLevel } from "../../../services/call/levels/command_levels.ts";
 import { holdMarker } from "../../node/markers.ts";
 import { isDirectory, joinPath, makeReadable } from "../../runtime/system.ts";
 import { peek } from "../../storage/journal/superblock.ts";

@@ -1,7 +1,7 @@
 /** carillon kv purge and log purge: erase deleted and replaced values. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Purged, PurgingKv } from "../../../services/api.ts";
-import { alsoCovered, lacksSeparator } from "../../../services/call/neighbours.ts";
+import { alsoCovered, lacksSeparator } from "../../../services/call/arguments/neighbours.ts";
 import { parseLogName } from "../../../services/log/names.ts";
 import { reportErasure } from "../erasure.ts";
 import { refuseWildcard } from "../prefixes.ts";

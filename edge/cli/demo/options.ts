@@ -1,5 +1,5 @@
 /** Reads the flags of `carillon demo`, and finds ports for its nodes and its page. */
-import { parseDuration } from "../../../services/call/duration.ts";
+import { parseDuration } from "../../../services/call/arguments/duration.ts";
 import { variableOf } from "../../config/settings.ts";
 import { freePorts, portIsFree } from "../../runtime/system.ts";
 import { type Call, UsageError } from "../command.ts";

@@ -1,5 +1,5 @@
 /** Finds out which command level the executable or image of a deployment directory can apply. */
-import { currentLevel } from "../../../services/call/command_levels.ts";
+import { currentLevel } from "../../../services/call/levels/command_levels.ts";
 import { matchesIn } from "../../runtime/subprocess.ts";
 import { isThere, joinPath } from "../../runtime/system.ts";
 import { version } from "../../version.ts";
@@ -25,7 +25,7 @@ export async function releaseIn(directory: string, ask: AskImage): Promise<Relea
   if (image !== null) return await releaseOfImage(image, ask);
   const path = joinPath(directory, "carillon");
   if (!await isThere(path)) return null;
-  // The executable may be for another system. It contains the keys with which it records its levels (services/call/upgraded.ts).
+  // The executable may be for another system. It contains the keys with which it records its levels (services/call/levels/upgraded.ts).
   const found = await matchesIn(path, /commands\/\d|CARILLON_URL|carillon \d+\.\d+\.\d+(?= \()/g);
   const banner = found.find((text) => text.startsWith("carillon "));
   const levels = found.filter((text) => !text.startsWith("carillon ")).map((text) =>

@@ -1,6 +1,6 @@
 /** Findings about scheduled backups. */
 import type { ClusterStatus } from "../../../services/api.ts";
-import { formatDuration } from "../../../services/call/duration.ts";
+import { formatDuration } from "../../../services/call/arguments/duration.ts";
 import { describeLoss, isAfter } from "../../backups/stored/losses.ts";
 import { quoted } from "../../cluster/document/refusals.ts";
 import { isBackupOverdue } from "../../health/backup_age.ts";

@@ -1,6 +1,6 @@
 /** Findings about how far the nodes' histories reach. */
 import type { HistoryStatus } from "../../../services/api/status.ts";
-import { formatDuration } from "../../../services/call/duration.ts";
+import { formatDuration } from "../../../services/call/arguments/duration.ts";
 import { quote } from "../../cluster/document/refusals.ts";
 import { cutShortText } from "../../health/event.ts";
 import { span } from "../../util/units.ts";

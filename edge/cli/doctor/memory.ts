@@ -1,6 +1,6 @@
 /** Findings about the nodes' memory budgets. */
 import type { MemoryStatus } from "../../../services/api/status.ts";
-import { stateTexts } from "../../../services/call/key_space.ts";
+import { stateTexts } from "../../../services/call/memory/key_space.ts";
 import { fullestKind, kindsText } from "../../health/memory_text.ts";
 import { bytesText } from "../../util/units.ts";
 import { type Finding, fine, type Report, warning, wrong } from "./findings.ts";

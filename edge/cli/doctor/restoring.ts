@@ -1,5 +1,5 @@
 /** Findings about data that is closed for a restore. */
-import { closedText } from "../../../services/call/restoring.ts";
+import { closedText } from "../../../services/call/restore/restoring.ts";
 import type { ClusterConfig } from "../../admin/api.ts";
 import { quoted } from "../../cluster/document/refusals.ts";
 import { type Finding, wrong } from "./findings.ts";

@@ -3,7 +3,7 @@
  * the first two is an edit, so a change at runtime is never undone (docs/design/releases.md).
  */
 import { covers, type KeyRange, normalized, withoutRange } from "../../../core/key_ranges.ts";
-import { formatDuration } from "../../../services/call/duration.ts";
+import { formatDuration } from "../../../services/call/arguments/duration.ts";
 import type { ClusterConfig, GroupConfig } from "../../cluster/document/config_view.ts";
 import { defaultPrefix, globalPolicy, isGlobal, type RegionPolicy } from "../../cluster/document/policy.ts";
 import { prefixOf, prefixRange } from "../../cluster/document/prefixes.ts";

@@ -1,7 +1,7 @@
 /** The command level in a rollout: refuses a release that is too old for it, holds it during an upgrade, and lets it rise. */
 import { CarillonError } from "../../../core/errors.ts";
 import { errorFrom } from "../../../core/reasons.ts";
-import { currentLevel, oldestLevel, oldestPeerLevel } from "../../../services/call/command_levels.ts";
+import { currentLevel, oldestLevel, oldestPeerLevel } from "../../../services/call/levels/command_levels.ts";
 import { holdMarker } from "../../node/markers.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { dataPath } from "../deploy/systemd.ts";

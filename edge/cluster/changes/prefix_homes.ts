@@ -7,7 +7,7 @@ import { covers, overlapsAny, ownerOf } from "../../../core/key_ranges.ts";
 import { mark } from "../../../core/mark.ts";
 import { groupName, type GroupSpec } from "../../../core/topology.ts";
 import type { Home, Located, Placed } from "../../../services/api.ts";
-import { lacksSeparator, refuseNeighbours } from "../../../services/call/neighbours.ts";
+import { lacksSeparator, refuseNeighbours } from "../../../services/call/arguments/neighbours.ts";
 import { leavesRegion } from "../../../services/call/residency.ts";
 import { areShards } from "../../../services/call/residency.ts";
 import { selectionsOverlap } from "../../../services/log/selection.ts";

@@ -1,7 +1,7 @@
 /** The configuration changes that close groups for a restore, and open them. */
 import type { GroupId } from "../../../core/ids.ts";
 import { allGroups, type GroupSpec } from "../../../core/topology.ts";
-import { awaitedBackup } from "../../../services/call/restoring.ts";
+import { awaitedBackup } from "../../../services/call/restore/restoring.ts";
 import type { Change } from "../document/change.ts";
 import {
   type ClusterDocument,

@@ -1,6 +1,6 @@
 /** No recovery was interrupted after it had forced a group, which would stay with a single acceptor. */
 import { allGroups, type GroupSpec } from "../../../core/topology.ts";
-import { factsCall } from "../../../services/call/facts.ts";
+import { factsCall } from "../../../services/call/reads/facts.ts";
 import { silentIn } from "../document/placement.ts";
 import {
   emptiedOf,

@@ -3,7 +3,7 @@ import type { GroupId } from "../../../core/ids.ts";
 import type { NodeView } from "../../../core/view.ts";
 import type { CallOptions } from "../../../services/api.ts";
 import type { Context } from "../../../services/call/context.ts";
-import type { FactsCall } from "../../../services/call/facts.ts";
+import type { FactsCall } from "../../../services/call/reads/facts.ts";
 import type { Services } from "../../../services/services.ts";
 import type { ConfigStore } from "../store/config_store.ts";
 import type { ClusterDocument } from "../document/document.ts";

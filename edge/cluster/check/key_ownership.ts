@@ -1,7 +1,7 @@
 /** Every key range is served by its configured owner, and no other group holds its keys outside a move. */
 import type { GroupId } from "../../../core/ids.ts";
 import { groupName } from "../../../core/topology.ts";
-import { overtaken } from "../../../services/call/move_steps.ts";
+import { overtaken } from "../../../services/call/ordering/move_steps.ts";
 import {
   disownKeys,
   forgetIncoming,

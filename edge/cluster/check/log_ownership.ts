@@ -1,8 +1,8 @@
 /** Every log is served by the group that the catalog lists, and no other group holds it outside a move. */
 import type { GroupId } from "../../../core/ids.ts";
 import { groupName, metaId } from "../../../core/topology.ts";
-import { overtaken } from "../../../services/call/move_steps.ts";
-import { orderAt } from "../../../services/call/order_at.ts";
+import { overtaken } from "../../../services/call/ordering/move_steps.ts";
+import { orderAt } from "../../../services/call/ordering/order_at.ts";
 import { catalogGroup } from "../../../services/log/catalog_calls.ts";
 import { assignLog, duplicateLog, lastBatchCall, recordCall } from "../../../services/move/logs/holdings.ts";
 import { catalogService, logService } from "../../../services/machines/command.ts";

@@ -1,14 +1,14 @@
 /** Finds the logs about which a group and the catalog disagree. */
 import type { GroupId } from "../../../core/ids.ts";
 import { metaId } from "../../../core/topology.ts";
-import type { FactsCall } from "../../../services/call/facts.ts";
-import { closedSuccessor } from "../../../services/call/restoring.ts";
+import type { FactsCall } from "../../../services/call/reads/facts.ts";
+import { closedSuccessor } from "../../../services/call/restore/restoring.ts";
 import { catalogGroup } from "../../../services/log/catalog_calls.ts";
 import { catalogCall, heldLogsCall, logsPerPage } from "../../../services/move/logs/holdings.ts";
 import { type CatalogEntry, floorName } from "../../../services/machines/log/catalog_items.ts";
 import { generationOf, storedName } from "../../../services/machines/log/command.ts";
 import { sortedUnion } from "../../../services/memory/sorted_union.ts";
-import { stepwise } from "../../../services/call/stepwise.ts";
+import { stepwise } from "../../../services/call/pacing/stepwise.ts";
 import type { ClusterDocument } from "../document/document.ts";
 import type { Pass } from "./invariant.ts";
 import { floorKey } from "../../../services/machines/log/floor.ts";

@@ -4,7 +4,7 @@
  */
 import type { GroupId } from "../../../core/ids.ts";
 import { groupName, hasGroup, nextGroupOf } from "../../../core/topology.ts";
-import { orderAt } from "../../../services/call/order_at.ts";
+import { orderAt } from "../../../services/call/ordering/order_at.ts";
 import { itemsMax } from "../../../services/commit/exchange.ts";
 import { affectedCall, recollectCall, undecidedCall } from "../../../services/losses/decisions.ts";
 import { parkingService } from "../../../services/machines/command.ts";

@@ -3,7 +3,7 @@
  * lost, so every loss that the configuration records must be announced in its group, and etcd's counter must have jumped.
  */
 import type { GroupSpec } from "../../../core/topology.ts";
-import { factsCall } from "../../../services/call/facts.ts";
+import { factsCall } from "../../../services/call/reads/facts.ts";
 import { announceLoss } from "../../../services/losses/announce.ts";
 import { ownsCounter } from "../../../services/losses/revisions.ts";
 import { counterKey, encodeCounter } from "../../../services/machines/kv/etcd_layout.ts";

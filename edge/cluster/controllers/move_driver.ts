@@ -12,7 +12,7 @@ import { mark } from "../../../core/mark.ts";
 import { errorFrom } from "../../../core/reasons.ts";
 import { isNewGroup, metaId } from "../../../core/topology.ts";
 import { lostIn, type NodeView } from "../../../core/view.ts";
-import { MoveFailure } from "../../../services/call/move_steps.ts";
+import { MoveFailure } from "../../../services/call/ordering/move_steps.ts";
 import type { LogSelection } from "../../../services/log/selection.ts";
 import { textBinary } from "../../../services/memory/text.ts";
 import type { Services } from "../../../services/services.ts";

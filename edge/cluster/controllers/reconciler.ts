@@ -6,7 +6,7 @@
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { allGroups, type GroupSpec, hasRole, type LostGroup, metaId } from "../../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../../core/view.ts";
-import { closedSuccessor } from "../../../services/call/restoring.ts";
+import { closedSuccessor } from "../../../services/call/restore/restoring.ts";
 import { announceLoss } from "../../../services/losses/announce.ts";
 import type { Replica } from "../../../services/replica/replica.ts";
 import type { Services } from "../../../services/services.ts";

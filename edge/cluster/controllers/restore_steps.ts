@@ -7,9 +7,9 @@ import { type GroupSpec, metaId, type Topology } from "../../../core/topology.ts
 import type { NodeView } from "../../../core/view.ts";
 import type { Context } from "../../../services/call/context.ts";
 import { peerCall } from "../../../services/call/peers/operations.ts";
-import { polled } from "../../../services/call/polled.ts";
+import { polled } from "../../../services/call/pacing/polled.ts";
 import { ready } from "../../../services/call/ready.ts";
-import { closedSuccessor } from "../../../services/call/restoring.ts";
+import { closedSuccessor } from "../../../services/call/restore/restoring.ts";
 import { announceLoss } from "../../../services/losses/announce.ts";
 import type { Services } from "../../../services/services.ts";
 import { lossesCall } from "../check/rising.ts";
@@ -17,7 +17,7 @@ import type { ClusterConfig } from "../document/config_view.ts";
 import type { ClusterDocument } from "../document/document.ts";
 import { silentIn } from "../document/placement.ts";
 import { awaitsFirstRestore } from "../changes/restoring.ts";
-import { durably } from "../../../services/call/synced.ts";
+import { durably } from "../../../services/call/ordering/synced.ts";
 
 const adoptionMs = 2_000;
 const what = (): string => "open the restored data";

@@ -3,7 +3,7 @@
  * holder can impersonate the node until the node has joined.
  */
 import { CarillonError } from "../../../core/errors.ts";
-import { currentLevel } from "../../../services/call/command_levels.ts";
+import { currentLevel } from "../../../services/call/levels/command_levels.ts";
 import { fromBase64Url, toBase64Url } from "../../../services/memory/text.ts";
 import type { ClusterDocument } from "./document.ts";
 

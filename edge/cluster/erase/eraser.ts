@@ -3,7 +3,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import { mark } from "../../../core/mark.ts";
 import { errorFrom, reasonOf, reworded } from "../../../core/reasons.ts";
 import type { Erased, EraseOptions, Kv } from "../../../services/api.ts";
-import { checkDuration } from "../../../services/call/duration.ts";
+import { checkDuration } from "../../../services/call/arguments/duration.ts";
 import { carrying, Effects, effectsOf } from "../../../services/call/effects.ts";
 import { policies, retry } from "../../../services/call/retry.ts";
 import { quote } from "../document/refusals.ts";

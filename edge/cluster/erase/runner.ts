@@ -13,7 +13,7 @@ import { sleep } from "../../../services/call/activities.ts";
 import type { Context } from "../../../services/call/context.ts";
 import { peerCall } from "../../../services/call/peers/operations.ts";
 import { Backoff, isTemporary, policies } from "../../../services/call/retry.ts";
-import { beginSync } from "../../../services/call/synced.ts";
+import { beginSync } from "../../../services/call/ordering/synced.ts";
 import { unixMillis } from "../../runtime.ts";
 import { failureLog } from "../../util/failure_log.ts";
 import type { PrefixPlacer } from "../controllers/prefix_placer.ts";

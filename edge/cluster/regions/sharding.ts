@@ -1,5 +1,5 @@
 /** The fields of a policy that concern shards and repair, as users write them: in a file, or in a call. */
-import { durationMsMax, formatDuration, parseDuration } from "../../../services/call/duration.ts";
+import { durationMsMax, formatDuration, parseDuration } from "../../../services/call/arguments/duration.ts";
 import type { ClusterDocument } from "../document/document.ts";
 import { quoted } from "../document/refusals.ts";
 import { type RegionalTopology, type RegionPolicy, titleOf } from "../document/policy.ts";

@@ -4,7 +4,7 @@
  */
 import type { GroupId } from "../../../core/ids.ts";
 import { compareKeys, firstIndex, type KeyRange, rangeAt } from "../../../core/key_ranges.ts";
-import { type FullIndex, fullText, remedyText } from "../../../services/call/key_space.ts";
+import { type FullIndex, fullText, remedyText } from "../../../services/call/memory/key_space.ts";
 import { clusterValueBytesMax } from "../../../services/limits.ts";
 import { blockedJobs } from "../changes/blocked_jobs.ts";
 import { blockersOf, type ClusterDocument, isActive, movesOf } from "../document/document.ts";

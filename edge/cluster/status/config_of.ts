@@ -1,7 +1,7 @@
 /** Turns the stored configuration into the form that `GET /v1/config` reports. */
 import type { NodeId } from "../../../core/ids.ts";
 import type { GroupSpec } from "../../../core/topology.ts";
-import { restoringOf } from "../../../services/call/restoring.ts";
+import { restoringOf } from "../../../services/call/restore/restoring.ts";
 import { unixMillis } from "../../runtime.ts";
 import type { ClusterConfig, GroupConfig } from "../document/config_view.ts";
 import type { ClusterDocument } from "../document/document.ts";

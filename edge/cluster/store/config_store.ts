@@ -10,7 +10,7 @@ import { metaId, type Topology } from "../../../core/topology.ts";
 import type { NodeView } from "../../../core/view.ts";
 import type { CallOptions, Entry, Kv } from "../../../services/api.ts";
 import { sleep } from "../../../services/call/activities.ts";
-import { currentLevel } from "../../../services/call/command_levels.ts";
+import { currentLevel } from "../../../services/call/levels/command_levels.ts";
 import type { Effects } from "../../../services/call/effects.ts";
 import { defaultServiceLimits } from "../../../services/limits.ts";
 import { failureLog } from "../../util/failure_log.ts";

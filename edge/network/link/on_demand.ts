@@ -7,7 +7,7 @@ import type { Envelope } from "../../../core/effects.ts";
 import type { Millis, NodeId } from "../../../core/ids.ts";
 import type { Message } from "../../../core/message.ts";
 import { isPartial } from "../../../core/topology.ts";
-import { currentLevel } from "../../../services/call/command_levels.ts";
+import { currentLevel } from "../../../services/call/levels/command_levels.ts";
 import { DecodeError } from "../../codec/bytes.ts";
 import type { Channel, ChannelListener } from "./channel.ts";
 import type { ClusterGate } from "./cluster_gate.ts";

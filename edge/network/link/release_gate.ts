@@ -8,12 +8,12 @@
  * - 0.3.0 is admitted until the cluster has level 5, and 0.4.0 until it has level 6.
  *
  * Other directories do not prove the cluster's level, and 0.2.0 may pass commands on to a node of 0.1.2. That is safe,
- * because no command above level 2 is proposed until the cluster has recorded a higher one (services/call/upgraded.ts).
+ * because no command above level 2 is proposed until the cluster has recorded a higher one (services/call/levels/upgraded.ts).
  */
 import type { Millis, NodeId } from "../../../core/ids.ts";
 import type { Heartbeat, Message } from "../../../core/message.ts";
 import type { Topology } from "../../../core/topology.ts";
-import { oldestLevel, oldestPeerLevel } from "../../../services/call/command_levels.ts";
+import { oldestLevel, oldestPeerLevel } from "../../../services/call/levels/command_levels.ts";
 
 /** A refused peer that has been silent for this long has stopped, and may return with another release. */
 const silentMs: Millis = 3_000;

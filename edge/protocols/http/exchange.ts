@@ -4,7 +4,7 @@
  */
 import { bodyOf, connectionOf } from "#runtime";
 import type { CarillonError } from "../../../core/errors.ts";
-import { isPosition } from "../../../services/call/moment.ts";
+import { isPosition } from "../../../services/call/arguments/moment.ts";
 import { kvOperations } from "../../../services/operations/kv.ts";
 import { PhaseTimer } from "../../../services/phases.ts";
 import { AbandonedBody, type Arrival } from "../../access/admission.ts";

@@ -13,12 +13,12 @@ import type {
   IdempotentOptions,
   ReadOptions,
 } from "../../../services/api.ts";
-import { durationMsMax, readDuration } from "../../../services/call/duration.ts";
+import { durationMsMax, readDuration } from "../../../services/call/arguments/duration.ts";
 import { carrying } from "../../../services/call/effects.ts";
-import { withBegan } from "../../../services/call/first_attempt.ts";
-import { parseMoment } from "../../../services/call/moment.ts";
-import { givenResends, withResends } from "../../../services/call/resends.ts";
-import { whyNoPosition } from "../../../services/call/parse.ts";
+import { withBegan } from "../../../services/call/idempotency/first_attempt.ts";
+import { parseMoment } from "../../../services/call/arguments/moment.ts";
+import { givenResends, withResends } from "../../../services/call/idempotency/resends.ts";
+import { whyNoPosition } from "../../../services/call/arguments/parse.ts";
 import { pathOf } from "../../formats/path.ts";
 import { badRequest, quote } from "../../formats/problems.ts";
 import { didYouMean } from "../../util/suggest.ts";

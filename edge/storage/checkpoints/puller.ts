@@ -3,7 +3,7 @@ import type { Millis, NodeId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import type { Offer, Piece, Pull, Seek } from "../../../core/message.ts";
 import type { Position } from "../../../core/position.ts";
-import { TransferWindow } from "../../../services/call/transfer_window.ts";
+import { TransferWindow } from "../../../services/call/pacing/transfer_window.ts";
 import type { Clock } from "../../runtime.ts";
 import type { Checkpointing } from "./checkpointing.ts";
 import { pieceBytes } from "./provider.ts";

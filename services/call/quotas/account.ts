@@ -8,7 +8,7 @@ import type { Catalog } from "../../machines/log/catalog.ts";
 import { plainName } from "../../machines/log/command.ts";
 import { rangeFrom } from "../../machines/sorted_ranges.ts";
 import type { Replicas } from "../../replica/replicas.ts";
-import { logsPerStep } from "../stepwise.ts";
+import { logsPerStep } from "../pacing/stepwise.ts";
 import { type Amounts, footprintOfLog, keysPerStep } from "./measure.ts";
 import { addTo, modeAt, partial, pendingAt, rowLength, type RowOwner, unchecked, usedAt } from "./table.ts";
 

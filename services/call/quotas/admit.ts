@@ -19,9 +19,9 @@ import { type Claim, keysOf, logOf, rangeClaim } from "../../machines/parking/cl
 import type { MultiGroupId } from "../../machines/parking/parking.ts";
 import { binaryString, positionBytes, Reader } from "../../memory/bytes.ts";
 import type { Replica } from "../../replica/replica.ts";
-import { executed } from "../blocked.ts";
+import { executed } from "../reads/blocked.ts";
 import type { Context } from "../context.ts";
-import { isRetry } from "../new_keys.ts";
+import { isRetry } from "../memory/new_keys.ts";
 import type { Command } from "../order.ts";
 import { ready } from "../ready.ts";
 import { demandsOf, withErasedKeys } from "./demands.ts";

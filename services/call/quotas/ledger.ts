@@ -14,7 +14,7 @@ import { binaryBytes, binaryString } from "../../memory/bytes.ts";
 import type { Replica } from "../../replica/replica.ts";
 import type { Context } from "../context.ts";
 import { type Partition, partitionsOf } from "../partitions.ts";
-import { nextTick } from "../stepwise.ts";
+import { nextTick } from "../pacing/stepwise.ts";
 import { Account, noLimits } from "./account.ts";
 import { regionOfUsage } from "./measure.ts";
 import { addTo, modeAt, partial, pendingAt, rowLength, Table, unchecked, usedAt } from "./table.ts";

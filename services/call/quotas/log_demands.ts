@@ -13,7 +13,7 @@ import type { Operation } from "../../machines/txn/command.ts";
 import type { Reader } from "../../memory/bytes.ts";
 import { orderedKey } from "../../memory/packed_map.ts";
 import type { Context } from "../context.ts";
-import { leasesMore } from "../growth.ts";
+import { leasesMore } from "../memory/growth.ts";
 import { purposeInStateMachine } from "./state_machines.ts";
 import { allowed, type Demand } from "./verdict.ts";
 

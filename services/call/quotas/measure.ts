@@ -7,7 +7,7 @@ import { recordHeaderBytes } from "../../machines/log/tail_run.ts";
 import type { Replicas } from "../../replica/replicas.ts";
 import type { Context } from "../context.ts";
 import { partitionsOf } from "../partitions.ts";
-import { logsPerStep, nextTick } from "../stepwise.ts";
+import { logsPerStep, nextTick } from "../pacing/stepwise.ts";
 
 export interface Amounts extends Footprint {
   logs: number;

@@ -3,7 +3,7 @@ import type { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import { errorFrom } from "../../../core/reasons.ts";
 import type { Context } from "../context.ts";
-import { waitingOf } from "../new_keys.ts";
+import { waitingOf } from "../memory/new_keys.ts";
 import { partitionsOf } from "../partitions.ts";
 import { regionOfUsage } from "./measure.ts";
 import { type Check, type Demand, releaseFailed, reserveLater, tryReserve } from "./verdict.ts";

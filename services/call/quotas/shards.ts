@@ -10,7 +10,7 @@ import { keyedBit, txnService } from "../../machines/command.ts";
 import { groupedBy } from "../../memory/grouped.ts";
 import { textBinary } from "../../memory/text.ts";
 import type { Context } from "../context.ts";
-import { waitingOf } from "../new_keys.ts";
+import { waitingOf } from "../memory/new_keys.ts";
 import type { Command } from "../order.ts";
 import { type PeerCall, peerCall } from "../peers/operations.ts";
 import type { Resource } from "./account.ts";

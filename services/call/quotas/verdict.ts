@@ -9,7 +9,7 @@ import type { Footprint } from "../../machines/kv/footprint.ts";
 import { plainName } from "../../machines/log/command.ts";
 import { binaryText } from "../../memory/text.ts";
 import type { Context } from "../context.ts";
-import { waitingOf } from "../new_keys.ts";
+import { waitingOf } from "../memory/new_keys.ts";
 import { type Account, type Resource, resources } from "./account.ts";
 import { type Amounts, regionOfUsage } from "./measure.ts";
 import { abandonedMs } from "./quotas.ts";

@@ -34,7 +34,7 @@ import { rangesIn } from "../../kv/shares.ts";
 import { countLogs, Taken } from "../../backup/taken.ts";
 import type { GroupView } from "../../backup/view.ts";
 import { LogSummaries, ReceivedCatalog } from "../../backup/log_lists.ts";
-import { logsPerStep } from "../../call/stepwise.ts";
+import { logsPerStep } from "../../call/pacing/stepwise.ts";
 
 /** About the longest round trip between regions. It doubles with each attempt. */
 const firstLeadMs = 250;

@@ -9,7 +9,7 @@ import { errorFrom } from "../../../core/reasons.ts";
 import { hasGroup } from "../../../core/topology.ts";
 import type { CallOptions } from "../../api.ts";
 import type { FormerPart } from "../../call/anywhere.ts";
-import { executed } from "../../call/blocked.ts";
+import { executed } from "../../call/reads/blocked.ts";
 import type { Context } from "../../call/context.ts";
 import { peerCall } from "../../call/peers/operations.ts";
 import { keysMoving } from "../../call/peers/redirects.ts";

@@ -10,7 +10,7 @@ import { groupName, groupsReaching } from "../../../core/topology.ts";
 import type { DeliveryEvent, Stall, Version } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
 import { parseGroups } from "../../call/group_names.ts";
-import { parseAfter } from "../../call/parse.ts";
+import { parseAfter } from "../../call/arguments/parse.ts";
 import { peerStream, type Served } from "../../call/peers/operations.ts";
 import { trailOf } from "../../call/peers/trail.ts";
 import { type Arrived, type Message, openMessages } from "../../multicast/deliveries.ts";
@@ -18,7 +18,7 @@ import { type CommandEvent, type CommandOptions, openCommands, Periods } from ".
 import { Feed } from "../../stream/feed.ts";
 import { type Handover, type MergedFeed, type MergedOptions, startPointOf } from "../../stream/merged.ts";
 import { Merger } from "../../stream/merger.ts";
-import { setRoom } from "../../call/stream_room.ts";
+import { setRoom } from "../../call/memory/stream_room.ts";
 import type { StreamContext } from "../../stream/shared.ts";
 import type { Notice, Positioned } from "../../stream/source.ts";
 import type { Stalled } from "../../stream/stalls.ts";

@@ -12,16 +12,16 @@ import type {
   Purged,
   PurgingKv,
 } from "../../api.ts";
-import { executed } from "../../call/blocked.ts";
+import { executed } from "../../call/reads/blocked.ts";
 import type { Context } from "../../call/context.ts";
-import { prefixWarnings, refuseNeighbours } from "../../call/neighbours.ts";
+import { prefixWarnings, refuseNeighbours } from "../../call/arguments/neighbours.ts";
 import { withOutcome } from "../../call/effects.ts";
 import { formatErasureId } from "../../call/erasure_id.ts";
 import { order } from "../../call/order.ts";
 import { partitionsOf } from "../../call/partitions.ts";
 import { peerCall } from "../../call/peers/operations.ts";
 import { passed, ready } from "../../call/ready.ts";
-import { mayLoseCommands, syncGroup } from "../../call/synced.ts";
+import { mayLoseCommands, syncGroup } from "../../call/ordering/synced.ts";
 import { kvService } from "../../machines/command.ts";
 import { encloses, type KeyRange, overlap, parseErased } from "../../machines/keys.ts";
 import { encodePurge } from "../../machines/kv/command.ts";

@@ -9,14 +9,14 @@ import { comparePositions, formatPosition, latest, type Position, start } from "
 import { hasGroup, metaId } from "../../../core/topology.ts";
 import type { Renewal, Stall, Version } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
-import { parseAfter } from "../../call/parse.ts";
+import { parseAfter } from "../../call/arguments/parse.ts";
 import type { PeerStream } from "../../call/peers/operations.ts";
 import type { Opening, PeerConnection } from "../../call/peers/peers.ts";
 import { boundary } from "../../call/peers/positions.ts";
 import { Backoff, isTemporary, policies } from "../../call/retry.ts";
 import type { Feed } from "../../stream/feed.ts";
 import type { CaughtUp, GroupSource, Merger } from "../../stream/merger.ts";
-import { type StreamRoom, unreservedBytes } from "../../call/stream_room.ts";
+import { type StreamRoom, unreservedBytes } from "../../call/memory/stream_room.ts";
 import type { Stalled } from "../../stream/stalls.ts";
 
 /** What one group's stream consists of. Its reader sends positions, and gets `caught-up` once the group has passed them. */

@@ -11,7 +11,7 @@ import { errorFrom, reasonOf, reworded } from "../../../core/reasons.ts";
 import { groupById } from "../../../core/topology.ts";
 import type { CallOptions, Kv, Reverted, RevertedKey, RevertOptions, Txn, Version } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
-import { parseAfter } from "../../call/parse.ts";
+import { parseAfter } from "../../call/arguments/parse.ts";
 import { boundary } from "../../call/peers/positions.ts";
 import { followingRedirects } from "../../call/peers/redirects.ts";
 import { positionAt, skippedSince, timeAt, withReach } from "../../kv/as_of.ts";

@@ -7,8 +7,8 @@ import type { Context } from "../../call/context.ts";
 import { parseFrom } from "../../log/offsets.ts";
 import { LocalTail, tailPage, type TailReader } from "../../log/tail.ts";
 import { Feed } from "../../stream/feed.ts";
-import { valueBytesOf } from "../../call/stream_room.ts";
-import { persistently } from "../../call/persistently.ts";
+import { valueBytesOf } from "../../call/memory/stream_room.ts";
+import { persistently } from "../../call/reads/persistently.ts";
 
 const longPoll = { consistency: "session", waitMs: 30_000, bytes: 256 << 10 } as const;
 

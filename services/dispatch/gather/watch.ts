@@ -12,8 +12,8 @@ import type { GroupId } from "../../../core/ids.ts";
 import { hasGroup, metaId } from "../../../core/topology.ts";
 import type { RenewalWatchOptions, Version, Watch, WatchOptions, WatchRange } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
-import { PauseRequest } from "../../call/move_pause.ts";
-import { parseAfter } from "../../call/parse.ts";
+import { PauseRequest } from "../../move/steps/move_pause.ts";
+import { parseAfter } from "../../call/arguments/parse.ts";
 import type { Partitions } from "../../call/partitions.ts";
 import { peerStream, type Served } from "../../call/peers/operations.ts";
 import { boundary } from "../../call/peers/positions.ts";
@@ -28,11 +28,11 @@ import { type KeyRange, parseRange } from "../../machines/keys.ts";
 import type { Stored } from "../../machines/kv/outcome.ts";
 import { groupedBy } from "../../memory/grouped.ts";
 import { Feed } from "../../stream/feed.ts";
-import { readWithin, setRoom } from "../../call/stream_room.ts";
+import { readWithin, setRoom } from "../../call/memory/stream_room.ts";
 import { StallRelay } from "../../stream/stalls.ts";
 import { byPosition, ChangeList } from "./change_list.ts";
 import { type FormerOwners, formerOwners } from "./former_owners.ts";
-import { persistently } from "../../call/persistently.ts";
+import { persistently } from "../../call/reads/persistently.ts";
 import { positionOf, readParts } from "./reads.ts";
 import {
   type GroupReply,

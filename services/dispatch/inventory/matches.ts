@@ -3,7 +3,7 @@ import type { GroupId } from "../../../core/ids.ts";
 import type { CallOptions } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
 import { type Amounts, keysPerStep, measureUsage } from "../../call/quotas/measure.ts";
-import { nextTick } from "../../call/stepwise.ts";
+import { nextTick } from "../../call/pacing/stepwise.ts";
 import { prefixEnd } from "../../machines/keys.ts";
 import { plainName } from "../../machines/log/command.ts";
 import { checkWanted, listedLogs } from "./survey.ts";

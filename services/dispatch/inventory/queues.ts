@@ -5,7 +5,7 @@ import type { CallOptions, ListedConsumer, ListedSchedule, QueuePage, QueuesOpti
 import type { Context } from "../../call/context.ts";
 import { peerCall } from "../../call/peers/operations.ts";
 import { ready } from "../../call/ready.ts";
-import { logsPerStep, stepwise } from "../../call/stepwise.ts";
+import { logsPerStep, stepwise } from "../../call/pacing/stepwise.ts";
 import { readCatalog } from "../../log/catalog_calls.ts";
 import { type Homed, plainName } from "../../machines/log/command.ts";
 import { tableOf } from "../../machines/queue/tables.ts";

@@ -11,7 +11,7 @@ import { measureUsage, regionOfUsage } from "../../call/quotas/measure.ts";
 import { parsePattern } from "../../call/quotas/rules.ts";
 import { ready } from "../../call/ready.ts";
 import { areShards } from "../../call/residency.ts";
-import { stepwise } from "../../call/stepwise.ts";
+import { stepwise } from "../../call/pacing/stepwise.ts";
 import { haveLeft, owns } from "../../kv/owner.ts";
 import { type Share, sharesOf } from "../../kv/shares.ts";
 import { parseRange, prefixEnd } from "../../machines/keys.ts";

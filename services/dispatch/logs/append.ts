@@ -6,9 +6,9 @@ import { errorFrom } from "../../../core/reasons.ts";
 import { hasGroup } from "../../../core/topology.ts";
 import type { Appended, IdempotentOptions, Value } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
-import { replayed } from "../../call/idempotency.ts";
+import { replayed } from "../../call/idempotency/idempotency.ts";
 import type { Content } from "../../memory/content.ts";
-import { routeTo } from "../../call/route.ts";
+import { routeTo } from "../../call/ordering/route.ts";
 import { orderParts } from "../../call/order.ts";
 import { logService } from "../../machines/command.ts";
 import {

@@ -5,12 +5,12 @@ import { groupName, isOpen } from "../../../core/topology.ts";
 import type { CallOptions, Log, LogSettings } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
 import { carrying, Effects } from "../../call/effects.ts";
-import { indexFull } from "../../call/key_space.ts";
+import { indexFull } from "../../call/memory/key_space.ts";
 import { parseGroup } from "../../call/group_names.ts";
 import { checkConsumers, createConsumers } from "../../log/consumers.ts";
 import { ready } from "../../call/ready.ts";
 import { areShards } from "../../call/residency.ts";
-import { closedSuccessor } from "../../call/restoring.ts";
+import { closedSuccessor } from "../../call/restore/restoring.ts";
 import type { BadRequest } from "../../machines/machine.ts";
 import { beginAt } from "../../log/begin.ts";
 import type { CatalogResult } from "../../machines/log/catalog.ts";
@@ -25,7 +25,7 @@ import { retainCreated, retentionOf } from "../../log/retain.ts";
 import { relocated } from "./relocation.ts";
 import { Logs } from "../../log/logs.ts";
 import { infoAfterChange } from "./describe.ts";
-import { syncGroup } from "../../call/synced.ts";
+import { syncGroup } from "../../call/ordering/synced.ts";
 import { raiseCatalogFloor } from "../../log/sweep.ts";
 
 /** Throws `exists-differently`, with the log's group, if the caller requires a different one. */

@@ -5,7 +5,7 @@
 import { comparePositions, formatPosition, start } from "../../../core/position.ts";
 import type { IdempotentOptions, LogDeleted } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
-import { parseScopedKey, replayed } from "../../call/idempotency.ts";
+import { parseScopedKey, replayed } from "../../call/idempotency/idempotency.ts";
 import { order } from "../../call/order.ts";
 import { ready } from "../../call/ready.ts";
 import { catalogService } from "../../machines/command.ts";
@@ -23,7 +23,7 @@ import { encodeDeleteLog, type Homed, storedName } from "../../machines/log/comm
 import { isLost, knownLog, orderIn, withoutConsistency } from "../../log/find.ts";
 import type { LogResult } from "../../machines/log/outcome.ts";
 import { relocated } from "./relocation.ts";
-import { durably } from "../../call/synced.ts";
+import { durably } from "../../call/ordering/synced.ts";
 
 export interface DeletionOptions extends IdempotentOptions {
   /** Leaves a log of any other generation, such as one that was created after the caller had listed it. */

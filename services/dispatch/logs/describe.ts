@@ -5,17 +5,17 @@ import { formatPosition, parsePosition, start } from "../../../core/position.ts"
 import { groupsReaching } from "../../../core/topology.ts";
 import type { CallOptions, LogInfo, LogsOptions, ReadOptions } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
-import { parseCount } from "../../call/parse.ts";
+import { parseCount } from "../../call/arguments/parse.ts";
 import { peerCall } from "../../call/peers/operations.ts";
-import { closedSuccessor } from "../../call/restoring.ts";
+import { closedSuccessor } from "../../call/restore/restoring.ts";
 import { catalogPosition, readCatalog } from "../../log/catalog_calls.ts";
 import { generationOf, type Homed, logName, plainName } from "../../machines/log/command.ts";
 import { hasArrived, isListedAnew, knownLog, notFound, withoutConsistency } from "../../log/find.ts";
 import { groupedBy } from "../../memory/grouped.ts";
 import { relocated } from "./relocation.ts";
 import { Logs } from "../../log/logs.ts";
-import { pause } from "../../call/move_steps.ts";
-import { logsPerStep } from "../../call/stepwise.ts";
+import { pause } from "../../call/ordering/move_steps.ts";
+import { logsPerStep } from "../../call/pacing/stepwise.ts";
 
 const ofOutage: readonly ErrorCode[] = ["unreachable", "no-quorum", "timeout"];
 

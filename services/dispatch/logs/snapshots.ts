@@ -6,7 +6,7 @@ import { mark } from "../../../core/mark.ts";
 import { errorFrom } from "../../../core/reasons.ts";
 import type { AppendOptions, CallOptions, Log, Value } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
-import { durably, mayLoseCommands, syncGroup } from "../../call/synced.ts";
+import { durably, mayLoseCommands, syncGroup } from "../../call/ordering/synced.ts";
 import { find, knownLog, listed } from "../../log/find.ts";
 import type { Logs } from "../../log/logs.ts";
 

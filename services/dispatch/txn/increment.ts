@@ -2,7 +2,7 @@
 import { assert } from "../../../core/assert.ts";
 import type { Incremented, Key, LastingOptions, Txn } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
-import { replayed } from "../../call/idempotency.ts";
+import { replayed } from "../../call/idempotency/idempotency.ts";
 import type { Partitions } from "../../call/partitions.ts";
 import { KvStore, quoted } from "../../kv/kv.ts";
 import { parseKey } from "../../machines/keys.ts";

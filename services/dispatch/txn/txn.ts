@@ -6,7 +6,7 @@ import { formatPosition, type Position, start } from "../../../core/position.ts"
 import { groupById, groupsReaching } from "../../../core/topology.ts";
 import type { Entry, IdempotentOptions, TxnOutcome, TxnResult, Version } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
-import { replayed } from "../../call/idempotency.ts";
+import { replayed } from "../../call/idempotency/idempotency.ts";
 import { KvEntry } from "../../kv/entry.ts";
 import { earlierAttempt, routeAdd } from "../../kv/added.ts";
 import type { Stored } from "../../machines/kv/outcome.ts";

@@ -1,6 +1,6 @@
 /** Sends copies of entries to the target group of a move, in pages, preserving the order of each key's changes. */
 import type { Context } from "../../call/context.ts";
-import { StepPipeline } from "../../call/step_pipeline.ts";
+import { StepPipeline } from "../steps/step_pipeline.ts";
 import { type Copy, encodeAdopt, encodeAdoptPage, type Move } from "../../machines/kv/moves.ts";
 
 /** A replica applies a page in about two milliseconds. A larger entry has a page of its own. */

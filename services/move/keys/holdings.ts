@@ -2,9 +2,9 @@
 import type { GroupId } from "../../../core/ids.ts";
 import { comparePositions, type Position, start } from "../../../core/position.ts";
 import type { Context } from "../../call/context.ts";
-import { factsCall } from "../../call/facts.ts";
-import { IdempotencyCopier } from "../../call/idempotency_copier.ts";
-import { orderStep, overtaken } from "../../call/move_steps.ts";
+import { factsCall } from "../../call/reads/facts.ts";
+import { IdempotencyCopier } from "../steps/idempotency_copier.ts";
+import { orderStep, overtaken } from "../../call/ordering/move_steps.ts";
 import { kvService } from "../../machines/command.ts";
 import { amongKeys } from "../../machines/idempotency/scope.ts";
 import type { KeyRange } from "../../machines/keys.ts";
@@ -28,7 +28,7 @@ import {
 } from "../../machines/kv/moves.ts";
 import { Copies, encodeCopies } from "./copies.ts";
 import { orderAfter } from "./step_order.ts";
-import { beginSync } from "../../call/synced.ts";
+import { beginSync } from "../../call/ordering/synced.ts";
 
 const what = "repair the owner of keys";
 const page = { reverse: false, keysOnly: false, limit: 500, bytes: 1 << 20 };

@@ -10,12 +10,18 @@ import { mark } from "../../../core/mark.ts";
 import { comparePositions, latest, parsePosition, type Position } from "../../../core/position.ts";
 import type { Context } from "../../call/context.ts";
 import { binaryString } from "../../memory/bytes.ts";
-import { beforeRetry, checkNotCancelled, executedHere, orderStep, overtaken } from "../../call/move_steps.ts";
-import { pauseBefore } from "../../call/move_pause.ts";
+import {
+  beforeRetry,
+  checkNotCancelled,
+  executedHere,
+  orderStep,
+  overtaken,
+} from "../../call/ordering/move_steps.ts";
+import { pauseBefore } from "../steps/move_pause.ts";
 import { peerCall } from "../../call/peers/operations.ts";
 import { ready } from "../../call/ready.ts";
-import { RoomCheck } from "../../call/room_check.ts";
-import { executed, readable } from "../../call/blocked.ts";
+import { RoomCheck } from "../steps/room_check.ts";
+import { executed, readable } from "../../call/reads/blocked.ts";
 import { contains, type KeyRange, overlap, within } from "../../machines/keys.ts";
 import { amongKeys } from "../../machines/idempotency/scope.ts";
 import { rangeClaim } from "../../machines/parking/claims.ts";
@@ -47,12 +53,12 @@ import {
 } from "../../machines/kv/moves.ts";
 import type { Stored } from "../../machines/kv/outcome.ts";
 import { keepAliveRanges } from "../../machines/kv/renewals.ts";
-import { IdempotencyCopier } from "../../call/idempotency_copier.ts";
+import { IdempotencyCopier } from "../steps/idempotency_copier.ts";
 import { needLeft, needOf } from "./need.ts";
 import { orderAfter } from "./step_order.ts";
 import { checkArrived, KeyVerifier } from "./verify_move.ts";
 import { watchGroup } from "../../kv/watch.ts";
-import { beginSync, durably } from "../../call/synced.ts";
+import { beginSync, durably } from "../../call/ordering/synced.ts";
 
 /** The number of keys compared at a time. */
 const pageKeys = 1_000;

@@ -1,9 +1,9 @@
 /** Measures the room that moving keys take at a replica. */
 import type { GroupId } from "../../../core/ids.ts";
 import type { Context } from "../../call/context.ts";
-import { checkNotCancelled, pause } from "../../call/move_steps.ts";
+import { checkNotCancelled, pause } from "../../call/ordering/move_steps.ts";
 import { peerCall } from "../../call/peers/operations.ts";
-import { type Need, nothing, plus } from "../../call/room.ts";
+import { type Need, nothing, plus } from "../../call/memory/move_room.ts";
 import type { KeyRange } from "../../machines/keys.ts";
 import { deadlineDataBytes, deadlineIndexBytes } from "../../machines/kv/deadlines.ts";
 import type { KvMachine } from "../../machines/kv/machine.ts";

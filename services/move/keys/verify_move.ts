@@ -1,9 +1,9 @@
 /** Compares the entries of a moving range in its source and its target, by count and hash (docs/design/placement.md). */
 import type { GroupId } from "../../../core/ids.ts";
 import type { Position } from "../../../core/position.ts";
-import { readable } from "../../call/blocked.ts";
+import { readable } from "../../call/reads/blocked.ts";
 import type { Context } from "../../call/context.ts";
-import { checkNotCancelled, MoveMismatch, overtaken, pause } from "../../call/move_steps.ts";
+import { checkNotCancelled, MoveMismatch, overtaken, pause } from "../../call/ordering/move_steps.ts";
 import { peerCall } from "../../call/peers/operations.ts";
 import { ready } from "../../call/ready.ts";
 import type { Move } from "../../machines/kv/moves.ts";

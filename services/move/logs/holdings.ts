@@ -1,11 +1,11 @@
 /** What a group and the catalog know about each log, and the steps that correct it after a loss of history. */
 import { CarillonError } from "../../../core/errors.ts";
-import { describeHold } from "../../call/upgraded.ts";
+import { describeHold } from "../../call/levels/upgraded.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import { formatPosition, start } from "../../../core/position.ts";
 import type { Context } from "../../call/context.ts";
-import { factsCall } from "../../call/facts.ts";
-import { orderStep } from "../../call/move_steps.ts";
+import { factsCall } from "../../call/reads/facts.ts";
+import { orderStep } from "../../call/ordering/move_steps.ts";
 import { order } from "../../call/order.ts";
 import { logMoveService, logService } from "../../machines/command.ts";
 import type { CatalogEntry } from "../../machines/log/catalog_items.ts";
@@ -13,7 +13,7 @@ import { encodeAppend } from "../../machines/log/command.ts";
 import { encodeStep, type MovingLog, opAssign } from "../../machines/log/move_command.ts";
 import type { Holding } from "../../machines/log/moves.ts";
 import { readCatalog } from "../../log/catalog_calls.ts";
-import { beginSync } from "../../call/synced.ts";
+import { beginSync } from "../../call/ordering/synced.ts";
 import { sortedUnion } from "../../memory/sorted_union.ts";
 import { floorKey } from "../../machines/log/floor.ts";
 

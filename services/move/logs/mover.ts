@@ -10,12 +10,12 @@ import { comparePositions, type Position, start } from "../../../core/position.t
 import { metaId } from "../../../core/topology.ts";
 import type { ReadOptions } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
-import { IdempotencyCopier } from "../../call/idempotency_copier.ts";
-import { checkNotCancelled, executedHere, orderStep, overtaken } from "../../call/move_steps.ts";
+import { IdempotencyCopier } from "../steps/idempotency_copier.ts";
+import { checkNotCancelled, executedHere, orderStep, overtaken } from "../../call/ordering/move_steps.ts";
 import { passed, ready } from "../../call/ready.ts";
-import type { Need } from "../../call/room.ts";
-import { RoomCheck } from "../../call/room_check.ts";
-import { StepPipeline } from "../../call/step_pipeline.ts";
+import type { Need } from "../../call/memory/move_room.ts";
+import { RoomCheck } from "../steps/room_check.ts";
+import { StepPipeline } from "../steps/step_pipeline.ts";
 import { logMoveService } from "../../machines/command.ts";
 import { amongLogs } from "../../machines/idempotency/scope.ts";
 import { plainName } from "../../machines/log/command.ts";
@@ -31,7 +31,7 @@ import { catalogGroup, orderInCatalog, removeFromCatalog } from "../../log/catal
 import { selectedLogs } from "./selected_logs.ts";
 import type { LogSelection } from "../../log/selection.ts";
 import { LogVerifier, notArrived } from "./verify_move.ts";
-import { beginSync, durably, type Sync } from "../../call/synced.ts";
+import { beginSync, durably, type Sync } from "../../call/ordering/synced.ts";
 
 /** Bounds the size of a step, and the work while clients wait. */
 export const logsPerBatch = 100;

@@ -9,7 +9,7 @@ import { catalogGroup, readCatalog } from "../../log/catalog_calls.ts";
 import { defaultFailures } from "../../log/names.ts";
 import type { LogSelection } from "../../log/selection.ts";
 import { hasCatalog } from "../../dispatch/logs/catalog.ts";
-import { stepwise } from "../../call/stepwise.ts";
+import { stepwise } from "../../call/pacing/stepwise.ts";
 import { type CatalogEntry, homedOf } from "../../machines/log/catalog_items.ts";
 
 interface Filter {

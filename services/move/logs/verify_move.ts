@@ -4,7 +4,7 @@
  */
 import type { GroupId } from "../../../core/ids.ts";
 import type { Context } from "../../call/context.ts";
-import { checkNotCancelled, MoveMismatch, overtaken, pause } from "../../call/move_steps.ts";
+import { checkNotCancelled, MoveMismatch, overtaken, pause } from "../../call/ordering/move_steps.ts";
 import { peerCall } from "../../call/peers/operations.ts";
 import { ready } from "../../call/ready.ts";
 import { plainName } from "../../machines/log/command.ts";

@@ -2,7 +2,7 @@
 import type { JobInfo, JobState, LogRecord, ReadOptions } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
 import { pastMs, unixMs } from "../../call/time.ts";
-import type { Cbor } from "../../call/values.ts";
+import type { Cbor } from "../../call/arguments/values.ts";
 import { findToRead, type Found } from "../../log/find.ts";
 import { dated, OneRecord } from "../../log/record.ts";
 import { plainName } from "../../machines/log/command.ts";

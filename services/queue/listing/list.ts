@@ -3,7 +3,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import { formatPosition } from "../../../core/position.ts";
 import type { JobInfo, JobsOptions, JobsPage, JobState } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
-import { parseCount } from "../../call/parse.ts";
+import { parseCount } from "../../call/arguments/parse.ts";
 import { checkTimed } from "../../call/time.ts";
 import { parseConsumer } from "../../log/names.ts";
 import { liveJob } from "../../machines/queue/one_job.ts";

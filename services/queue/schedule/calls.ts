@@ -5,7 +5,7 @@ import { errorFrom } from "../../../core/reasons.ts";
 import type { CallOptions, JobLog, ReadOptions, Schedule } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
 import { checkTimed } from "../../call/time.ts";
-import { parseValue } from "../../call/values.ts";
+import { parseValue } from "../../call/arguments/values.ts";
 import { findToRead, orderFor, withoutConsistency } from "../../log/find.ts";
 import { parseScheduleName } from "../../log/names.ts";
 import { queueService } from "../../machines/command.ts";

@@ -7,7 +7,7 @@ import type { GroupId, Millis } from "../../../core/ids.ts";
 import { groupById, hasGroup } from "../../../core/topology.ts";
 import type { Context } from "../../call/context.ts";
 import { order } from "../../call/order.ts";
-import { nextTick } from "../../call/stepwise.ts";
+import { nextTick } from "../../call/pacing/stepwise.ts";
 import { queueService } from "../../machines/command.ts";
 import { plainName } from "../../machines/log/command.ts";
 import type { QueueMachine } from "../../machines/queue/machine.ts";

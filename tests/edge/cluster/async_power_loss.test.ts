@@ -6,7 +6,7 @@ import { removeGroup } from "../../../edge/cluster/changes/removal.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { logsOf } from "../../../edge/state_machine/records.ts";
 import { snapshotRecord } from "../../../edge/state_machine/snapshots.ts";
-import { beginSync, durably } from "../../../services/call/synced.ts";
+import { beginSync, durably } from "../../../services/call/ordering/synced.ts";
 import { Dispatcher } from "../../../services/dispatch/dispatcher.ts";
 import { purgesMax } from "../../../services/machines/kv/erased.ts";
 import { stateMachine } from "../../../state-machine.ts";

@@ -14,7 +14,7 @@ import type { NodeUsage, UsageRequest } from "../../../edge/cluster/regions/bala
 import { pollMs, RegionKeeper } from "../../../edge/cluster/controllers/keeper.ts";
 import { type Repair, Repairer } from "../../../edge/cluster/controllers/repairer.ts";
 import type { Context } from "../../../services/call/context.ts";
-import { MoveMismatch } from "../../../services/call/move_steps.ts";
+import { MoveMismatch } from "../../../services/call/ordering/move_steps.ts";
 import { failure } from "../../harness/failure.ts";
 import { fake, platformOn } from "../../harness/fakes.ts";
 import { ManualClock } from "../../harness/manual_clock.ts";

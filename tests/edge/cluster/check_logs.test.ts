@@ -30,7 +30,7 @@ import {
 } from "./lagging.ts";
 import { sweepTombstones } from "../../../services/log/sweep.ts";
 import { DataFiles } from "../../../services/machines/store/data_files.ts";
-import { orderAt } from "../../../services/call/order_at.ts";
+import { orderAt } from "../../../services/call/ordering/order_at.ts";
 import { encodeSweep } from "../../../services/machines/log/command.ts";
 
 async function create(cluster: Cluster, group: string, ...names: string[]): Promise<void> {

@@ -17,7 +17,7 @@ import { RestoreSteps } from "../../../edge/cluster/controllers/restore_steps.ts
 import { affectedCall, undecidedCall } from "../../../services/losses/decisions.ts";
 import { storedName } from "../../../services/machines/log/command.ts";
 import type { HeldLog } from "../../../services/move/logs/holdings.ts";
-import { logsPerStep } from "../../../services/call/stepwise.ts";
+import { logsPerStep } from "../../../services/call/pacing/stepwise.ts";
 import { failure } from "../../harness/failure.ts";
 import { fake } from "../../harness/fakes.ts";
 import { moving, plain, roundRobin, Store, viewOf } from "./documents.ts";

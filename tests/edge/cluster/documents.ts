@@ -16,7 +16,7 @@ import { copied, founded, withShard } from "./regional.ts";
 import { forcedGroups } from "../../../edge/cluster/recovery/recovery.ts";
 import type { Facts } from "../../../edge/cluster/rules/rule.ts";
 import { judge } from "../../../edge/cluster/rules/table.ts";
-import { currentLevel } from "../../../services/call/command_levels.ts";
+import { currentLevel } from "../../../services/call/levels/command_levels.ts";
 
 export const allUp = new Map(Array.from({ length: 9 }, (_, at) => [at + 1, 1]));
 

@@ -1,7 +1,7 @@
 /** Global data in a running cluster whose regions come and go, with the commands that an operator would type. */
 import { expect } from "bun:test";
 import { open } from "../../../mod.ts";
-import { currentLevel } from "../../../services/call/command_levels.ts";
+import { currentLevel } from "../../../services/call/levels/command_levels.ts";
 import { carillon, newMachine, paste, put, succeed } from "../../harness/operator.ts";
 import { RealCluster, type RealNode } from "../../harness/real_cluster.ts";
 import { slow } from "../../harness/slow.ts";

@@ -16,7 +16,7 @@ import { open as connect } from "../../../mod.ts";
 import type { Kv } from "../../../services/api.ts";
 import { order } from "../../../services/call/order.ts";
 import { passed } from "../../../services/call/ready.ts";
-import { Upgraded } from "../../../services/call/upgraded.ts";
+import { Upgraded } from "../../../services/call/levels/upgraded.ts";
 import { positionAt } from "../../../services/kv/as_of.ts";
 import { orderInCatalog } from "../../../services/log/catalog_calls.ts";
 import { announceRestore } from "../../../services/losses/announce.ts";

@@ -1,8 +1,8 @@
 /** A move that does not fit into its target is cancelled, and one that competes with clients slows down. */
 import { expect, spyOn, test } from "bun:test";
 import type { Runtime } from "../../../edge/runtime.ts";
-import { MovePacer } from "../../../services/call/move_pacer.ts";
-import { type FreeBytes, Room } from "../../../services/call/room.ts";
+import { MovePacer } from "../../../services/call/pacing/move_pacer.ts";
+import { type FreeBytes, Room } from "../../../services/call/memory/move_room.ts";
 import { Copies } from "../../../services/move/keys/copies.ts";
 import type { Cluster } from "../../harness/cluster.ts";
 import { reaching } from "../../harness/marks.ts";

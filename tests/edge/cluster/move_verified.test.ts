@@ -1,7 +1,7 @@
 /** A move whose copy differs from its source fails, says why, and loses nothing. Each test plants a bug in the copying. */
 import { expect, spyOn, test } from "bun:test";
 import { documentKey } from "../../../edge/cluster/document/document.ts";
-import { IdempotencyCopier } from "../../../services/call/idempotency_copier.ts";
+import { IdempotencyCopier } from "../../../services/move/steps/idempotency_copier.ts";
 import { Copies } from "../../../services/move/keys/copies.ts";
 import { type Copy, Moves } from "../../../services/machines/kv/moves.ts";
 import { LogMachine } from "../../../services/machines/log/machine.ts";

@@ -6,8 +6,8 @@ import { mayBePlacedSince, withLastJob } from "../../../edge/cluster/changes/las
 import { type ClusterDocument, withMeta } from "../../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import { type CarillonWithAdmin, open, type Placement } from "../../../mod.ts";
-import { MoveMismatch } from "../../../services/call/move_steps.ts";
-import { Upgraded } from "../../../services/call/upgraded.ts";
+import { MoveMismatch } from "../../../services/call/ordering/move_steps.ts";
+import { Upgraded } from "../../../services/call/levels/upgraded.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
 import { reaching } from "../../harness/marks.ts";

@@ -13,7 +13,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parseTopology } from "../../../core/topology.ts";
 import { quotaRulesMax } from "../../../edge/security/quota_store.ts";
-import { Upgraded } from "../../../services/call/upgraded.ts";
+import { Upgraded } from "../../../services/call/levels/upgraded.ts";
 import { SavedQuotas } from "../../../edge/security/saved_quotas.ts";
 import { fake } from "../../harness/fakes.ts";
 import { runtime } from "#runtime";

@@ -12,7 +12,7 @@ import { logMovesMax, logsMustWait, startLogMoves } from "../../../edge/cluster/
 import { advanceJobs, moveJobsMax, queueJob } from "../../../edge/cluster/changes/move_jobs.ts";
 import type { Change } from "../../../edge/cluster/document/change.ts";
 import { prefixRange } from "../../../edge/cluster/document/prefixes.ts";
-import { refuseNeighbours } from "../../../services/call/neighbours.ts";
+import { refuseNeighbours } from "../../../services/call/arguments/neighbours.ts";
 import { after, judged, viewOf } from "./documents.ts";
 import { QuotaRules } from "../../../services/call/quotas/rules.ts";
 

@@ -1,7 +1,7 @@
 /** Two nodes with one group each, so that a move crosses the network. `fra` begins with all keys but `iad`'s. */
 import { parseTopology, type TopologyInput } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
-import { currentLevel } from "../../../services/call/command_levels.ts";
+import { currentLevel } from "../../../services/call/levels/command_levels.ts";
 import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
 import { until } from "../../harness/until.ts";
 

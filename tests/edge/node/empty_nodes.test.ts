@@ -5,7 +5,7 @@ import { parseTopology, type Topology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { clusterStatus } from "../../../edge/health/status.ts";
 import { adoptDirectory } from "../../../edge/storage/journal/superblock.ts";
-import { Upgraded } from "../../../services/call/upgraded.ts";
+import { Upgraded } from "../../../services/call/levels/upgraded.ts";
 import { Decider } from "../../../services/replica/unvoted/decider.ts";
 import { failure } from "../../harness/failure.ts";
 import { Cluster, wipe } from "../../harness/cluster.ts";

@@ -6,7 +6,7 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { open } from "../../../edge/open.ts";
 import type { Carillon } from "../../../services/api.ts";
-import { currentLevel } from "../../../services/call/command_levels.ts";
+import { currentLevel } from "../../../services/call/levels/command_levels.ts";
 import { failure } from "../../harness/failure.ts";
 import { carillon } from "../../harness/operator.ts";
 import { RealCluster, type RealNode } from "../../harness/real_cluster.ts";

@@ -15,7 +15,7 @@ import { defaultCheckpointLimits } from "../../../edge/storage/checkpoints/limit
 import { open } from "../../../mod.ts";
 import { assess } from "../../../edge/node/shortfalls.ts";
 import type { StateBytes } from "../../../services/api/status.ts";
-import { ReadGate } from "../../../services/call/read_gate.ts";
+import { ReadGate } from "../../../services/call/pacing/read_gate.ts";
 import { ManualClock } from "../../harness/manual_clock.ts";
 import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";

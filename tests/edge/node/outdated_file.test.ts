@@ -5,7 +5,7 @@ import { reasonOf } from "../../../core/reasons.ts";
 import { logFences } from "../../../edge/cluster/store/fences.ts";
 import { layoutKey } from "../../../edge/cluster/store/shared_layout.ts";
 import { EditedFile } from "../../../edge/node/edited_file.ts";
-import { orderAt } from "../../../services/call/order_at.ts";
+import { orderAt } from "../../../services/call/ordering/order_at.ts";
 import { kvService } from "../../../services/machines/command.ts";
 import { encodePut } from "../../../services/machines/kv/command.ts";
 import { encodeStep, Moves, opFence } from "../../../services/machines/kv/moves.ts";

@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import type { NodeId } from "../../../core/ids.ts";
 import { metaId } from "../../../core/topology.ts";
-import { currentLevel } from "../../../services/call/command_levels.ts";
+import { currentLevel } from "../../../services/call/levels/command_levels.ts";
 import type { Cluster } from "../../harness/cluster.ts";
 import { farMs, nodesOf, prefixOf, quietMs, startRegions } from "../../harness/virtual_regions.ts";
 import { exhaustiveTest, sample } from "../../harness/exhaustive.ts";

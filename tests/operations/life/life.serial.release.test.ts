@@ -6,7 +6,7 @@
 import { expect } from "bun:test";
 import { executableOf, lastRelease } from "../../../bench/compare/builds.ts";
 import { version } from "../../../edge/version.ts";
-import { currentLevel } from "../../../services/call/command_levels.ts";
+import { currentLevel } from "../../../services/call/levels/command_levels.ts";
 import { hasMinio, minioProgram } from "../../edge/backups/minio.ts";
 import { needs } from "../../harness/prerequisite.ts";
 import { builtCommand } from "../../harness/real_cluster.ts";

@@ -1,7 +1,7 @@
 /** Writes that wait for their client's position keep their order. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
-import { ClientOrder } from "../../../services/call/client_order.ts";
+import { ClientOrder } from "../../../services/call/ordering/client_order.ts";
 import { fake } from "../../harness/fakes.ts";
 
 test("a write does not overtake a waiting one whose timer is late", async () => {

@@ -1,6 +1,6 @@
 /** Commands that a release can parse have its level. All others have the current level, without being listed. */
 import { expect, test } from "bun:test";
-import { currentLevel, levelOf } from "../../../services/call/command_levels.ts";
+import { currentLevel, levelOf } from "../../../services/call/levels/command_levels.ts";
 import * as service from "../../../services/machines/command.ts";
 
 const u16 = (n: number) => [n & 255, n >> 8];

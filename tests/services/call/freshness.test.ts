@@ -6,7 +6,7 @@ import { SnapshotRead, SnapshotReadOutput } from "../../../edge/protocols/facade
 import * as pb from "../../../edge/protocols/facades/protobuf.ts";
 import { packed } from "../../edge/protocols/facades/deno/kit.ts";
 import type { ReadOptions } from "../../../services/api.ts";
-import { Freshness } from "../../../services/call/freshness.ts";
+import { Freshness } from "../../../services/call/reads/freshness.ts";
 import type { Replica } from "../../../services/replica/replica.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";

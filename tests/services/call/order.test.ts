@@ -1,7 +1,7 @@
 /** Every command passes the check of its level before it is proposed. */
 import { afterEach, expect, spyOn, test } from "bun:test";
 import { CarillonError } from "../../../core/errors.ts";
-import { Upgraded } from "../../../services/call/upgraded.ts";
+import { Upgraded } from "../../../services/call/levels/upgraded.ts";
 import { closedAfterEach } from "../../harness/services_cluster.ts";
 
 const newCluster = closedAfterEach(afterEach);

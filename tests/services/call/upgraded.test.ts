@@ -1,9 +1,9 @@
 /** The first command that needs a level records it in the configuration group, which may still be electing its coordinator. */
 import { expect, test } from "bun:test";
 import { CarillonError } from "../../../core/errors.ts";
-import { currentLevel } from "../../../services/call/command_levels.ts";
+import { currentLevel } from "../../../services/call/levels/command_levels.ts";
 import { outageMs } from "../../../services/call/outages.ts";
-import { Upgraded } from "../../../services/call/upgraded.ts";
+import { Upgraded } from "../../../services/call/levels/upgraded.ts";
 
 /** One of two current nodes. Its writes to the configuration group are refused until `group.isElected`. */
 function start(outage = null as { missing: number[]; forMs: number } | null, more = {}) {

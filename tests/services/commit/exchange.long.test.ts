@@ -1,7 +1,7 @@
 /** Who sends commit votes, and which way they take: regions of three nodes, each with its own group, in virtual time. */
 import { expect, spyOn, test } from "bun:test";
 import { HostOrderer } from "../../../edge/node/orderer.ts";
-import { Upgraded } from "../../../services/call/upgraded.ts";
+import { Upgraded } from "../../../services/call/levels/upgraded.ts";
 import { parkingService } from "../../../services/machines/command.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { farMs, nodesOf, prefixOf, regionalTopology, regionOf } from "../../harness/virtual_regions.ts";

@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
-import { levelOf } from "../../../services/call/command_levels.ts";
+import { levelOf } from "../../../services/call/levels/command_levels.ts";
 import { blockedMs } from "../../../services/commit/stalls.ts";
 import { voteStatusOf } from "../../../services/commit/votes.ts";
 import { kvService, parkingService } from "../../../services/machines/command.ts";

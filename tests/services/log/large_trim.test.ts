@@ -1,6 +1,6 @@
 /** No command frees more than a bounded number of a log's runs. */
 import { afterEach, expect, spyOn, test } from "bun:test";
-import { givenResends, withResends } from "../../../services/call/resends.ts";
+import { givenResends, withResends } from "../../../services/call/idempotency/resends.ts";
 import { LogMachine } from "../../../services/machines/log/machine.ts";
 import { Records } from "../../../services/machines/log/records.ts";
 import { piecesPerTrim } from "../../../services/machines/log/retention.ts";

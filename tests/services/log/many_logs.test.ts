@@ -1,6 +1,6 @@
 /** Sweeps of tombstones, and the calls that visit many logs in steps. */
 import { afterEach, expect, spyOn, test } from "bun:test";
-import { logsPerStep } from "../../../services/call/stepwise.ts";
+import { logsPerStep } from "../../../services/call/pacing/stepwise.ts";
 import { logsPerPass } from "../../../services/log/retention_pass.ts";
 import { headerBytes } from "../../../services/machines/command.ts";
 import {

@@ -1,7 +1,7 @@
 /** The stored forms of a fence: group 2 is closed in the configuration of rank 7. */
 import { expect, test } from "bun:test";
 import { start } from "../../../core/position.ts";
-import { levelOf } from "../../../services/call/command_levels.ts";
+import { levelOf } from "../../../services/call/levels/command_levels.ts";
 import { catalogService, headerBytes } from "../../../services/machines/command.ts";
 import { Catalog, encodeCreate, encodeFence } from "../../../services/machines/log/catalog.ts";
 import { Reader } from "../../../services/memory/bytes.ts";

@@ -1,7 +1,7 @@
 /** Which resends a replica refuses, and when their senders may proceed. */
 import { expect, test } from "bun:test";
 import type { Position } from "../../../core/position.ts";
-import { Resends, sentNow } from "../../../services/call/resends.ts";
+import { Resends, sentNow } from "../../../services/call/idempotency/resends.ts";
 import { mayBeEvicted } from "../../../services/machines/idempotency/horizon.ts";
 import { IdempotencyTables } from "../../../services/machines/idempotency/tables.ts";
 import { Assembler } from "../../../services/machines/restore.ts";

@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { createHash } from "node:crypto";
 import { start } from "../../../core/position.ts";
-import { levelOf } from "../../../services/call/command_levels.ts";
+import { levelOf } from "../../../services/call/levels/command_levels.ts";
 import { headerBytes, txnService } from "../../../services/machines/command.ts";
 import {
   IdempotencyLoader,

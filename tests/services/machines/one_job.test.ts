@@ -1,6 +1,6 @@
 /** The command that changes one job, and the rows that it stores. */
 import { expect, test } from "bun:test";
-import { levelOf } from "../../../services/call/command_levels.ts";
+import { levelOf } from "../../../services/call/levels/command_levels.ts";
 import { headerBytes, queueService } from "../../../services/machines/command.ts";
 import { encodeAppend } from "../../../services/machines/log/command.ts";
 import { LogMachine } from "../../../services/machines/log/machine.ts";

@@ -1,7 +1,7 @@
 /** The tables of a queue against a plain model, with checkpoints, compactions and moves in between. */
 import { expect, test } from "bun:test";
 import { Prng } from "../../../core/prng.ts";
-import { levelOf } from "../../../services/call/command_levels.ts";
+import { levelOf } from "../../../services/call/levels/command_levels.ts";
 import { CheckpointItems, CheckpointLoader, machineKind } from "../../../services/machines/checkpoint.ts";
 import { headerBytes, logService, queueService } from "../../../services/machines/command.ts";
 import { encodeAppend, encodeDeleteLog, encodeTrim } from "../../../services/machines/log/command.ts";

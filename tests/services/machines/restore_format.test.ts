@@ -1,6 +1,6 @@
 /** The commands of a restore, and the rows that they leave, keep their bytes. */
 import { expect, test } from "bun:test";
-import { levelOf } from "../../../services/call/command_levels.ts";
+import { levelOf } from "../../../services/call/levels/command_levels.ts";
 import { headerBytes, queueService } from "../../../services/machines/command.ts";
 import { LogMachine } from "../../../services/machines/log/machine.ts";
 import { QueueMachine } from "../../../services/machines/queue/machine.ts";

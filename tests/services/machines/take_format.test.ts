@@ -1,6 +1,6 @@
 /** The takes, settlements and forgets of level 6, and the state that they leave, keep their bytes. */
 import { expect, test } from "bun:test";
-import { levelOf } from "../../../services/call/command_levels.ts";
+import { levelOf } from "../../../services/call/levels/command_levels.ts";
 import { headerBytes, queueService } from "../../../services/machines/command.ts";
 import { LogMachine } from "../../../services/machines/log/machine.ts";
 import * as command from "../../../services/machines/queue/command.ts";

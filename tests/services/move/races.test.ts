@@ -2,7 +2,7 @@
 import { expect, spyOn, test } from "bun:test";
 import { start } from "../../../core/position.ts";
 import type { Context } from "../../../services/call/context.ts";
-import { IdempotencyCopier } from "../../../services/call/idempotency_copier.ts";
+import { IdempotencyCopier } from "../../../services/move/steps/idempotency_copier.ts";
 import type { PeerCall } from "../../../services/call/peers/operations.ts";
 import { Moves } from "../../../services/machines/kv/moves.ts";
 import { hasKeysToMerge, ownKeys } from "../../../services/move/keys/holdings.ts";

@@ -1,7 +1,7 @@
 /** Reads at a time: in the library, over HTTP, and with wrong clocks. */
 import { expect, test } from "bun:test";
 import { wallBeginsAtMs } from "../../../core/ids.ts";
-import { parseMoment } from "../../../services/call/moment.ts";
+import { parseMoment } from "../../../services/call/arguments/moment.ts";
 import { failure } from "../../harness/failure.ts";
 import { slow } from "../../harness/slow.ts";
 import { startThreeRegions } from "../../harness/three_regions.ts";

@@ -3,7 +3,7 @@ import { afterEach, expect, spyOn, test } from "bun:test";
 import { Prng } from "../../../core/prng.ts";
 import { replaceTopology } from "../../../core/topology.ts";
 import type { Txn, TxnResult } from "../../../services/api.ts";
-import { levelOf } from "../../../services/call/command_levels.ts";
+import { levelOf } from "../../../services/call/levels/command_levels.ts";
 import { txnService } from "../../../services/machines/command.ts";
 import { encodeTxn } from "../../../services/machines/txn/command.ts";
 import { failure } from "../../harness/failure.ts";

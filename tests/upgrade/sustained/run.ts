@@ -2,7 +2,7 @@
 import { mkdirSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { open } from "../../../mod.ts";
-import { currentLevel } from "../../../services/call/command_levels.ts";
+import { currentLevel } from "../../../services/call/levels/command_levels.ts";
 import { holdFile } from "../../harness/held.ts";
 import { OlderRelease } from "../../harness/older_release.ts";
 import { type RunOptions, runProgram } from "../../harness/program.ts";

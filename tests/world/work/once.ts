@@ -1,5 +1,5 @@
 /** The attempts of one write with an idempotency key. Every attempt after the first is a resend, however late it is. */
-import { Resends, type Sent, sentNow, withResends } from "../../../services/call/resends.ts";
+import { Resends, type Sent, sentNow, withResends } from "../../../services/call/idempotency/resends.ts";
 import type { Client } from "../client.ts";
 
 export class Once {

@@ -47,7 +47,7 @@ import {
 } from "../../regions/balance/survey.ts";
 import type { NodeUsage, UsageRequest } from "../../regions/balance/usage.ts";
 import { Windows } from "../../regions/balance/windows.ts";
-import { nextTick, stepwise } from "../../../../services/call/stepwise.ts";
+import { nextTick, stepwise } from "../../../../services/call/pacing/stepwise.ts";
 
 /** Only tests and the simulator change these. */
 export interface BalanceTuning {

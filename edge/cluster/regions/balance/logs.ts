@@ -10,7 +10,7 @@ import { isPlacedLikeKey } from "../../../../services/log/placement.ts";
 import type { LogSelection } from "../../../../services/log/selection.ts";
 import { prefixRange } from "../../document/prefixes.ts";
 import type { Rules } from "./pieces.ts";
-import { logsPerStep } from "../../../../services/call/stepwise.ts";
+import { logsPerStep } from "../../../../services/call/pacing/stepwise.ts";
 
 const failuresSuffix = defaultFailures("");
 const selectionsAtOnce = 32;

@@ -5,7 +5,7 @@
 import { CarillonError } from "../../../../core/errors.ts";
 import type { Txn, TxnResult, Version } from "../../../../services/api.ts";
 import { withOutcome } from "../../../../services/call/effects.ts";
-import { Resends, withResends } from "../../../../services/call/resends.ts";
+import { Resends, withResends } from "../../../../services/call/idempotency/resends.ts";
 import { backoffMs, policies } from "../../../../services/call/retry.ts";
 import type { Service } from "../../../access/service.ts";
 import { type Platform, randomId, sleep } from "../../../util/timer.ts";

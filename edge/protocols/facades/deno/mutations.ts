@@ -1,6 +1,6 @@
 /** Combines the mutations of an atomic write into one step for each key, since a transaction writes a key once. */
 import type { Entry, Txn } from "../../../../services/api.ts";
-import { durationMsMax } from "../../../../services/call/duration.ts";
+import { durationMsMax } from "../../../../services/call/arguments/duration.ts";
 import { combineU64, u64Content, u64Operand, type U64Step } from "../../../../services/machines/txn/u64.ts";
 import { binaryString } from "../../../../services/memory/bytes.ts";
 import type { Content } from "../../../../services/memory/content.ts";

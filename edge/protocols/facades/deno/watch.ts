@@ -1,6 +1,6 @@
 /** `watch`: a stream of snapshots of up to ten keys. Like Deno's own, it may skip states that last only briefly. */
 import { isTemporary, policies } from "../../../../services/call/retry.ts";
-import { readWithin, roomOf, valueBytesOf } from "../../../../services/call/stream_room.ts";
+import { readWithin, roomOf, valueBytesOf } from "../../../../services/call/memory/stream_room.ts";
 import { type Platform, sleep } from "../../../util/timer.ts";
 import type { Store } from "../position.ts";
 import * as pb from "../protobuf.ts";

@@ -3,7 +3,7 @@
  * `NAME/LEASE` with its lease, and the one that was created first is the owner.
  */
 import type { Version } from "../../../../services/api.ts";
-import { roomOf } from "../../../../services/call/stream_room.ts";
+import { roomOf } from "../../../../services/call/memory/stream_room.ts";
 import { binaryBytes, binaryString } from "../../../../services/memory/bytes.ts";
 import { hasCode } from "../../../util/errors.ts";
 import { emptyMessage, type Type } from "../protobuf.ts";

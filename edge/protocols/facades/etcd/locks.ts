@@ -1,5 +1,5 @@
 /** The lock and election services, which clients use that do not implement these recipes themselves. */
-import { roomOf } from "../../../../services/call/stream_room.ts";
+import { roomOf } from "../../../../services/call/memory/stream_room.ts";
 import { binaryString } from "../../../../services/memory/bytes.ts";
 import type { Decoded, Encodable } from "../protobuf.ts";
 import type { Call, Duplex } from "./call.ts";

@@ -1,7 +1,7 @@
 /** The etcd port: finds the method of a request, authenticates and admits it, and runs it. */
 import { CarillonError } from "../../../../core/errors.ts";
 import { PhaseTimer } from "../../../../services/phases.ts";
-import { setRoom, type StreamRoom } from "../../../../services/call/stream_room.ts";
+import { setRoom, type StreamRoom } from "../../../../services/call/memory/stream_room.ts";
 import type { Admitted, Arrival } from "../../../access/admission.ts";
 import type { Session } from "../../../access/session.ts";
 import { formatAddress } from "../../../config/read.ts";

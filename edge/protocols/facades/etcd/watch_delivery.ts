@@ -3,7 +3,7 @@
  * starts in the past, or if the stream was full when the feed had an event for it. The stream reads the history for those,
  * as fast as its client reads, until they have had the last event that the feed skipped.
  */
-import { roomOf, type StreamRoom, unreservedBytes } from "../../../../services/call/stream_room.ts";
+import { roomOf, type StreamRoom, unreservedBytes } from "../../../../services/call/memory/stream_room.ts";
 import { hasCode } from "../../../util/errors.ts";
 import type { Encodable } from "../protobuf.ts";
 import type { Duplex, Facade } from "./call.ts";

@@ -2,7 +2,7 @@
 import type { Change, Version, Watch } from "../../../../services/api.ts";
 import { sleep } from "../../../../services/call/activities.ts";
 import { binaryBytes, binaryString } from "../../../../services/memory/bytes.ts";
-import { setRoom, type StreamRoom } from "../../../../services/call/stream_room.ts";
+import { setRoom, type StreamRoom } from "../../../../services/call/memory/stream_room.ts";
 import { hasCode } from "../../../util/errors.ts";
 import { SharedEvent } from "../../shared_event.ts";
 import type { Encodable } from "../protobuf.ts";

@@ -1,7 +1,7 @@
 /** The kinds of parameters with their parsers, and the parameters and headers that several routes have. */
 import { CarillonError } from "../../../../core/errors.ts";
 import type { From, Key } from "../../../../services/api.ts";
-import { durationMsMax, parseDuration } from "../../../../services/call/duration.ts";
+import { durationMsMax, parseDuration } from "../../../../services/call/arguments/duration.ts";
 import { fromBase64 } from "../../../../services/memory/text.ts";
 import { msMax } from "../../../../services/queue/times.ts";
 import { everyMsMax } from "../../../../services/queue/schedule/timing.ts";

@@ -2,7 +2,7 @@
 import type { GenerationOptions, LogPage, LogReadOptions, LogRecord } from "../../../../services/api.ts";
 import type { ResumedTailOptions } from "../../../../services/dispatch/gather/tail.ts";
 import { pastTail } from "../../../../services/log/offsets.ts";
-import { readWithin, roomOf, valueBytesOf } from "../../../../services/call/stream_room.ts";
+import { readWithin, roomOf, valueBytesOf } from "../../../../services/call/memory/stream_room.ts";
 import { Feed } from "../../../../services/stream/feed.ts";
 import { recordData } from "../../../formats/documents.ts";
 import { badRequest } from "../../../formats/problems.ts";

@@ -7,7 +7,7 @@ import type {
   ScanOptions,
   WatchRange,
 } from "../../../../services/api.ts";
-import { readWithin, roomOf, valueBytesOf } from "../../../../services/call/stream_room.ts";
+import { readWithin, roomOf, valueBytesOf } from "../../../../services/call/memory/stream_room.ts";
 import { entryData, revertedData } from "../../../formats/documents.ts";
 import { badRequest } from "../../../formats/problems.ts";
 import { mediaTypeOf, streamItems } from "../negotiate.ts";

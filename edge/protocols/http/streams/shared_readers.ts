@@ -6,7 +6,7 @@
  * There are no generators or async loops here, because V8 keeps their last item alive, which no room would count.
  */
 import { mark } from "../../../../core/mark.ts";
-import { roomOf, setRoom, type StreamRoom } from "../../../../services/call/stream_room.ts";
+import { roomOf, setRoom, type StreamRoom } from "../../../../services/call/memory/stream_room.ts";
 import type { ReaderRoom, Readers } from "../../../access/readers.ts";
 import { joined } from "../../../util/text.ts";
 import { type Outlet, wholeBytesMax } from "./streams.ts";

@@ -4,7 +4,7 @@
  */
 import { CarillonError } from "../../../../core/errors.ts";
 import type { Trail } from "../../../../services/call/peers/trail.ts";
-import { readWithin, setRoom } from "../../../../services/call/stream_room.ts";
+import { readWithin, setRoom } from "../../../../services/call/memory/stream_room.ts";
 import type { Admitted } from "../../../access/admission.ts";
 import type { ReaderRoom, Readers } from "../../../access/readers.ts";
 import { pathOf } from "../../../formats/path.ts";

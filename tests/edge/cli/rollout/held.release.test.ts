@@ -2,7 +2,7 @@
 import { expect } from "bun:test";
 import { readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { currentLevel } from "../../../../services/call/command_levels.ts";
+import { currentLevel } from "../../../../services/call/levels/command_levels.ts";
 import { needsRelease, OlderRelease } from "../../../harness/older_release.ts";
 import { peerReleases } from "../../../upgrade/kit.ts";
 import { bring, newFolder, runHere } from "../deploy/kit.ts";

@@ -12,7 +12,7 @@ import { vacate } from "../../../../edge/cli/rollout/replace.ts";
 import { up } from "../../../../edge/cli/rollout/up.ts";
 import type { Ran } from "../../../../edge/runtime/subprocess.ts";
 import { open } from "../../../../mod.ts";
-import { currentLevel } from "../../../../services/call/command_levels.ts";
+import { currentLevel } from "../../../../services/call/levels/command_levels.ts";
 import { slow } from "../../../harness/slow.ts";
 import { inRealTime, onVirtualTime } from "../../../harness/virtual_time.ts";
 import { deployed, newFolder, runHere } from "../deploy/kit.ts";
@@ -165,7 +165,10 @@ test(
   "the level of an executable is found without running it",
   inRealTime(async () => {
     const directory = folder();
-    const source = readFileSync(join(import.meta.dir, "../../../../services/call/upgraded.ts"), "utf8");
+    const source = readFileSync(
+      join(import.meta.dir, "../../../../services/call/levels/upgraded.ts"),
+      "utf8",
+    );
     for (
       const [text, level] of [[source, currentLevel], [`${"\0".repeat(2 ** 20 - 4)}commands/3`, 3], [
         "#!/bin/sh",

@@ -8,7 +8,7 @@ import { DecodeError, Writer } from "../../../../edge/codec/bytes.ts";
 import { decodeMessage, encodeMessage } from "../../../../edge/codec/message.ts";
 import { fromLevel3, toLevel3 } from "../../../../edge/network/link/level_3_advisories.ts";
 import { ReleaseGate } from "../../../../edge/network/link/release_gate.ts";
-import { currentLevel } from "../../../../services/call/command_levels.ts";
+import { currentLevel } from "../../../../services/call/levels/command_levels.ts";
 import written from "../../../data/advisories_4.json";
 import ofMemory from "../../../data/advisories_5.json";
 import { Cluster } from "../../../harness/cluster.ts";

@@ -11,7 +11,7 @@ import { Admission } from "../../../../edge/access/admission.ts";
 import { Tokens } from "../../../../edge/access/tokens.ts";
 import type { ClusterControl } from "../../../../edge/cluster/control.ts";
 import { Events } from "../../../../edge/health/events.ts";
-import { Upgraded } from "../../../../services/call/upgraded.ts";
+import { Upgraded } from "../../../../services/call/levels/upgraded.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 import { answerOf, answersOf } from "./described.ts";
 import { type AppContext, startNodes, type TestCluster, type TestNode } from "./nodes.ts";

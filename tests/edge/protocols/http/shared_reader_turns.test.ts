@@ -4,7 +4,7 @@ import { Readers } from "../../../../edge/access/readers.ts";
 import { SharedReaders, type Source } from "../../../../edge/protocols/http/streams/shared_readers.ts";
 import { TimeSlices } from "../../../../edge/protocols/http/streams/time_slices.ts";
 import type { Timers } from "../../../../edge/util/timer.ts";
-import { roomOf, setRoom } from "../../../../services/call/stream_room.ts";
+import { roomOf, setRoom } from "../../../../services/call/memory/stream_room.ts";
 import { Feed } from "../../../../services/stream/feed.ts";
 import { slow } from "../../../harness/slow.ts";
 

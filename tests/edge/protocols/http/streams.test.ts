@@ -3,7 +3,7 @@ import { beforeEach, expect, test } from "bun:test";
 import { runtime } from "#runtime";
 import { CarillonError } from "../../../../core/errors.ts";
 import { type StreamOptions, streamReply } from "../../../../edge/protocols/http/streams/streams.ts";
-import { roomOf } from "../../../../services/call/stream_room.ts";
+import { roomOf } from "../../../../services/call/memory/stream_room.ts";
 import { elapse, until } from "../../../harness/until.ts";
 import { inRealTime, onVirtualTime } from "../../../harness/virtual_time.ts";
 import { Readers } from "../../../../edge/access/readers.ts";
