@@ -20,20 +20,20 @@ import type { Identity } from "../network/link/keys/identity.ts";
 import type { Runtime } from "../runtime.ts";
 import type { Checkpoints } from "../storage/checkpoints/checkpoints.ts";
 import { checkMembers } from "../storage/journal/members.ts";
-import { prepareBackups } from "./backups.ts";
+import { prepareBackups } from "./services/backups.ts";
 import type { ClusterAgent } from "./cluster_agent.ts";
-import { EditedFile } from "./edited_file.ts";
-import { loadEtcdPort } from "./etcd_port.ts";
-import { FirstRoutes } from "./first_routes.ts";
-import { checkMayFound } from "./founding.ts";
-import { OwnIdentity } from "./identity.ts";
+import { EditedFile } from "./key_ranges/edited_file.ts";
+import { loadEtcdPort } from "./ports/etcd_port.ts";
+import { FirstRoutes } from "./key_ranges/first_routes.ts";
+import { checkMayFound } from "./membership/founding.ts";
+import { OwnIdentity } from "./membership/identity.ts";
 import { LocalNode } from "./node.ts";
 import type { NodeOptions } from "./options.ts";
 import { readyAlone } from "./ready_alone.ts";
 import { distances, linkAddress, resolveOptions } from "./resolve.ts";
-import type { ServedCertificate } from "./served_certificate.ts";
+import type { ServedCertificate } from "./ports/served_certificate.ts";
 import { type RunningNode, startNode, type StartNodeOptions } from "./start_node.ts";
-import { Traces } from "./traces.ts";
+import { Traces } from "./monitoring/traces.ts";
 
 /** What is no option for programs: an invitation, and what a simulator sets or observes. */
 export interface Internals extends Pick<StartNodeOptions, "limits" | "segmentBytes"> {
@@ -224,7 +224,7 @@ export async function openNode(
 async function tlsOf({ tls }: NodeOptions): Promise<{ certificate: ServedCertificate | null; ca?: string }> {
   if (!tls) return { certificate: null };
   const [{ ServedCertificate }, { loadAuthorities }] = await Promise.all([
-    import("./served_certificate.ts"),
+    import("./ports/served_certificate.ts"),
     import("../security/tls/load.ts"),
   ]);
   const certificate = await ServedCertificate.load(tls);

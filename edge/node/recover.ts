@@ -9,9 +9,9 @@ import type { Journal, JournalEvents, Recovery } from "../storage/journal/journa
 import { checkMembers, membersFile, type Membership } from "../storage/journal/members.ts";
 import { openJournal } from "../storage/journal/open.ts";
 import type { Disk, Runtime } from "../runtime.ts";
-import { notAsSet, withoutData } from "./founding.ts";
-import { readHold } from "./hold.ts";
-import { unconfirmedMarker } from "./markers.ts";
+import { notAsSet, withoutData } from "./membership/founding.ts";
+import { readHold } from "./disk/hold.ts";
+import { unconfirmedMarker } from "./disk/markers.ts";
 
 export interface RecoverOptions {
   readonly runtime: Runtime;

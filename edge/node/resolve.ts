@@ -17,7 +17,7 @@ import { domain } from "../config/settings.ts";
 import { historyMsOf, storeLimits } from "../config/store.ts";
 import { delayBetween } from "../config/tables.ts";
 import type { Resources } from "../runtime.ts";
-import { type Budget, budgetOf, withHistory } from "./budget.ts";
+import { type Budget, budgetOf, withHistory } from "./memory/budget.ts";
 import type { NodeOptions } from "./options.ts";
 
 export interface ResolvedOptions {

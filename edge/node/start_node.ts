@@ -22,18 +22,18 @@ import type { Link } from "../network/link/link.ts";
 import type { OnDemandEvents, OnDemandLink } from "../network/link/on_demand.ts";
 import { ReleaseGate } from "../network/link/release_gate.ts";
 import type { Clock } from "../runtime.ts";
-import { Aside } from "./aside.ts";
+import { Aside } from "./disk/aside.ts";
 import { contestedRecovery } from "../cluster/recovery/abandon.ts";
-import { ClusterIdentity } from "./cluster_identity.ts";
-import { FullDisks } from "./full_disks.ts";
-import { Host, type Outlets } from "./host.ts";
-import { HostOrderer } from "./orderer.ts";
-import { connectPeers, openPeers, type PeerOptions } from "./peers.ts";
-import { IdleCollector } from "./gc.ts";
-import { unconfirmedMarker } from "./markers.ts";
+import { ClusterIdentity } from "./membership/cluster_identity.ts";
+import { FullDisks } from "./disk/full_disks.ts";
+import { Host, type Outlets } from "./host/host.ts";
+import { HostOrderer } from "./host/orderer.ts";
+import { connectPeers, openPeers, type PeerOptions } from "./host/peers.ts";
+import { IdleCollector } from "./memory/gc.ts";
+import { unconfirmedMarker } from "./disk/markers.ts";
 import { EarlyEvents, type Recovered, recoverNode, type RecoverOptions } from "./recover.ts";
 import { removed } from "./resolve.ts";
-import { forUsers, withoutFormerNodes, withoutGone } from "./views.ts";
+import { forUsers, withoutFormerNodes, withoutGone } from "./host/views.ts";
 import { mark } from "../../core/mark.ts";
 
 /** How long a closing node waits for its leadership transfers. */

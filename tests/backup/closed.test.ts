@@ -8,7 +8,7 @@ import type { CarillonError } from "../../core/errors.ts";
 import { withMeta } from "../../edge/cluster/document/document.ts";
 import { parseInvitation } from "../../edge/cluster/document/invitation.ts";
 import { parseCluster } from "../../edge/cluster/regions/input.ts";
-import { join as joinCluster } from "../../edge/node/join.ts";
+import { join as joinCluster } from "../../edge/node/membership/join.ts";
 import { SnapshotRead } from "../../edge/protocols/facades/deno/messages.ts";
 import { encode } from "../../edge/protocols/facades/protobuf.ts";
 import type { Carillon } from "../../services/api.ts";

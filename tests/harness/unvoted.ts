@@ -3,7 +3,7 @@
  * such entries, so replicas must still finish them.
  */
 import type { Attempt } from "../../core/multi_group.ts";
-import { Host } from "../../edge/node/host.ts";
+import { Host } from "../../edge/node/host/host.ts";
 import { AtomicCommit } from "../../services/commit/commit.ts";
 import { headerBytes, kvService } from "../../services/machines/command.ts";
 

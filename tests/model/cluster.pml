@@ -9,11 +9,11 @@
 /* The rules, and where the code has them. A search can leave one out, to show the run that it prevents. */
 #define EMPTY_EVERYWHERE 1   /* core/group/rejoining.ts #isEmptyEverywhere */
 #define REMOTE_WITNESS 2     /* core/founding.ts remoteWitnesses */
-#define DIALLED 3            /* edge/node/founding.ts checkMayFound */
-#define DISK_REGISTRY 4      /* edge/node/disk_registry.ts #register */
+#define DIALLED 3            /* edge/node/membership/founding.ts checkMayFound */
+#define DISK_REGISTRY 4      /* edge/node/membership/disk_registry.ts #register */
 #define ID_NEVER_FOUNDS 5    /* core/group/rejoining.ts context.founded */
 #define ID_GATE 6            /* edge/network/link/cluster_gate.ts refuses */
-#define ID_ROLLBACK 7        /* edge/node/cluster_identity.ts #mayRollBack */
+#define ID_ROLLBACK 7        /* edge/node/membership/cluster_identity.ts #mayRollBack */
 #define BEGAN_LATER 8        /* core/group/history.ts #beganLater */
 #define REJOIN 9             /* core/group/rejoining.ts #weighWitnesses */
 #define NAMED_DIRECTORY 10   /* core/group/rejoining.ts #remembersEpoch */

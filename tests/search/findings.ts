@@ -339,7 +339,7 @@ const cluster: readonly Finding[] = [{
   summary:
     "A log that is created during the move of its prefix stays in the former group, if its creator crashes and the catalog's voters restart or apply the creation over 15 s late. Found by reading.",
   harm: "wrong data",
-  evidence: { kind: "code", file: "edge/node/new_logs.ts", quote: "const freshMicros" },
+  evidence: { kind: "code", file: "edge/cluster/controllers/new_logs.ts", quote: "const freshMicros" },
 }, {
   name: "far-position-is-dropped",
   summary:
@@ -467,7 +467,7 @@ const cluster: readonly Finding[] = [{
   harm: "wrong answer",
   evidence: {
     kind: "code",
-    file: "edge/node/first_routes.ts",
+    file: "edge/node/key_ranges/first_routes.ts",
     quote: "return this.#isKnown || this.#lacksLayout;",
   },
 }, {
@@ -707,7 +707,7 @@ const applications: readonly Finding[] = [{
   harm: "transient",
   evidence: {
     kind: "code",
-    file: "edge/node/erasures.ts",
+    file: "edge/node/services/erasures.ts",
     quote: "The same move may be made again, with the same id.",
   },
 }, {
@@ -848,7 +848,7 @@ const operations: readonly Finding[] = [{
   summary:
     "Kubernetes sees a change of readiness only after about 6 s, and an evicted pod runs for 5 s more. A healthy pod that is evicted just as another fails or becomes evictable can cost a quorum until one returns. `nodes drain --wait` waits for both.",
   harm: "lasting",
-  evidence: { kind: "code", file: "edge/node/eviction_probe.ts", quote: "const settleMs" },
+  evidence: { kind: "code", file: "edge/cluster/stop/eviction_probe.ts", quote: "const settleMs" },
 }, {
   name: "silent-peers-free-last-replica",
   summary:

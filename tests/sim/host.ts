@@ -1,5 +1,5 @@
 /**
- * The host of one simulated node: the equivalent of `edge/node/host.ts` on virtual time. Each tick steps all queued
+ * The host of one simulated node: the equivalent of `edge/node/host/host.ts` on virtual time. Each tick steps all queued
  * inputs and drains the effects once. Messages that depend on journal records are held until those are durable.
  */
 import { assert } from "../../core/assert.ts";

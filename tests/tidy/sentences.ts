@@ -9,7 +9,7 @@ const readers: Readonly<Record<string, number>> = {
   "edge/backups/destinations/s3_errors.ts": 1,
   "edge/backups/stored/encryption.ts": 1,
   "edge/cli/rollout/kubernetes.ts": 1,
-  "edge/node/eviction_probe.ts": 1,
+  "edge/cluster/stop/eviction_probe.ts": 1,
   "edge/requests/failure.ts": 3,
   "edge/requests/tls_failure.ts": 1,
   // Only to avoid printing the same words twice, or a full stop after a question mark.

@@ -1,7 +1,7 @@
 /** Nodes of 0.2.0 and of this release understand each other's advisories. forwarding_upgrade.long.test.ts covers the ping. */
 import { expect, spyOn } from "bun:test";
 import { join } from "node:path";
-import { FullDisks } from "../../edge/node/full_disks.ts";
+import { FullDisks } from "../../edge/node/disk/full_disks.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { RecordedCluster } from "../harness/recorded_cluster.ts";
 import { until } from "../harness/until.ts";
@@ -9,7 +9,7 @@ import { until } from "../harness/until.ts";
 needsRelease("a419f3e2")("a full disk stops writes at a node of the other release", async () => {
   await using older = await OlderRelease.of("a419f3e2");
   const { open } = await older.library();
-  const { FullDisks: OlderDisks } = await import(join(older.directory, "edge/node/full_disks.ts"));
+  const { FullDisks: OlderDisks } = await import(join(older.directory, "edge/node/disk/full_disks.ts"));
   // Only to get hold of the two nodes' instances.
   using atOlder = spyOn(OlderDisks.prototype, "delivered");
   using atCurrent = spyOn(FullDisks.prototype, "delivered");

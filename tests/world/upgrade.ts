@@ -5,7 +5,7 @@
 import type { Millis } from "../../core/ids.ts";
 import { shardingFlags } from "../../edge/cluster/regions/sharding.ts";
 import { clusterIdLevel } from "../../edge/network/link/cluster_gate.ts";
-import { holdMarker } from "../../edge/node/markers.ts";
+import { holdMarker } from "../../edge/node/disk/markers.ts";
 import { currentLevel, oldestPeerLevel } from "../../services/call/levels/command_levels.ts";
 import { demand } from "../sim/oracle/violation.ts";
 import type { Snapshot } from "./check/shards.ts";

@@ -2,7 +2,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import { errorFrom } from "../../../core/reasons.ts";
 import { currentLevel, oldestPeerLevel } from "../../../services/call/levels/command_levels.ts";
-import { holdMarker } from "../../node/markers.ts";
+import { holdMarker } from "../../node/disk/markers.ts";
 import { isDirectory, joinPath, makeReadable } from "../../runtime/system.ts";
 import { peek } from "../../storage/journal/superblock.ts";
 import { version } from "../../version.ts";

@@ -12,7 +12,7 @@ import { nameOf } from "../../health/status.ts";
 import { isExpired } from "../../network/link/join/token.ts";
 import { checkToken, readTokenFile } from "../../network/link/join/token_file.ts";
 import { checkListed, readKeyFile } from "../../network/link/keys/key_file.ts";
-import { ServedCertificate } from "../../node/served_certificate.ts";
+import { ServedCertificate } from "../../node/ports/served_certificate.ts";
 import { isDirectory, isForbidden, isThere } from "../../runtime/system.ts";
 import { loadAuthorities } from "../../security/tls/load.ts";
 import { isPemText } from "../../security/tls/pem.ts";

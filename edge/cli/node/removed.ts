@@ -15,7 +15,7 @@ export async function afterRemoval(call: Call, reason: CarillonError): Promise<n
   const address = waitingAddress(sources);
   if (address === null) throw reason;
   // Loaded lazily, so that a node without TLS starts faster.
-  const { ServedCertificate } = await import("../../node/served_certificate.ts");
+  const { ServedCertificate } = await import("../../node/ports/served_certificate.ts");
   const certificate = await ServedCertificate.load(loadTls(sources));
   const stopped = new Promise<number>((resolve) => {
     call.system.onSignals((name) => resolve(name === "SIGINT" ? exits.interrupted : exits.fine));

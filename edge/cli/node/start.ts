@@ -2,7 +2,7 @@
 import { checkSafety, riskWarnings } from "../../config.ts";
 import { parseInvitation } from "../../cluster/document/invitation.ts";
 import { invitationVariable } from "../../config/settings.ts";
-import { join } from "../../node/join.ts";
+import { join } from "../../node/membership/join.ts";
 import { openNode } from "../../node/open.ts";
 import type { LocalCarillon, NodeOptions } from "../../node/options.ts";
 import { isRemoval } from "../../node/resolve.ts";

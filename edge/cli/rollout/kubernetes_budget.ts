@@ -1,6 +1,6 @@
 /**
  * The disruption budget lets Kubernetes evict any unready pod. That is safe only with the generated readiness probe
- * (edge/node/eviction_probe.ts), so a rollout sets that policy last, and withdraws it before a pod gets another probe.
+ * (edge/cluster/stop/eviction_probe.ts), so a rollout sets that policy last, and withdraws it before a pod gets another probe.
  */
 import { podProbe } from "../../access/probes.ts";
 

@@ -2,7 +2,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import { errorFrom } from "../../../core/reasons.ts";
 import { currentLevel, oldestLevel, oldestPeerLevel } from "../../../services/call/levels/command_levels.ts";
-import { holdMarker } from "../../node/markers.ts";
+import { holdMarker } from "../../node/disk/markers.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { dataPath } from "../deploy/systemd.ts";
 import { shareClusterId } from "./cluster_id.ts";

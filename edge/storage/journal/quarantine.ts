@@ -6,7 +6,7 @@ import { segmentNumbers } from "./segments.ts";
 import type { SuperblockState } from "./superblock_codec.ts";
 
 const prefix = "damaged-";
-/** Of the copies of a whole directory: see edge/node/aside.ts. */
+/** Of the copies of a whole directory: see edge/node/disk/aside.ts. */
 export const asidePrefix = "aside-";
 
 /** Returns a name such as `damaged-20260131T235959Z`. */

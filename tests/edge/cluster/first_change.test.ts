@@ -5,7 +5,7 @@ import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import { ConfigFile } from "../../../edge/cluster/store/config_file.ts";
 import { parseInvitation } from "../../../edge/cluster/document/invitation.ts";
-import { join } from "../../../edge/node/join.ts";
+import { join } from "../../../edge/node/membership/join.ts";
 import { runtime } from "#runtime";
 import { currentLevel } from "../../../services/call/levels/command_levels.ts";
 import { Upgraded } from "../../../services/call/levels/upgraded.ts";

@@ -2,7 +2,7 @@
 import { expect, spyOn, test } from "bun:test";
 import type { NodeId } from "../../../core/ids.ts";
 import type { ClusterControl } from "../../../edge/cluster/control.ts";
-import { HostOrderer } from "../../../edge/node/orderer.ts";
+import { HostOrderer } from "../../../edge/node/host/orderer.ts";
 import { parkingService } from "../../../services/machines/command.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { nodesOf, prefixOf, regionalTopology, regionOf } from "../../harness/virtual_regions.ts";

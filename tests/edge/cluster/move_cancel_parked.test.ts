@@ -1,6 +1,6 @@
 /** A move is cancelled while a transaction on one of its keys is undecided, as when the move's target has just failed. */
 import { expect, spyOn, test } from "bun:test";
-import { HostOrderer } from "../../../edge/node/orderer.ts";
+import { HostOrderer } from "../../../edge/node/host/orderer.ts";
 import { parkingService } from "../../../services/machines/command.ts";
 import { until } from "../../harness/until.ts";
 import { again, inDirectory, Node, topologyOf } from "../storage/checkpoints/kit.ts";

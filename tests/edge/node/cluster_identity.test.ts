@@ -4,7 +4,7 @@ import { mkdirSync, renameSync, writeFileSync } from "node:fs";
 import { reasonOf } from "../../../core/reasons.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
-import { holdMarker } from "../../../edge/node/markers.ts";
+import { holdMarker } from "../../../edge/node/disk/markers.ts";
 import type { NodeOptions } from "../../../mod.ts";
 import { Cluster, wipe } from "../../harness/cluster.ts";
 import { slow } from "../../harness/slow.ts";

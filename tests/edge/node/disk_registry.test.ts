@@ -1,7 +1,7 @@
 /** What a node concludes from the stored entries about its journals. The keys are a stored format. */
 import { expect, test } from "bun:test";
 import { metaId } from "../../../core/topology.ts";
-import { DiskRegistry } from "../../../edge/node/disk_registry.ts";
+import { DiskRegistry } from "../../../edge/node/membership/disk_registry.ts";
 
 /** Node 2 starts unconfirmed, on journal 7. Without a coordinator, it has only its own replica. */
 async function start(entries: Record<string, string>, coordinator: number) {

@@ -1,6 +1,6 @@
 /** Memory is returned once after a burst, and only when the node is idle. */
 import { expect, test } from "bun:test";
-import { IdleCollector } from "../../../edge/node/gc.ts";
+import { IdleCollector } from "../../../edge/node/memory/gc.ts";
 import type { Clock } from "../../../edge/runtime.ts";
 
 class Alarms implements Clock {

@@ -9,7 +9,7 @@ import { defaultLimits } from "../../../core/limits.ts";
 import { describe } from "../../../core/message.ts";
 import { CoreNode } from "../../../core/node.ts";
 import { parseTopology } from "../../../core/topology.ts";
-import { Host } from "../../../edge/node/host.ts";
+import { Host } from "../../../edge/node/host/host.ts";
 import { FaultyDisk } from "../../harness/faulty_disk.ts";
 import { HandClock, open } from "../storage/journal/kit.ts";
 

@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import { join as joinPath } from "node:path";
 import { runtime } from "#runtime";
 import { parseInvitation } from "../../../edge/cluster/document/invitation.ts";
-import { join } from "../../../edge/node/join.ts";
+import { join } from "../../../edge/node/membership/join.ts";
 import { openNode, readIfThere } from "../../../edge/node/open.ts";
 import { newNodeKey, open } from "../../../mod.ts";
 import { freePorts } from "../../harness/ports.ts";

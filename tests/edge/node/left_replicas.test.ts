@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { parseTopology, replaceTopology } from "../../../core/topology.ts";
 import { setGroup } from "../../../edge/cluster/changes/membership.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
-import { LeftReplicas } from "../../../edge/node/left_replicas.ts";
+import { LeftReplicas } from "../../../edge/node/services/left_replicas.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { slow } from "../../harness/slow.ts";
 

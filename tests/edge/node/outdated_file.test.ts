@@ -4,7 +4,7 @@ import { readFileSync } from "node:fs";
 import { reasonOf } from "../../../core/reasons.ts";
 import { logFences } from "../../../edge/cluster/store/fences.ts";
 import { layoutKey } from "../../../edge/cluster/store/shared_layout.ts";
-import { EditedFile } from "../../../edge/node/edited_file.ts";
+import { EditedFile } from "../../../edge/node/key_ranges/edited_file.ts";
 import { orderAt } from "../../../services/call/ordering/order_at.ts";
 import { kvService } from "../../../services/machines/command.ts";
 import { encodePut } from "../../../services/machines/kv/command.ts";

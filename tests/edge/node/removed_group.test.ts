@@ -1,7 +1,7 @@
 /** The core learns of a new topology one tick after the rest of the node, so its view may still have a removed group. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
-import { healthOf } from "../../../edge/node/health.ts";
+import { healthOf } from "../../../edge/node/monitoring/health.ts";
 
 test("a node that has not rejoined a group reports its health just after the group is given up", () => {
   const node = {

@@ -3,7 +3,7 @@ import { expect, spyOn, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { usageAt } from "../../../edge/cluster/regions/balance/calls.ts";
-import { sharedDiskOf } from "../../../edge/node/shared_disk.ts";
+import { sharedDiskOf } from "../../../edge/node/disk/shared_disk.ts";
 import { Cluster } from "../../harness/cluster.ts";
 
 const gib = 2 ** 30;

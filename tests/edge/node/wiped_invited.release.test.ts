@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { parseInvitation } from "../../../edge/cluster/document/invitation.ts";
-import { join } from "../../../edge/node/join.ts";
+import { join } from "../../../edge/node/membership/join.ts";
 import { openNode } from "../../../edge/node/open.ts";
 import { newNodeKey } from "../../../mod.ts";
 import { freePorts } from "../../harness/ports.ts";

@@ -1,7 +1,7 @@
 // A partition in trouble shows in the list of unmet goals, and the commands of the runbook get it going.
 import { expect, test } from "bun:test";
-import { namesPerPass, PartitionWatch, readsPerPass } from "../../../edge/node/partitions.ts";
-import { concernsOf, goalsOf } from "../../../edge/node/partition_goals.ts";
+import { namesPerPass, PartitionWatch, readsPerPass } from "../../../edge/node/goals/partitions.ts";
+import { concernsOf, goalsOf } from "../../../edge/node/goals/partition_goals.ts";
 import { type Logs, partitionStatus } from "../../../state-machine.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";

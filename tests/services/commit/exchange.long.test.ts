@@ -1,6 +1,6 @@
 /** Who sends commit votes, and which way they take: regions of three nodes, each with its own group, in virtual time. */
 import { expect, spyOn, test } from "bun:test";
-import { HostOrderer } from "../../../edge/node/orderer.ts";
+import { HostOrderer } from "../../../edge/node/host/orderer.ts";
 import { Upgraded } from "../../../services/call/levels/upgraded.ts";
 import { parkingService } from "../../../services/machines/command.ts";
 import { Cluster } from "../../harness/cluster.ts";

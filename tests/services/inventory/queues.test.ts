@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import type { NodeGoals } from "../../../edge/cluster/status/unmet_list.ts";
-import { QueueWatch } from "../../../edge/node/queue_watch.ts";
+import { QueueWatch } from "../../../edge/node/goals/queue_watch.ts";
 import type { Log, QueuePage } from "../../../mod.ts";
 import { callNamed } from "../../../services/call/peers/operations.ts";
 import { Cluster } from "../../harness/cluster.ts";

@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import type { JobTxn, Transaction, Txn } from "../../../services/api.ts";
 import { mkdirSync, writeFileSync } from "node:fs";
-import { holdMarker } from "../../../edge/node/markers.ts";
+import { holdMarker } from "../../../edge/node/disk/markers.ts";
 import { open } from "../../../mod.ts";
 import { wipe } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";

@@ -7,7 +7,7 @@ import { Access, type AccessOptions } from "../../../../edge/access/access.ts";
 import type { Admission } from "../../../../edge/access/admission.ts";
 import type { LinkStats } from "../../../../edge/access/telemetry.ts";
 import { withMeta } from "../../../../edge/cluster/document/document.ts";
-import type { HostOrderer } from "../../../../edge/node/orderer.ts";
+import type { HostOrderer } from "../../../../edge/node/host/orderer.ts";
 import { type App, createApp } from "../../../../edge/protocols/http/app.ts";
 import type { HttpOptions } from "../../../../edge/protocols/http/context.ts";
 import { AuditTrail } from "../../../../edge/security/credentials/audit.ts";

@@ -6,7 +6,7 @@ import { afterEach, expect, spyOn, test } from "bun:test";
 import { runtime } from "#runtime";
 import { CarillonError } from "../../../../core/errors.ts";
 import { connect } from "../../../../edge/client.ts";
-import { Host } from "../../../../edge/node/host.ts";
+import { Host } from "../../../../edge/node/host/host.ts";
 import { LargeResponses } from "../../../../edge/protocols/http/large_responses.ts";
 import { problemReply } from "../../../../edge/protocols/http/reply.ts";
 import { sendBy } from "../../../../edge/requests/send.ts";

@@ -12,7 +12,7 @@ import {
 import { certificateExpiryIn } from "../../../../edge/cli/doctor/samples.ts";
 import { connect } from "../../../../edge/client.ts";
 import { loadConfig } from "../../../../edge/config.ts";
-import { type CertificateEvent, ServedCertificate } from "../../../../edge/node/served_certificate.ts";
+import { type CertificateEvent, ServedCertificate } from "../../../../edge/node/ports/served_certificate.ts";
 import { open } from "../../../../edge/open.ts";
 import { detectingTlsPorts, tlsFailureOf } from "../../../../edge/requests/tls_failure.ts";
 import { factsOf } from "../../../../edge/runtime/x509.ts";

@@ -1,0 +1,109 @@
+/** Finds the peers whose data is on this node's file system, so that no two nodes plan with the same free space. */
+import { CarillonError } from "../../../core/errors.ts";
+import type { Millis, NodeId } from "../../../core/ids.ts";
+import type { NodeSpec } from "../../../core/topology.ts";
+import type { Context } from "../../../services/call/context.ts";
+import { peerCall } from "../../../services/call/peers/operations.ts";
+import { silentIn } from "../../cluster/document/placement.ts";
+import type { RunningNode } from "../start_node.ts";
+
+export interface SharedSpace {
+  /** The free space, less what the other nodes have reserved for moves and new replicas. */
+  readonly unclaimedBytes: number;
+  /** This node's part of the free space, if all grow alike. */
+  readonly shareBytes: number;
+}
+
+interface Claim {
+  readonly volume: string | null;
+  readonly reservedBytes: number;
+}
+
+/** A move renews its reservation every second, and a restore starts hundreds of moves at a time. */
+const freshMs: Millis = 500;
+/** The balancer waits a second for the whole measurement. */
+const timeoutMs: Millis = 250;
+
+const disks = new WeakMap<Context["replicas"], SharedDisk>();
+
+const claimCall = peerCall("disk.claim", (context, _: null) => sharedDiskOf(context).claim());
+
+export function sharedDiskOf({ replicas }: Context): SharedDisk {
+  return disks.get(replicas)!;
+}
+
+export class SharedDisk {
+  readonly #context: Context;
+  readonly #node: RunningNode;
+  #claims: ReadonlyMap<NodeId, Claim> = new Map();
+  #survey: { readonly at: Millis; readonly done: Promise<void> } | undefined;
+
+  constructor(context: Context, node: RunningNode) {
+    this.#context = context;
+    this.#node = node;
+    disks.set(context.replicas, this);
+  }
+
+  /** Null if the node has no disk, or cannot measure it. */
+  async space(): Promise<SharedSpace | null> {
+    const space = await this.#node.checkpointing.disk?.space?.();
+    if (!space) return null;
+    const { freeBytes, volume } = space;
+    if (volume !== undefined) await this.#refresh();
+    const others = [...this.#claims.values()].filter((claim) => claim.volume === volume);
+    const claimedBytes = others.reduce((sum, { reservedBytes }) => sum + reservedBytes, 0);
+    return {
+      // Callers take 0 for a full disk.
+      unclaimedBytes: Math.max(Math.min(1, freeBytes), freeBytes - claimedBytes),
+      shareBytes: Math.ceil(freeBytes / (others.length + 1)),
+    };
+  }
+
+  async claim(): Promise<Claim> {
+    const space = await this.#node.checkpointing.disk?.space?.();
+    return { volume: space?.volume ?? null, reservedBytes: this.#context.room.reservedDiskBytes };
+  }
+
+  #refresh(): Promise<void> {
+    const at = this.#context.mono();
+    if (this.#survey === undefined || at >= this.#survey.at + freshMs) {
+      this.#survey = { at, done: this.#askAll() };
+    }
+    return this.#survey.done;
+  }
+
+  async #askAll(): Promise<void> {
+    const { topology: { nodes }, self } = this.#context.orderer;
+    const own = nodes.find(({ id }) => id === self)!;
+    const down = silentIn(this.#node.view());
+    const claims = nodes.filter((node) => node !== own && mayShareMachine(own, node)).map(async ({ id }) => {
+      // A node that receives a copy may answer too late, just when its reservation matters.
+      const claim = down.includes(id) ? null : await this.#ask(id) ?? this.#claims.get(id);
+      // A stopped node copies nothing, but will grow again.
+      return [id, claim ?? { volume: this.#claims.get(id)?.volume ?? null, reservedBytes: 0 }] as const;
+    });
+    this.#claims = new Map(await Promise.all(claims));
+  }
+
+  /** Null also for a release before 0.4.0. */
+  async #ask(node: NodeId): Promise<Claim | null> {
+    try {
+      return await this.#context.peers.call(claimCall, [], null, {
+        what: () => "ask for a node's disk",
+        node,
+        options: { timeoutMs },
+      });
+    } catch (error) {
+      if (error instanceof CarillonError) return null;
+      throw error;
+    }
+  }
+}
+
+type Located = NodeSpec & { readonly host?: string };
+
+function mayShareMachine(a: Located, b: Located): boolean {
+  const addressOf = ({ link }: Located): string => link.replace(/:\d+$/, "");
+  return a.region === b.region &&
+    (a.host !== undefined && a.host === b.host || addressOf(a) === addressOf(b));
+}

@@ -1,0 +1,186 @@
+/** Keeps this node's part of the list of unmet goals, and gathers the parts of its peers. That needs no quorum. */
+import { CarillonError } from "../../../core/errors.ts";
+import type { Millis, NodeId } from "../../../core/ids.ts";
+import type { NodeView } from "../../../core/view.ts";
+import type { Context } from "../../../services/call/context.ts";
+import { peerCall } from "../../../services/call/peers/operations.ts";
+import type { UnmetList } from "../../cluster/document/config_view.ts";
+import type { ClusterDocument } from "../../cluster/document/document.ts";
+import { silentIn } from "../../cluster/document/placement.ts";
+import { isInvited } from "../../cluster/document/refusals.ts";
+import type { ReportUnmet, UnmetReason } from "../../cluster/document/unmet.ts";
+import { FailingMoves } from "../../cluster/status/failing_moves.ts";
+import { derivedGoals, heldUpgrade } from "../../cluster/status/goals.ts";
+import { bounded, distinctGoals, mergedGoals, type NodeGoals } from "../../cluster/status/unmet_list.ts";
+import { type Aged, UnmetReports } from "../../cluster/status/unmet_reports.ts";
+import type { ErasureHealth } from "../../health/health.ts";
+import { nameOf } from "../../health/status.ts";
+import type { Logs } from "../../state_machine/api.ts";
+import { failureLog } from "../../util/failure_log.ts";
+import { HiddenKeys } from "./hidden_keys.ts";
+import { PartitionWatch } from "./partitions.ts";
+import { QueueWatch } from "./queue_watch.ts";
+import { UnknownPeers } from "./unknown_peers.ts";
+
+export interface UnmetOptions {
+  readonly context: Context;
+  readonly carillon: Logs;
+  readonly document: () => ClusterDocument | null;
+  /** Includes the configuration group. */
+  readonly view: () => NodeView;
+  readonly erasure: () => ErasureHealth | null;
+  readonly log: (message: string) => void;
+}
+
+/** The precision of ages. */
+const sampleMs: Millis = 5_000;
+const timeoutMs: Millis = 1_500;
+/** The time that docs/design/store.md promises. */
+const erasureMs: Millis = 30 * 60_000;
+
+const lists = new WeakMap<Context["replicas"], Unmet>();
+
+const listCall = peerCall(
+  "unmet.list",
+  ({ replicas }, asked: { readonly version: 2 } | null) => {
+    const { derived, reported } = lists.get(replicas)!.own();
+    // 0.4.0 sends null. It does not know that this kind names a log, and would show it to any observer.
+    const known = reported.filter(({ kind }) => asked !== null || kind !== "job-stuck");
+    return Promise.resolve(bounded({ derived, reported: known }));
+  },
+);
+
+export class Unmet {
+  readonly #options: UnmetOptions;
+  readonly #mono = (): Millis => this.#options.context.mono();
+  readonly #derived = new UnmetReports(this.#mono);
+  readonly #reported = new UnmetReports(this.#mono);
+  readonly #setDerived = this.#derived.reporter();
+  readonly #setOwn = this.#reported.reporter();
+  readonly moves: FailingMoves = new FailingMoves(this.#mono);
+  readonly unknownPeers: UnknownPeers;
+  readonly #partitions: PartitionWatch;
+  readonly #queues: QueueWatch;
+  readonly #hidden: HiddenKeys;
+  readonly #onFailure: (error: unknown) => void;
+  #sampledAt: Millis = -Infinity;
+  /** A configuration that had no unmet goals while all nodes were up. */
+  #settled: ClusterDocument | null | undefined;
+
+  constructor(options: UnmetOptions) {
+    this.#options = options;
+    this.#onFailure = failureLog(options.log, "Cannot list the unmet goals");
+    this.#partitions = new PartitionWatch({ ...options, onFailure: this.#onFailure });
+    this.#queues = new QueueWatch(options.context);
+    this.#hidden = new HiddenKeys(options.context);
+    this.unknownPeers = new UnknownPeers(options.context.orderer.topology, this.#mono);
+    lists.set(options.context.replicas, this);
+  }
+
+  /** Each controller needs one of its own. */
+  reporter(): ReportUnmet {
+    return this.#reported.reporter();
+  }
+
+  /** Call this often, so that goals age while no caller asks for them. */
+  poll(): void {
+    if (this.#mono() < this.#sampledAt + sampleMs) return;
+    this.#sampledAt = this.#mono();
+    void this.#partitions.pass();
+    try {
+      this.#sample(false);
+    } catch (error) {
+      this.#onFailure(error);
+    }
+  }
+
+  close(): void {
+    this.#partitions.close();
+  }
+
+  /** What this node knew at its last sample. It is cheap enough for the metrics. */
+  sampled(): Aged[] {
+    return distinctGoals(this.#lists());
+  }
+
+  own(): NodeGoals {
+    this.#sample(true);
+    return this.#lists();
+  }
+
+  async gather(signal?: AbortSignal): Promise<UnmetList> {
+    const { context: { orderer: { topology, self } }, document, view } = this.#options;
+    const members = document()?.nodes.filter((node) => !isInvited(node)) ?? topology.nodes;
+    const peers = members.filter(({ id }) => id !== self);
+    const down = silentIn(view());
+    const parts = await Promise.all(peers.map(({ id }) => down.includes(id) ? null : this.#ask(id, signal)));
+    return {
+      ...mergedGoals(this.own(), parts.filter((part) => part !== null)),
+      unasked: peers.filter((_, at) => parts[at] === null).map(({ name }) => name),
+    };
+  }
+
+  /** Null also for a release before 0.4.0. */
+  async #ask(node: NodeId, signal: AbortSignal | undefined): Promise<NodeGoals | null> {
+    const options = { timeoutMs, ...signal && { signal } };
+    try {
+      return await this.#options.context.peers.call(listCall, [], { version: 2 }, {
+        what: () => "list the unmet goals",
+        node,
+        options,
+      });
+    } catch (error) {
+      if (error instanceof CarillonError && !signal?.aborted) return null;
+      throw error;
+    }
+  }
+
+  #lists(): NodeGoals {
+    return { derived: this.#derived.list(), reported: this.#reported.list() };
+  }
+
+  #sample(isAsked: boolean): void {
+    const { context: { orderer: { topology, self }, upgraded: { held } }, erasure } = this.#options;
+    const name = nameOf(topology.nodes)(self);
+    const [document, view] = [this.#options.document(), this.#options.view()];
+    this.#setOwn([
+      ...held === null ? [] : [heldUpgrade(held)],
+      ...overdueErasure(name, erasure()),
+      ...this.moves.goals(name),
+      ...this.#partitions.goals(),
+      ...this.#queues.pass(view),
+      ...this.unknownPeers.goals(name),
+      ...this.#hidden.goals(document, view),
+    ]);
+    const areAllUp = silentIn(view).length === 0 && !("sick" in view);
+    // Deriving runs the planner for every shard, which an idle node should not do.
+    if (!isAsked && areAllUp && document === this.#settled) return;
+    const goals = derivedGoals(topology, document, view, this.#mono());
+    this.#settled = areAllUp && goals.length === 0 ? document : undefined;
+    this.#setDerived(goals);
+  }
+}
+
+export const erasureOutlooks: Readonly<Record<ErasureHealth["waitsFor"], string>> = {
+  "watches": "interrupted watches have had five minutes to resume, and earlier erasures have ended",
+  "history": "no revert holds the history any more",
+  "retention": "the changes are older than store.history",
+  "data files": "the data files are rewritten, which needs free disk space, and the old files are removed",
+  "checkpoints": "the node has written new checkpoints, which needs free disk space",
+  "moves": "the moves of these keys have ended",
+  "backups or transfers": "no backup or state transfer reads the old files",
+  "checkpoints of other nodes":
+    "a majority of each of its groups has written two more checkpoints, which takes idle nodes up to 20 minutes",
+};
+
+function overdueErasure(node: string, erasure: ErasureHealth | null): UnmetReason[] {
+  return erasure === null || erasure.waitsFor === "retention" || erasure.forMs <= erasureMs ? [] : [{
+    kind: "erasure-overdue",
+    subject: node,
+    text: `${node} still stores moved or purged values, which it should have erased within ${
+      erasureMs / 60_000
+    } minutes`,
+    outlook: `the erasure continues when ${erasureOutlooks[erasure.waitsFor]}`,
+    ageMs: erasure.forMs,
+  }];
+}

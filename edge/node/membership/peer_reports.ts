@@ -1,0 +1,111 @@
+/** Exchanges the reports from which a node diagnoses a loss. They need a link, but no quorum. */
+import { CarillonError } from "../../../core/errors.ts";
+import type { Millis, NodeId } from "../../../core/ids.ts";
+import type { ClusterStatus } from "../../../services/api.ts";
+import type { Context } from "../../../services/call/context.ts";
+import { peerCall } from "../../../services/call/peers/operations.ts";
+import { relayedReport, relayedStatus, reportOf } from "../../admin/node_reports.ts";
+import type { Owner } from "../../cluster/document/layout.ts";
+import type { NodeReport } from "../../cluster/recovery/evidence.ts";
+import type { ReportSource } from "../../cluster/recovery/inquiry.ts";
+import { nameOf } from "../../health/status.ts";
+import type { RunningNode } from "../start_node.ts";
+
+export interface Reporter {
+  readonly status: () => ClusterStatus;
+  /** This node's HTTP API, and a token that it accepts. */
+  readonly api: { readonly fetch: (request: Request) => Response | Promise<Response> };
+  readonly token: () => string | undefined;
+}
+
+const timeoutMs: Millis = 1_000;
+/** How long a new link may take, and for how long after a survey the node certainly keeps trying. */
+const connectMs: Millis = 1_500;
+const dialsMs: Millis = 5_000;
+
+const sources = new WeakMap<Context, PeerReports>();
+
+const reportCall = peerCall(
+  "recovery.report",
+  (context, missing: readonly NodeId[]) => Promise.resolve(sources.get(context)?.about(missing) ?? null),
+);
+
+/** The key ranges that a peer of any release runs with. Null if it does not tell. */
+export async function ownersAt(context: Context, node: NodeId): Promise<Owner[] | null> {
+  const status = await sources.get(context)?.statusOf(node);
+  return status?.groups.filter(({ spans }) => spans.length === 0).map(({ id, name, keys }) => ({
+    id,
+    name,
+    keys,
+  })) ?? null;
+}
+
+export class PeerReports implements ReportSource {
+  readonly #context: Context;
+  readonly #node: RunningNode;
+  readonly #reporter: Reporter;
+  readonly #dialled = new Map<NodeId, { readonly since: Millis; readonly until: Millis }>();
+
+  constructor(context: Context, node: RunningNode, reporter: Reporter) {
+    this.#context = context;
+    this.#node = node;
+    this.#reporter = reporter;
+    sources.set(context, this);
+  }
+
+  now(): Millis {
+    return this.#context.mono();
+  }
+
+  own(): NodeReport {
+    return reportOf(this.#reporter.status());
+  }
+
+  /** This node may know of the `missing` ones only through the peer that asks, so it contacts them itself. */
+  about(missing: readonly NodeId[]): NodeReport {
+    const now = this.now();
+    const peers = this.#node.view().peers.filter(({ node }) => missing.includes(node));
+    for (const { node } of peers) {
+      const earlier = this.#dialled.get(node);
+      this.#dialled.set(node, {
+        since: earlier && now < earlier.until ? earlier.since : now,
+        until: now + dialsMs,
+      });
+    }
+    // The survey fails only if this node stops.
+    if (peers.length > 0) this.#node.survey(missing).catch(() => {});
+    const isTentative = peers.some(({ node, isIndirect }) =>
+      isIndirect && now < this.#dialled.get(node)!.since + connectMs
+    );
+    return { ...this.own(), isTentative };
+  }
+
+  statusOf(node: NodeId): Promise<ClusterStatus | null> {
+    const { api, token } = this.#reporter;
+    return relayedStatus(
+      api.fetch,
+      nameOf(this.#context.orderer.topology.nodes)(node),
+      timeoutMs,
+      token(),
+      "all",
+    );
+  }
+
+  async of(node: NodeId, missing: readonly NodeId[]): Promise<NodeReport | null> {
+    const { peers, orderer } = this.#context;
+    try {
+      return await peers.call(reportCall, [], missing, {
+        what: () => "ask a peer",
+        options: { timeoutMs },
+        node,
+      });
+    } catch (error) {
+      if (!(error instanceof CarillonError)) throw error;
+      if (error.code !== "joining") return null;
+    }
+    // Releases before 0.4.0 lack the call, but serve their status over the link.
+    const { api, token } = this.#reporter;
+    const report = await relayedReport(api.fetch, nameOf(orderer.topology.nodes)(node), timeoutMs, token());
+    return report && { ...report, isTentative: true };
+  }
+}
