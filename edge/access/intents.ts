@@ -1,6 +1,6 @@
 /** An intent describes a call before it runs. Authorization and admission see nothing else of it. */
 import type { Key } from "../../services/api.ts";
-import { parseErasureId } from "../../services/call/erasure_id.ts";
+import { parseErasureId } from "../../services/erasure/id.ts";
 import { type KeyRange, parseBound, parseRange } from "../../services/machines/keys.ts";
 import { kvOperations } from "../../services/operations/kv.ts";
 import { logOperations } from "../../services/operations/log.ts";

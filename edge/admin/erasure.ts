@@ -1,7 +1,7 @@
 /** `erasure` at the node in this process, and the ids that moves return for it. */
 import { CarillonError } from "../../core/errors.ts";
 import type { Erasing, ErasureStatus } from "../../services/api.ts";
-import { formatErasureId, type MoveId } from "../../services/call/erasure_id.ts";
+import { formatErasureId, type MoveId } from "../../services/erasure/id.ts";
 import { type KeyRange, prefixEnd } from "../../services/machines/keys.ts";
 import { textBinary } from "../../services/memory/text.ts";
 import type { ClusterControl } from "../cluster/control.ts";

@@ -8,7 +8,7 @@ import type { CallOptions, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { type PeerCall, peerCall } from "../call/peers/operations.ts";
 import { followingRedirects } from "../call/peers/redirects.ts";
-import { areShards } from "../call/residency.ts";
+import { areShards } from "../erasure/residency.ts";
 import { find, findToRead, type Found, knownLog, orderAnywhere, withoutConsistency } from "../log/find.ts";
 import type { Logs } from "../log/logs.ts";
 import { binaryBytes } from "../memory/bytes.ts";

@@ -12,7 +12,7 @@ import { jobStatuses } from "../../edge/cluster/status/move_status.ts";
 import { digestOf, formatCursor, parseCursor } from "../../edge/mirror/cursor.ts";
 import { openNode } from "../../edge/node/open.ts";
 import { credentialsKey } from "../../edge/security/credentials/store.ts";
-import { ErasureLedger, type LedgerOptions } from "../../edge/storage/checkpoints/erasure_ledger.ts";
+import { ErasureLedger, type LedgerOptions } from "../../edge/storage/checkpoints/erasure/ledger.ts";
 import { kvService } from "../../services/machines/command.ts";
 import { KvMachine } from "../../services/machines/kv/machine.ts";
 import { itemBytesMax } from "../../services/machines/restore.ts";

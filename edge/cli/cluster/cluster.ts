@@ -9,7 +9,7 @@ import { type Call, exits } from "../command.ts";
 import { timeoutOf, wholeConfig, withFewRanges, withNode } from "../connect.ts";
 import { adviceAt } from "../doctor/deployed.ts";
 import { unmetPolicies } from "../doctor/regions.ts";
-import { reportErasure } from "../erasure.ts";
+import { reportErasure } from "../data/erasure.ts";
 import { interruptible } from "../io/interruptible.ts";
 import {
   erasureNote,

@@ -4,7 +4,7 @@ import type { Home, Placed, Placement } from "../../../services/api.ts";
 import { quote, quoted } from "../../cluster/document/refusals.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
-import { reportErasure } from "../erasure.ts";
+import { reportErasure } from "../data/erasure.ts";
 import { interruptible } from "../io/interruptible.ts";
 import { alsoCovered, lacksSeparator } from "../../../services/call/arguments/neighbours.ts";
 import { refuseWildcard } from "../prefixes.ts";

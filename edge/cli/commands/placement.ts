@@ -31,7 +31,7 @@ export const placementCommands: readonly Command[] = [
     client: true,
     examples: ["erasure e1WyJwcmVmaXgiLCJ1c2VyLyIsInVzZXIwIiwibWFpbiJd"],
     notes: ["It lists what remains, and exits with 4 unless the erasure is complete."],
-    run: async (call) => (await import("../erasure.ts")).erasure(call),
+    run: async (call) => (await import("../data/erasure.ts")).erasure(call),
   },
   {
     words: ["locate"],

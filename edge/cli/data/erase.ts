@@ -3,7 +3,7 @@ import type { Erased } from "../../../services/api.ts";
 import { quote } from "../../cluster/document/refusals.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
-import { reportErasure } from "../erasure.ts";
+import { reportErasure } from "./erasure.ts";
 import { interruptible } from "../io/interruptible.ts";
 
 const withinMs = 120_000;

@@ -3,7 +3,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { Purged, PurgingKv } from "../../../services/api.ts";
 import { alsoCovered, lacksSeparator } from "../../../services/call/arguments/neighbours.ts";
 import { parseLogName } from "../../../services/log/names.ts";
-import { reportErasure } from "../erasure.ts";
+import { reportErasure } from "./erasure.ts";
 import { refuseWildcard } from "../prefixes.ts";
 import type { Connected } from "./on_node.ts";
 import { rangeOf } from "./revert.ts";

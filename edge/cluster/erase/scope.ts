@@ -1,7 +1,7 @@
 /** Which prefixes `erase` accepts, and what the configuration says about one. No refusal names another tenant. */
 import { indexFrom, overlapsAny, ownerOf } from "../../../core/key_ranges.ts";
 import { errorFrom, type Parts } from "../../../core/reasons.ts";
-import { areShards } from "../../../services/call/residency.ts";
+import { areShards } from "../../../services/erasure/residency.ts";
 import { defaultServiceLimits } from "../../../services/limits.ts";
 import { parseBound } from "../../../services/machines/keys.ts";
 import { etcdKeys, keysPrefix } from "../../../services/machines/kv/etcd_layout.ts";

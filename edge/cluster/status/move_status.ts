@@ -3,7 +3,7 @@ import type { GroupId } from "../../../core/ids.ts";
 import type { PendingReason, Reason } from "../../../core/reasons.ts";
 import { groupName, type GroupSpec } from "../../../core/topology.ts";
 import { lostIn, type NodeView } from "../../../core/view.ts";
-import { leavesRegion } from "../../../services/call/residency.ts";
+import { leavesRegion } from "../../../services/erasure/residency.ts";
 import type { LogSelection } from "../../../services/log/selection.ts";
 import { groupedBy } from "../../../services/memory/grouped.ts";
 import type { ClusterConfig, LogMoveStatus, MoveJobStatus, MoveStatus } from "../document/config_view.ts";

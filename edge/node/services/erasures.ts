@@ -16,12 +16,12 @@ import {
   formatErasureId,
   type MoveId,
   parseErasureId,
-} from "../../../services/call/erasure_id.ts";
+} from "../../../services/erasure/id.ts";
 import { partitionsOf } from "../../../services/call/partitions.ts";
 import { peerCall } from "../../../services/call/peers/operations.ts";
 import { ready } from "../../../services/call/ready.ts";
 import { isTemporary } from "../../../services/call/retry.ts";
-import { areShards, leavesRegion } from "../../../services/call/residency.ts";
+import { areShards, leavesRegion } from "../../../services/erasure/residency.ts";
 import { clusterKv } from "../../../services/dispatch/objects.ts";
 import { defaultFailures } from "../../../services/log/names.ts";
 import { type LogSelection, selectionsOverlap } from "../../../services/log/selection.ts";
@@ -35,7 +35,7 @@ import { Receipts } from "../../cluster/erase/receipts.ts";
 import { readLayout } from "../../cluster/store/shared_layout.ts";
 import { checkErasure } from "../../library/erasure.ts";
 import type { Disk } from "../../runtime.ts";
-import type { ErasureQuery, ErasureReport } from "../../storage/checkpoints/erasure_report.ts";
+import type { ErasureQuery, ErasureReport } from "../../storage/checkpoints/erasure/report.ts";
 import { isSetAside } from "../../storage/journal/quarantine.ts";
 import { leftoversAt } from "../key_ranges/edited_file.ts";
 import { erasureOutlooks } from "../goals/unmet.ts";

@@ -6,7 +6,7 @@ import type { GroupId } from "../../../core/ids.ts";
 import { comparePositions, type Position, start } from "../../../core/position.ts";
 import type { Topology } from "../../../core/topology.ts";
 import { partitionsOf } from "../../../services/call/partitions.ts";
-import { leavesRegion } from "../../../services/call/residency.ts";
+import { leavesRegion } from "../../../services/erasure/residency.ts";
 import { type KeyRange, overlap } from "../../../services/machines/keys.ts";
 import { type ErasedRange, hullOf } from "../../../services/machines/kv/erased.ts";
 import type { Remains } from "../../../services/machines/kv/history.ts";

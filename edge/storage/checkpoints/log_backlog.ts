@@ -5,7 +5,7 @@
 import type { GroupId } from "../../../core/ids.ts";
 import type { Topology } from "../../../core/topology.ts";
 import { partitionsOf } from "../../../services/call/partitions.ts";
-import { leavesRegion } from "../../../services/call/residency.ts";
+import { leavesRegion } from "../../../services/erasure/residency.ts";
 import { contains, type KeyRange, overlap } from "../../../services/machines/keys.ts";
 import { hullOf } from "../../../services/machines/kv/erased.ts";
 import { plainName } from "../../../services/machines/log/command.ts";

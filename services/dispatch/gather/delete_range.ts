@@ -11,7 +11,7 @@ import { trailOf } from "../../call/peers/trail.ts";
 import { type KeyRange, parseErased } from "../../machines/keys.ts";
 import { partlyDeleted } from "../../kv/deletion_pages.ts";
 import { coveringShares } from "../../kv/shares.ts";
-import { deletingRange as what, erase, type Erasing } from "../../kv/erase.ts";
+import { deletingRange as what, erase, type Erasing } from "../../kv/delete_range.ts";
 
 const notPassed = `Cannot ${what()} strictly: not every group has passed its position in time`;
 const pageMsMax = 1_000;

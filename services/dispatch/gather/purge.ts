@@ -16,7 +16,7 @@ import { executed } from "../../call/reads/blocked.ts";
 import type { Context } from "../../call/context.ts";
 import { prefixWarnings, refuseNeighbours } from "../../call/arguments/neighbours.ts";
 import { withOutcome } from "../../call/effects.ts";
-import { formatErasureId } from "../../call/erasure_id.ts";
+import { formatErasureId } from "../../erasure/id.ts";
 import { order } from "../../call/order.ts";
 import { partitionsOf } from "../../call/partitions.ts";
 import { peerCall } from "../../call/peers/operations.ts";

@@ -10,7 +10,7 @@ import { followingRedirects, keysMoving } from "../../call/peers/redirects.ts";
 import { measureUsage, regionOfUsage } from "../../call/quotas/measure.ts";
 import { parsePattern } from "../../call/quotas/rules.ts";
 import { ready } from "../../call/ready.ts";
-import { areShards } from "../../call/residency.ts";
+import { areShards } from "../../erasure/residency.ts";
 import { stepwise } from "../../call/pacing/stepwise.ts";
 import { haveLeft, owns } from "../../kv/owner.ts";
 import { type Share, sharesOf } from "../../kv/shares.ts";

@@ -9,7 +9,7 @@ import { indexFull } from "../../call/memory/key_space.ts";
 import { parseGroup } from "../../call/group_names.ts";
 import { checkConsumers, createConsumers } from "../../log/consumers.ts";
 import { ready } from "../../call/ready.ts";
-import { areShards } from "../../call/residency.ts";
+import { areShards } from "../../erasure/residency.ts";
 import { closedSuccessor } from "../../call/restore/restoring.ts";
 import type { BadRequest } from "../../machines/machine.ts";
 import { beginAt } from "../../log/begin.ts";

@@ -54,7 +54,7 @@ import {
 import { endRemoval } from "../../../edge/cluster/changes/removal.ts";
 import { close, open } from "../../../edge/cluster/changes/restoring.ts";
 import { loadConfig } from "../../../edge/config.ts";
-import { leavesRegion } from "../../../services/call/residency.ts";
+import { leavesRegion } from "../../../services/erasure/residency.ts";
 import { reaching } from "../../harness/marks.ts";
 import { founded } from "./regional.ts";
 import { judged } from "./documents.ts";

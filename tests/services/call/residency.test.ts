@@ -1,7 +1,7 @@
 /** Which moves leave a region. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
-import { leavesRegion } from "../../../services/call/residency.ts";
+import { leavesRegion } from "../../../services/erasure/residency.ts";
 
 /** A node's name is its region, and `none` has no region. */
 function leaves(source: { acceptors: string[]; learners: string[] }, target = source): boolean {

@@ -7,7 +7,7 @@ import { parseTopology } from "../../../../core/topology.ts";
 import { withMeta } from "../../../../edge/cluster/document/document.ts";
 import { checkedText } from "../../../../edge/formats/checked_text.ts";
 import { Leftovers } from "../../../../edge/storage/checkpoints/leftovers.ts";
-import { formatErasureId, parseErasureId } from "../../../../services/call/erasure_id.ts";
+import { formatErasureId, parseErasureId } from "../../../../services/erasure/id.ts";
 import { opHandOver } from "../../../../services/machines/kv/moves.ts";
 import { opHandOver as opHandOverLogs } from "../../../../services/machines/log/move_command.ts";
 import { LogMoves } from "../../../../services/machines/log/moves.ts";

@@ -1,6 +1,6 @@
 /** What a replica accepts as evidence about an erasure. */
 import { expect, test } from "bun:test";
-import { hasApplied } from "../../../../edge/storage/checkpoints/erasure_report.ts";
+import { hasApplied } from "../../../../edge/storage/checkpoints/erasure/report.ts";
 import { purgesMax } from "../../../../services/machines/kv/erased.ts";
 import { KvMachine } from "../../../../services/machines/kv/machine.ts";
 import { mayHaveHad } from "../../../../services/machines/log/named_in.ts";

@@ -1,7 +1,7 @@
 /** A node that has lost its role in a group leaves it, and keeps none of its values. */
 import { expect, spyOn, test } from "bun:test";
-import { Erasure } from "../../../../edge/storage/checkpoints/erasure.ts";
-import { ErasureLedger } from "../../../../edge/storage/checkpoints/erasure_ledger.ts";
+import { Erasure } from "../../../../edge/storage/checkpoints/erasure/erasure.ts";
+import { ErasureLedger } from "../../../../edge/storage/checkpoints/erasure/ledger.ts";
 import { DiskJournal } from "../../../../edge/storage/journal/disk_journal.ts";
 import type { Cluster } from "../../../harness/cluster.ts";
 import { reaching } from "../../../harness/marks.ts";

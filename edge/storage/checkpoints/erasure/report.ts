@@ -1,15 +1,15 @@
 /** One node's part of the status of an erasure (docs/design/store.md#knowing-that-it-is-complete). */
-import type { GroupId } from "../../../core/ids.ts";
-import type { Position } from "../../../core/position.ts";
-import { metaId } from "../../../core/topology.ts";
-import { leavesRegion } from "../../../services/call/residency.ts";
-import { encloses, type KeyRange, overlap } from "../../../services/machines/keys.ts";
-import type { KvMachine } from "../../../services/machines/kv/machine.ts";
-import { mayHaveHad } from "../../../services/machines/log/named_in.ts";
-import type { Gaps } from "../../../services/replica/gaps.ts";
-import type { ErasureHealth } from "../../health/health.ts";
-import type { Pending } from "./backlog.ts";
-import type { ErasureLedger, LedgerOptions } from "./erasure_ledger.ts";
+import type { GroupId } from "../../../../core/ids.ts";
+import type { Position } from "../../../../core/position.ts";
+import { metaId } from "../../../../core/topology.ts";
+import { leavesRegion } from "../../../../services/erasure/residency.ts";
+import { encloses, type KeyRange, overlap } from "../../../../services/machines/keys.ts";
+import type { KvMachine } from "../../../../services/machines/kv/machine.ts";
+import { mayHaveHad } from "../../../../services/machines/log/named_in.ts";
+import type { Gaps } from "../../../../services/replica/gaps.ts";
+import type { ErasureHealth } from "../../../health/health.ts";
+import type { Pending } from "../backlog.ts";
+import type { ErasureLedger, LedgerOptions } from "./ledger.ts";
 
 type Stage = ErasureHealth["waitsFor"];
 

@@ -1,10 +1,10 @@
 /** carillon erasure, and the flag --wait of the commands that begin one. */
-import { CarillonError } from "../../core/errors.ts";
-import type { Erasing, ErasureStatus } from "../../services/api.ts";
-import { sleep } from "../util/timer.ts";
-import { type Call, exits } from "./command.ts";
-import { timeoutOf, withNode } from "./connect.ts";
-import { interruptible } from "./io/interruptible.ts";
+import { CarillonError } from "../../../core/errors.ts";
+import type { Erasing, ErasureStatus } from "../../../services/api.ts";
+import { sleep } from "../../util/timer.ts";
+import { type Call, exits } from "../command.ts";
+import { timeoutOf, withNode } from "../connect.ts";
+import { interruptible } from "../io/interruptible.ts";
 
 const progressMs = 60_000;
 const retryMs = 1_000;

@@ -2,20 +2,20 @@
  * What a node has yet to erase, and the file "erasure", which records it. An acceptor without a replica cannot know that its
  * journal has such values, so the replicas tell it, until it has recorded that too. See erasure.ts.
  */
-import type { AdvisoryOn } from "../../../core/advisory.ts";
-import type { GroupId, Instance, NodeId } from "../../../core/ids.ts";
-import { replicates, type Topology } from "../../../core/topology.ts";
-import { type KeyRange, overlap } from "../../../services/machines/keys.ts";
-import { mayHaveHad } from "../../../services/machines/log/named_in.ts";
-import type { Replicas } from "../../../services/replica/replicas.ts";
-import { checkedText, readCheckedText } from "../../formats/checked_text.ts";
-import { describeSystemError } from "../../runtime/system_errors.ts";
-import type { Crc32 } from "../journal/frame.ts";
-import { Backlog, type StoredBacklog } from "./backlog.ts";
-import type { Checkpointing } from "./checkpointing.ts";
-import { LogBacklog, type StoredLogBacklog } from "./log_backlog.ts";
-import type { TrackedReplica } from "./tracked.ts";
-import { InheritedFiles } from "./erasure_inherited.ts";
+import type { AdvisoryOn } from "../../../../core/advisory.ts";
+import type { GroupId, Instance, NodeId } from "../../../../core/ids.ts";
+import { replicates, type Topology } from "../../../../core/topology.ts";
+import { type KeyRange, overlap } from "../../../../services/machines/keys.ts";
+import { mayHaveHad } from "../../../../services/machines/log/named_in.ts";
+import type { Replicas } from "../../../../services/replica/replicas.ts";
+import { checkedText, readCheckedText } from "../../../formats/checked_text.ts";
+import { describeSystemError } from "../../../runtime/system_errors.ts";
+import type { Crc32 } from "../../journal/frame.ts";
+import { Backlog, type StoredBacklog } from "../backlog.ts";
+import type { Checkpointing } from "../checkpointing.ts";
+import { LogBacklog, type StoredLogBacklog } from "../log_backlog.ts";
+import type { TrackedReplica } from "../tracked.ts";
+import { InheritedFiles } from "./inherited.ts";
 
 export type MovingMachines = Pick<Replicas, "kvs" | "logs" | "logMoves">;
 export type ErasureAdvisory = AdvisoryOn<"erase" | "erasing">;

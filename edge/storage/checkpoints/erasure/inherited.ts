@@ -2,8 +2,8 @@
  * Which purges the files that a node has started with may predate. It tells a disk that has returned with purged values from a
  * node that only repeats an erasure as a precaution (docs/design/store.md#knowing-that-it-is-complete).
  */
-import type { GroupId } from "../../../core/ids.ts";
-import { type KeyRange, overlap } from "../../../services/machines/keys.ts";
+import type { GroupId } from "../../../../core/ids.ts";
+import { type KeyRange, overlap } from "../../../../services/machines/keys.ts";
 
 export class InheritedFiles {
   /** For each group that had data at the start: the major of the last purge that is erased, except for `unerased`. */

@@ -4,25 +4,25 @@
  *
  * An erasure that is not complete begins again after a restart.
  */
-import type { Advisory } from "../../../core/advisory.ts";
-import type { GroupId, Millis, NodeId } from "../../../core/ids.ts";
-import { mark } from "../../../core/mark.ts";
-import { start } from "../../../core/position.ts";
-import { hullOf } from "../../../services/machines/kv/erased.ts";
-import type { DataFile } from "../../../services/machines/store/data_file.ts";
-import type { DataFiles } from "../../../services/machines/store/data_files.ts";
-import type { Happening } from "../../health/event.ts";
-import type { ErasureHealth } from "../../health/health.ts";
-import type { Clock } from "../../runtime.ts";
-import type { DataStore } from "../data/store.ts";
-import { segmentNumbers } from "../journal/segments.ts";
-import type { Backlog, Pending, Taken } from "./backlog.ts";
-import { ErasureLedger, type LedgerOptions, type Reason } from "./erasure_ledger.ts";
-import { type ErasureQuery, type ErasureReport, reportOn } from "./erasure_report.ts";
-import type { FailedRemovals } from "./failed_removals.ts";
-import { Leftovers } from "./leftovers.ts";
-import type { CheckpointLimits } from "./limits.ts";
-import type { TrackedReplica } from "./tracked.ts";
+import type { Advisory } from "../../../../core/advisory.ts";
+import type { GroupId, Millis, NodeId } from "../../../../core/ids.ts";
+import { mark } from "../../../../core/mark.ts";
+import { start } from "../../../../core/position.ts";
+import { hullOf } from "../../../../services/machines/kv/erased.ts";
+import type { DataFile } from "../../../../services/machines/store/data_file.ts";
+import type { DataFiles } from "../../../../services/machines/store/data_files.ts";
+import type { Happening } from "../../../health/event.ts";
+import type { ErasureHealth } from "../../../health/health.ts";
+import type { Clock } from "../../../runtime.ts";
+import type { DataStore } from "../../data/store.ts";
+import { segmentNumbers } from "../../journal/segments.ts";
+import type { Backlog, Pending, Taken } from "../backlog.ts";
+import { ErasureLedger, type LedgerOptions, type Reason } from "./ledger.ts";
+import { type ErasureQuery, type ErasureReport, reportOn } from "./report.ts";
+import type { FailedRemovals } from "../failed_removals.ts";
+import { Leftovers } from "../leftovers.ts";
+import type { CheckpointLimits } from "../limits.ts";
+import type { TrackedReplica } from "../tracked.ts";
 
 const pollsPerPurge = 16;
 
