@@ -1,5 +1,5 @@
 /**
- * Atomic commit: assembles the roles that a node has in multi-group commands (docs/reference/protocol.md).
+ * Atomic commit: assembles the roles that a node has in multi-group commands (docs/design/protocol.md).
  *
  * - The caller's node, the *entry node*, chooses the timestamp and hands out the parts (proposer.ts, contacts.ts). It
  *   responds once it has the commit votes of all groups (tally.ts).

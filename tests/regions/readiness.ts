@@ -1,5 +1,5 @@
 /**
- * Checks the premise of "Why commits are strictly serializable" in docs/reference/protocol.md: when any node decides to commit a
+ * Checks the premise of "Why commits are strictly serializable" in docs/design/protocol.md: when any node decides to commit a
  * command, the conflicting commands before it, and theirs in turn, are in the logs of all their groups. Clients would notice
  * a violation only if they made just the right calls in a short window.
  */

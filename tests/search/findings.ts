@@ -810,7 +810,7 @@ const operations: readonly Finding[] = [{
   summary:
     "With four regions and nodes capped at 0.1 cores, 1 % of cross-region transactions halves the throughput, and 10 % leaves that of one region. A coordinator then handles three to four times the messages.",
   harm: "usability",
-  evidence: { kind: "code", file: "docs/reference/experiments.md", quote: "our merge, 1 %" },
+  evidence: { kind: "code", file: "docs/design/experiments.md", quote: "our merge, 1 %" },
 }, {
   name: "global-ring-overhead-grows",
   summary:

@@ -1,5 +1,5 @@
 /**
- * The frames that multiplex requests and responses over a channel (docs/reference/wire-format.md, "Forwarded requests").
+ * The frames that multiplex requests and responses over a channel (docs/design/wire-format.md, "Forwarded requests").
  *
  *   frame: length u32 · kind u8 · request id u32 · payload
  */

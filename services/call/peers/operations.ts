@@ -1,6 +1,6 @@
 /**
  * The operations that the services of one node run at another. Each is defined once, at module level, by the file that
- * calls it. Its name and the shape of its arguments are part of the protocol between nodes (docs/reference/wire-format.md).
+ * calls it. Its name and the shape of its arguments are part of the protocol between nodes (docs/design/wire-format.md).
  */
 import { assert } from "../../../core/assert.ts";
 import type { CallOptions } from "../../api.ts";

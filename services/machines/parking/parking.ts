@@ -3,7 +3,7 @@
  * decision, and so is every later command that conflicts with a parked one. All others execute immediately.
  *
  * What is parked, and when it is executed, depends only on the log. It is therefore replicated state, and all
- * replicas write the same data files and checkpoints. docs/reference/protocol.md has the rules.
+ * replicas write the same data files and checkpoints. docs/design/protocol.md has the rules.
  */
 import { assert } from "../../../core/assert.ts";
 import type { CarillonError } from "../../../core/errors.ts";

@@ -1,4 +1,4 @@
-/** The names of peer calls are part of the protocol between nodes, so docs/reference/wire-format.md lists them all. */
+/** The names of peer calls are part of the protocol between nodes, so docs/design/wire-format.md lists them all. */
 import { expect, test } from "bun:test";
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -18,7 +18,7 @@ test("the table of peer calls has every call and stream, and no other", () => {
       ),
     ])
     .map(([, kind, name]) => `${kind!.toLowerCase()} ${name}`);
-  const rows = readFileSync(join(root, "docs/reference/wire-format.md"), "utf8").matchAll(
+  const rows = readFileSync(join(root, "docs/design/wire-format.md"), "utf8").matchAll(
     /^\| (`.+`) \| (call|stream) \|/gm,
   );
   const listed = [...rows].flatMap(([, names, kind]) =>
