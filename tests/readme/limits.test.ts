@@ -148,9 +148,9 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Journal growth": () => [field("edge/", "defaultCheckpointLimits", "slackBytes")],
   "Replication lag": () => [constant("edge/", "readyLagEntries"), constant("edge/", "readyLagMs")],
 
-  "Watches": () => [admission.watchesMax, find("edge/node/budget", /watchesMax: .*share\(([\d <]+),/)],
+  "Watches": () => [admission.watchesMax, find("edge/node/memory/budget", /watchesMax: .*share\(([\d <]+),/)],
   "Streams for watches":
-    () => [admission.watchStreamsMax, find("edge/node/budget", /watchStreamsMax: .*share\(([\d <]+),/)],
+    () => [admission.watchStreamsMax, find("edge/node/memory/budget", /watchStreamsMax: .*share\(([\d <]+),/)],
   "Other streams and long polls": () => [admission.streamsMax],
   "Connections that have a stream": () => [],
   "Connections to the etcd port": () => [],
@@ -199,7 +199,7 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Unfinished move jobs, such as calls of `place`":
     () => [constant("edge/", "moveJobsMax"), constant("edge/cluster/", "queuedMax")],
   "Move jobs that wait for a group without a quorum": () => [constant("edge/", "blockedJobsMax")],
-  "Size of a move": () => [constant("services/call/room", "journalBytes")],
+  "Size of a move": () => [constant("services/call/memory/move_room", "journalBytes")],
   "Unfinished log moves": () => [constant("edge/", "logMovesMax"), constant("services/", "logsPerBatch")],
   "Slow requests in the log": () =>
     ["slowBurst", "slowIntervalMs", "slowRequestsMax"].map((name) => constant("edge/", name)),

@@ -108,7 +108,7 @@ export const excuses = {
   "unvoted-retry": {
     covers:
       "The refusal of a retry that not all groups remember, in plans with the multi-group commands of 0.1.1.",
-    page: "reference/protocol.md",
+    page: "design/protocol.md",
     sentence: "0.1.0 and 0.1.1 proposed multi-group commands on which the groups do not vote.",
   },
   "skipped-result": {
@@ -316,7 +316,7 @@ export const excuses = {
   "whole-unvoted-commands": {
     covers:
       "Where values are stored is not checked in a run with the multi-group commands of 0.1.1, which give every group the whole command.",
-    page: "reference/protocol.md",
+    page: "design/protocol.md",
     sentence: "0.1.0 and 0.1.1 proposed multi-group commands on which the groups do not vote.",
   },
 
@@ -422,13 +422,13 @@ export const excuses = {
   "unvoted-command-in-loss": {
     covers:
       "In every plan of wipes.ts, even one that gives up no group, no multi-group command of 0.1.1 is proposed from 2 s before the backup, move and lag that precede the loss, until the recovery and restore have ended.",
-    page: "reference/protocol.md",
+    page: "design/protocol.md",
     sentence:
       "If every such node is lost first, the replica stays blocked, even after the lost group is given up.",
   },
   "unvoted-command-in-outage": {
     covers: "The check of independence does not run while nodes propose the multi-group commands of 0.1.1.",
-    page: "reference/protocol.md",
+    page: "design/protocol.md",
     sentence:
       "The whole group blocks until [all groups have kept the timestamp](../../core/group/unvoted/tracker.ts)",
   },
