@@ -14,6 +14,7 @@ import {
   benchFolder,
   isReusable,
   manualFolder,
+  referenceFolder,
   writePages,
   writeSoaks,
   type Written,
@@ -45,7 +46,7 @@ const options = parseCommand(
     resume: flag.toggle("skip the experiments whose saved results are from this build, machine and form"),
     page: flag.toggle("run nothing, and write the pages from the saved results"),
     out: flag.path(
-      "where the pages and their data are written (default: docs/reference, and bench for soak tests)",
+      "where the pages and their data are written (default: docs/design and docs/reference, and bench for soak tests)",
     ),
     dir: flag.directory,
     "host-network": flag.hostNetwork,
@@ -141,7 +142,7 @@ async function runChild(name: string, limitSeconds: number): Promise<string | nu
 }
 
 function write(): Written[] {
-  return [writePages(out, experiments), writeSoaks(soaksOut, soaks)];
+  return [writePages(out, experiments, options.out ?? referenceFolder), writeSoaks(soaksOut, soaks)];
 }
 
 function select(): Experiment<unknown>[] {

@@ -3,6 +3,7 @@ import { clientFlags, commonFlags } from "../edge/cli/arguments.ts";
 import type { Command, Flag } from "../edge/cli/command.ts";
 import { commands } from "../edge/cli/commands.ts";
 import { families, flagRow, usage } from "../edge/cli/help.ts";
+import { wrapMarkdown } from "./markdown.ts";
 
 export const referencePath: URL = new URL("../docs/reference/cli.md", import.meta.url);
 
@@ -23,7 +24,7 @@ export function cliReference(): string {
     flagTable(clientFlags),
     ...sections.flatMap(({ title, listed }) => [`## ${title}`, ...listed.flatMap(blocksOf)]),
   ];
-  return `${blocks.join("\n\n")}\n`;
+  return wrapMarkdown(`${blocks.join("\n\n")}\n`);
 }
 
 function linkTo({ words }: Command): string {

@@ -6,6 +6,7 @@ import { escaped } from "./cli_reference.ts";
 import { deno } from "./deno.ts";
 import { entryFiles, entryPoints } from "./entries.ts";
 import { type Declaration, type Member, membersOf, referencesIn, type Type, TypeText } from "./type_text.ts";
+import { wrapMarkdown } from "./markdown.ts";
 
 interface Subject {
   readonly title: string;
@@ -142,8 +143,8 @@ interface Documented {
 /** The pages, by their paths in the checkout. Throws for a public type whose file is in no subject. */
 export async function libraryReference(): Promise<Map<string, string>> {
   const items = await publicItems();
-  const pages = new Map([[index, indexPage(items)]]);
-  for (const subject of subjects) pages.set(subject.page, subjectPage(subject, items));
+  const pages = new Map([[index, wrapMarkdown(indexPage(items))]]);
+  for (const subject of subjects) pages.set(subject.page, wrapMarkdown(subjectPage(subject, items)));
   return pages;
 }
 

@@ -1,14 +1,17 @@
 /** Writes the pages and their charts from the stored runs: the paper's experiments, the soak tests, and the generated parts of the performance page. */
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { join, relative } from "node:path";
+import { wrapMarkdown } from "../../tools/markdown.ts";
 import { count } from "../report/table.ts";
 import { type Chart, type Experiment, ranged, type Report, table } from "./experiment.ts";
 import { type Comparison, promises } from "./peers.ts";
 import { folder, type Form, loadRun, type Run } from "./runs.ts";
 import { type Outcome, outcomeOf, type Verdict } from "./verdict.ts";
 
-/** Where the manual has the two pages. */
-export const manualFolder: string = join(import.meta.dir, "../../docs/reference");
+/** The manual's folder for the saved runs, the charts and the paper's page. */
+export const manualFolder: string = join(import.meta.dir, "../../docs/design");
+/** The manual's folder for the performance page. */
+export const referenceFolder: string = join(manualFolder, "../reference");
 
 export const benchFolder: string = join(import.meta.dir, "..");
 
@@ -29,11 +32,16 @@ export interface Written {
   readonly problems: readonly string[];
 }
 
-export function writePages(out: string, experiments: readonly Experiment<unknown>[]): Written {
+/** The performance page goes to `usersOut`, and everything else to `out`. */
+export function writePages(
+  out: string,
+  experiments: readonly Experiment<unknown>[],
+  usersOut: string = out,
+): Written {
   const sections = prepare(out, experiments);
   const on = (page: string): string[] =>
     sections.filter((section) => pageOf(section) === page).flatMap((section) => describe(out, section));
-  const paths = [join(out, paperPage), join(out, usersPage)] as const;
+  const paths = [join(out, paperPage), join(usersOut, usersPage)] as const;
   const blocks = [
     ...introduction,
     ...warnings(sections),
@@ -41,14 +49,15 @@ export function writePages(out: string, experiments: readonly Experiment<unknown
     ...reading,
     ...on(paperPage),
   ];
-  writeFileSync(paths[0], `${joined(blocks)}\n`);
+  writeFileSync(paths[0], wrapMarkdown(`${relink(joined(blocks), usersPage, relative(out, usersOut))}\n`));
   const parts = {
     peers: [...warnings(sections), comparisons(sections), promises(lineupsOf(sections))],
     sections: on(usersPage),
     conditions: conditions(sections),
   };
-  const written = readFileSync(existsSync(paths[1]) ? paths[1] : join(manualFolder, usersPage), "utf8");
-  writeFileSync(paths[1], Object.entries(parts).reduce((text, part) => fill(text, ...part), written));
+  const written = readFileSync(existsSync(paths[1]) ? paths[1] : join(referenceFolder, usersPage), "utf8");
+  const filled = Object.entries(parts).reduce((text, part) => fill(text, ...part), written);
+  writeFileSync(paths[1], wrapMarkdown(relink(filled, folder, relative(usersOut, out))));
   return { paths, problems: sections.flatMap(({ problem }) => problem ?? []) };
 }
 
@@ -63,7 +72,7 @@ export function writeSoaks(out: string, soaks: readonly Experiment<unknown>[]): 
   const command = `\`npm run evaluate -- --only ${
     soaks.map(({ name }) => name)
   }\` repeats these tests, in an hour each.`;
-  writeFileSync(path, `${joined(["# Soak tests", generated, command, ...blocks])}\n`);
+  writeFileSync(path, wrapMarkdown(`${joined(["# Soak tests", generated, command, ...blocks])}\n`));
   return { paths: [path], problems: sections.flatMap(({ problem }) => problem ?? []) };
 }
 
@@ -102,6 +111,11 @@ const anchorOf = ({ experiment }: Section): string =>
 const runsOf = (sections: readonly Section[]): Run[] => sections.flatMap(({ result }) => result?.run ?? []);
 const lineupsOf = (sections: readonly Section[]): NonNullable<Report["lineup"]>[] =>
   sections.flatMap(({ result }) => result?.report.lineup ?? []);
+
+/** Leads the links whose target begins with `name` into another folder. */
+function relink(page: string, name: string, to: string): string {
+  return page.replaceAll(`](${name}`, `](${join(to, name)}`);
+}
 
 /** Replaces what stands between the two comments of this name. The rest of the page is written by hand. */
 function fill(page: string, name: string, blocks: readonly string[]): string {

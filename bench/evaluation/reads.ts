@@ -45,7 +45,7 @@ export const reads: Experiment<Data> = {
   title: "Global reads",
   seconds: { full: 160, quick: 25 },
   method: `One node in each of Frankfurt, Virginia and Singapore (round trips of 88, 158 and 221 ms) holds a
-[read lease](protocol.md#read-leases) on global data. In each region the library alternates between kinds of read, while other global keys are written ${writesPerSecond}
+[read lease](../design/protocol.md#read-leases) on global data. In each region the library alternates between kinds of read, while other global keys are written ${writesPerSecond}
 times a second. "No leases" is a key that also survives a region and is stored everywhere; \`local\` reads check nothing. Then nodes fail, while one caller
 counts up in a global key and all nodes read it. A read is stale if it misses a count that was visible when it began.`,
   measure,

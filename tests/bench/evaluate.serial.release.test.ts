@@ -4,6 +4,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { loadRun, saveRun } from "../../bench/evaluation/runs.ts";
+import { unwrapped } from "../harness/markdown.ts";
 
 test("the recovery experiment kills and restarts a node under load, and reports it", async () => {
   const out = mkdtempSync(join(tmpdir(), "carillon-evaluation-"));
@@ -33,7 +34,7 @@ test("the recovery experiment kills and restarts a node under load, and reports 
     expect(marks.at(-1).label).toBe("R");
     expect(slices.length * 500).toBeGreaterThan(marks.at(-1).ms);
     expect(slices.some(({ perSecond }: { perSecond: number }) => perSecond > 0)).toBe(true);
-    const page = readFileSync(join(out, "experiments.md"), "utf8");
+    const page = unwrapped(readFileSync(join(out, "experiments.md"), "utf8"));
     expect(page).toMatch(/\|The kill goes unnoticed\|(holds|\*\*fails\*\*[^|]*)\|/);
     for (const part of ["caught up after", "(experiments/recovery-throughput.svg)", "quick form"]) {
       expect(page).toContain(part);

@@ -1,14 +1,15 @@
 /** The charts of the evaluation, and the page that is written from saved results. */
 import { expect, test } from "bun:test";
-import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
+import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { basename, join } from "node:path";
+import { join, relative } from "node:path";
 import { type Experiment, inTurns, settingsOf } from "../../bench/evaluation/experiment.ts";
 import { experiments, soaks } from "../../bench/evaluation/experiments.ts";
 import {
   benchFolder,
   isReusable,
   manualFolder,
+  referenceFolder,
   writePages,
   writeSoaks,
 } from "../../bench/evaluation/page.ts";
@@ -21,6 +22,7 @@ import { median } from "../../bench/report/statistics.ts";
 import { carillon } from "../../bench/systems/carillon.ts";
 import { etcd } from "../../bench/systems/etcd.ts";
 import { nats } from "../../bench/systems/nats.ts";
+import { unwrapped } from "../harness/markdown.ts";
 
 const axis = { label: "a < b" };
 
@@ -164,7 +166,7 @@ function pagesOf(...runs: (Partial<Run> & { data: Rates | object })[]) {
       saveRun(out, `e${at}`, { ...usual, rounds: 3, busy: 0, stolen: 0.02, seconds: 9, ...run });
     }
     const { paths, problems } = writePages(out, made);
-    const [paper, users] = paths.map((path) => readFileSync(path, "utf8")) as [string, string];
+    const [paper, users] = paths.map((path) => unwrapped(readFileSync(path, "utf8"))) as [string, string];
     const form = { machine: "m", build: "b", quick: false, scale: 1, rounds: 3 };
     return { paper, users, problems, reusable: made.map((one) => isReusable(out, one, form)) };
   });
@@ -250,18 +252,20 @@ test("results in another format are reported, and the rest of the page is writte
 
 test.each(
   [
-    ["manual", manualFolder, (out: string) => writePages(out, experiments)],
+    ["manual", manualFolder, (out: string) => writePages(out, experiments, join(out, "../reference"))],
     ["soak tests", benchFolder, (out: string) => writeSoaks(out, soaks)],
   ] as const,
 )(
   "the pages and charts of the %s are what `npm run evaluate -- --page` writes",
   (_, committed, write) =>
-    inFolder((out) => {
+    inFolder((parent) => {
+      const out = join(parent, "design");
+      mkdirSync(join(parent, "reference"));
       cpSync(join(committed, "experiments"), join(out, "experiments"), { recursive: true });
       const { paths, problems } = write(out);
       const contents = (folder: string) =>
         [
-          ...paths.map((path) => basename(path)),
+          ...paths.map((path) => relative(out, path)),
           ...readdirSync(join(folder, "experiments")).sort().map((name) => `experiments/${name}`),
         ]
           .map((path) => [path, readFileSync(join(folder, path), "utf8")]);
@@ -270,10 +274,10 @@ test.each(
     }),
 );
 
-test.each(["performance.md", "experiments.md"])(
+test.each([["performance.md", referenceFolder], ["experiments.md", manualFolder]])(
   "%s names no aim or exit code, and repeats no cause",
-  (name) => {
-    const page = readFileSync(join(manualFolder, name), "utf8");
+  (name, folder) => {
+    const page = unwrapped(readFileSync(join(folder, name), "utf8"));
     expect(page.match(/\b(aims?|bars?|exits with)\b/gi)).toBeNull();
     const sentences = (page.match(/^- \*.*/gm) ?? []).flatMap((line) =>
       line.split(/\.\**(?: |$)/).slice(1, -1)

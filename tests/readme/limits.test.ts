@@ -149,8 +149,10 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Replication lag": () => [constant("edge/", "readyLagEntries"), constant("edge/", "readyLagMs")],
 
   "Watches": () => [admission.watchesMax, find("edge/node/memory/budget", /watchesMax: .*share\(([\d <]+),/)],
-  "Streams for watches":
-    () => [admission.watchStreamsMax, find("edge/node/memory/budget", /watchStreamsMax: .*share\(([\d <]+),/)],
+  "Streams for watches": () => [
+    admission.watchStreamsMax,
+    find("edge/node/memory/budget", /watchStreamsMax: .*share\(([\d <]+),/),
+  ],
   "Other streams and long polls": () => [admission.streamsMax],
   "Connections that have a stream": () => [],
   "Connections to the etcd port": () => [],

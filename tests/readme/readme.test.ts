@@ -51,8 +51,8 @@ test("the README's npm commands are scripts of the package", () => {
 
 // tests/bench/report.test.ts checks these pages against the saved results.
 describe("the README repeats from the generated pages", () => {
-  const generated = ["performance", "experiments"]
-    .map((name) => readFileSync(join(root, `docs/reference/${name}.md`), "utf8")).join("\n\n");
+  const generated = ["reference/performance", "design/experiments"]
+    .map((name) => readFileSync(join(root, `docs/${name}.md`), "utf8")).join("\n\n");
   const section = readme.split(/^## /m).find((text) => text.startsWith("Performance"))!;
   const version = /\b(\w+) (\d+\.\d+\.\d+)\b/g;
 
