@@ -8,6 +8,7 @@ import { excuses } from "./excuses.ts";
 import { countExcuses, type Excuse, excused, excuseNames } from "./excusing.ts";
 import { blocksRelease, type Finding, harms } from "./finding.ts";
 import { findings } from "./findings.ts";
+import { unwrapped } from "../harness/markdown.ts";
 
 const root = join(import.meta.dir, "../..");
 const read = (path: string): string => readFileSync(join(root, path), "utf8");
@@ -132,7 +133,9 @@ function problemsOf({ name, evidence }: Finding): Record<string, boolean> {
   if (evidence.kind === "test") {
     return { [`${file} does not expect this failure. ${advice}`]: !expectedFailuresIn(file).includes(name) };
   }
-  const { length } = read(file).split("\n").filter((line) => line.includes(evidence.quote));
+  const { length } = (file.endsWith(".md") ? unwrapped(read(file)) : read(file)).split("\n").filter((line) =>
+    line.includes(evidence.quote)
+  );
   return { [`${length} lines of ${file} have its quote, instead of one. ${advice}`]: length !== 1 };
 }
 

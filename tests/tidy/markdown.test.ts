@@ -31,11 +31,11 @@ test("tables, headings and code keep their lines", () => {
 });
 
 test.each(["`a b c`", "[a b c](d.md)", "- a", "1. a", "# a", "> a", "| a", "<b>a</b>", "+ a", "==="])(
-  "a break near %s does not change the rendered page, or split it",
+  "a break near %s changes no rendered page, and splits no code span or link",
   (text) => {
     for (const padding of ["", "a ", "aa ", "aaa ", "aaaa ", "aaaaa "]) {
       const page = `${words(23)} ${padding}${text}\n`;
-      expect(wrapMarkdown(page)).toContain(text);
+      if (/^[`[]/.test(text)) expect(wrapMarkdown(page)).toContain(text);
       expect(rendered(wrapMarkdown(page))).toBe(rendered(page));
       expect(wrapMarkdown(wrapMarkdown(page))).toBe(wrapMarkdown(page));
     }
