@@ -9,7 +9,8 @@ const textOf = (path: string) => pages.find((page) => page.path === path)!.text;
 test("the index lists every page, so that each is two links from the README", () => {
   expect(textOf("README.md")).toContain("](docs/README.md)");
   const index = textOf("docs/README.md");
-  const inFolders = pages.flatMap(({ path }) => /^docs\/(\w+\/[\w-]+\.md)$/.exec(path)?.[1] ?? []);
+  const inFolders = pages.filter(({ text }) => !text.startsWith("This page has moved"))
+    .flatMap(({ path }) => /^docs\/(\w+\/[\w.-]+\.md)$/.exec(path)?.[1] ?? []);
   expect(inFolders.length).toBeGreaterThan(50);
   expect(inFolders.filter((path) => !index.includes(`](${path})`))).toEqual([]);
 });

@@ -54,12 +54,12 @@ const nodeChecks: readonly NodeCheck[] = [{
   passes: ({ backups }) => Boolean(backups),
   passed: "backups are scheduled",
   failed: "no backups are scheduled at",
-  remedy: "set backup.to; see docs/operating/scheduled-backups.md",
+  remedy: "set backup.to; see docs/operating/backup.md#scheduled-backups",
 }, {
   passes: ({ setup }) => setup?.encryptsBackups,
   passed: "backups are encrypted",
   failed: "backups are not encrypted at",
-  remedy: "set backup.recipients; see docs/operating/scheduled-backups.md#encryption",
+  remedy: "set backup.recipients; see docs/operating/backup.md#encryption",
 }, {
   passes: ({ history, status }) =>
     status?.merge === "rr" ? undefined : ifKnown(history?.[0], ({ keepMs }) => keepMs !== undefined),
