@@ -86,6 +86,7 @@ const rows: [name: string, call: (service: Service) => unknown, ...needs: string
   ["consumer.info", (s) => consumer(s).info(), "read log l"],
 
   ["usage", (s) => s.usage("p/"), "read p/..p0"],
+  ["usage of everything", (s) => s.usage(""), "read .."],
   ["largest", (s) => s.largest("p/*/q/"), "read p/..p0"],
   ["queues", (s) => s.queues(), "read catalog"],
   ["logs", (s) => s.logs(), "read catalog"],
@@ -122,7 +123,10 @@ const rows: [name: string, call: (service: Service) => unknown, ...needs: string
   ],
 
   ["place", (s) => s.place("p/", "main"), "place p/..p0"],
+  ["place as a dry run", (s) => s.place("p/", "main", { dryRun: true }), "place p/..p0"],
   ["erase", (s) => s.erase("p/1/"), "erase p/1/..p/10"],
+  ["erase as a dry run", (s) => s.erase("p/1/", { dryRun: true }), "erase p/1/..p/10"],
+  ["erase with unplace", (s) => s.erase("p/1/", { unplace: true }), "erase p/1/..p/10", "place p/1/..p/10"],
   ["erasure", (s) => s.erasure("e1WyJwcmVmaXgiLCJ0LyIsInQwIiwibWFpbiJd"), "locate t/..t0"],
   ["locate", (s) => s.locate("p/"), "locate p/..p0"],
 

@@ -1,0 +1,37 @@
+/** How the service boundary admits the calls for tenants and inventories. rights_table.test.ts has their rights. */
+import { expect, test } from "bun:test";
+import { GuardedService } from "../../../edge/access/guarded.ts";
+import type { CallKind, Intent } from "../../../edge/access/intents.ts";
+import type { Pipeline } from "../../../edge/access/pipeline.ts";
+import type { Service } from "../../../edge/access/service.ts";
+import { PhaseTimer } from "../../../services/phases.ts";
+
+const rows: [name: string, call: (service: Service) => unknown, kind: CallKind, waits: boolean][] = [
+  ["usage", (s) => s.usage("p/"), "read", false],
+  ["largest", (s) => s.largest("p/*/"), "read", false],
+  ["queues", (s) => s.queues(), "read", false],
+  ["locate", (s) => s.locate("p/"), "read", false],
+  ["place", (s) => s.place("p/", "main"), "write", true],
+  ["erase", (s) => s.erase("p/1/"), "cleanup", true],
+  ["erasure", (s) => s.erasure("e1WyJwcmVmaXgiLCJ0LyIsInQwIiwibWFpbiJd"), "read", true],
+];
+
+test.each(rows)(
+  "%s has its class of admission, and is not timed, sampled or hinted",
+  (_, call, kind, waits) => {
+    const intents: Intent[] = [];
+    const noted: unknown[] = [];
+    const observer = { note: (operation: unknown) => noted.push(operation) };
+    const timer = new PhaseTimer({ mono: () => 0 });
+    const pipeline = {
+      cleared: null,
+      timer,
+      hints: observer,
+      samples: observer,
+      call: (describe: () => Intent) => Promise.resolve(intents.push(describe())),
+    };
+    call(new GuardedService(pipeline as unknown as Pipeline));
+    expect(intents.map((intent) => [intent.kind, intent.waits === true])).toEqual([[kind, waits]]);
+    expect([noted, timer.kind]).toEqual([[], null]);
+  },
+);
