@@ -1,7 +1,6 @@
 /** Builds a caller's `Service`, whose calls pass its pipeline. Its objects hold no reference that an adapter could reach. */
 import type { Consumer, Entry, Key, Kv, KvReadOptions, PurgingKv } from "../../services/api.ts";
 import { trailOf, withTrail } from "../../services/call/peers/trail.ts";
-import { headOf } from "../../services/dispatch/inventory/matches.ts";
 import { getMany } from "../../services/kv/get_many.ts";
 import { parseConsumer, parseLogName } from "../../services/log/names.ts";
 import { carillonOperations, InvokedTxn } from "../../services/operations/carillon.ts";
@@ -15,6 +14,7 @@ import {
   optionsIn,
   type ResultOf,
 } from "../../services/operations/operation.ts";
+import { tenantOperations } from "../../services/operations/tenants.ts";
 import { type PhaseTimer, timerOf, withTimer } from "../../services/phases.ts";
 import { type Step, writes } from "../../services/txn/steps.ts";
 import type { FailuresOptions } from "../../services/queue/options.ts";
@@ -26,15 +26,9 @@ import {
   intentOf,
   toAdminister,
   toBackUp,
-  toCheckErasure,
-  toErase,
   toIdentify,
   toInspectAccess,
-  toListQueues,
-  toLocate,
-  toMeasure,
   toObserve,
-  toPlace,
   toReadCommands,
   toReadRanges,
   toRevoke,
@@ -66,8 +60,16 @@ class Guard implements Invoker {
   }
 
   #pass<Args extends unknown[], Result>(operation: Operation<Args, Result>, args: Args): Result {
+    const { cleared } = this.#pipeline;
+    return cleared === null ? this.admit(operation, args) : callOn(this.#select(cleared), operation, args);
+  }
+
+  /**
+   * Authorizes, admits and runs a call, without timing, sampling or hinting it. The calls for tenants begin here, since a
+   * move or a survey would distort the latencies and the hottest keys.
+   */
+  admit<Args extends unknown[], Result>(operation: Operation<Args, Result>, args: Args): Result {
     const pipeline = this.#pipeline;
-    if (pipeline.cleared !== null) return callOn(this.#select(pipeline.cleared), operation, args);
     if (pipeline.isExempt) {
       args[operation.parameters.length] = withTrail({ ...optionsIn<object>(operation, args) }, {
         isExempt: true,
@@ -169,33 +171,31 @@ export class GuardedService implements Service {
   }
 
   usage(...args: ArgsOf<Service, "usage">): ResultOf<Service, "usage"> {
-    return this.#pipeline.call(() => toMeasure(args[0]), [], (backend) => backend.usage(...args));
+    return this.#guard.admit(tenantOperations.usage, args);
   }
 
   largest(...args: ArgsOf<Service, "largest">): ResultOf<Service, "largest"> {
-    return this.#pipeline.call(() => toMeasure(headOf(args[0])), [], (backend) => backend.largest(...args));
+    return this.#guard.admit(tenantOperations.largest, args);
   }
 
   queues(...args: ArgsOf<Service, "queues">): ResultOf<Service, "queues"> {
-    return this.#pipeline.call(() => toListQueues, [], (backend) => backend.queues(...args));
+    return this.#guard.admit(tenantOperations.queues, args);
   }
 
   place(...args: ArgsOf<Service, "place">): ResultOf<Service, "place"> {
-    const run = (backend: Backend, given: readonly unknown[]) => backend.place(...given as typeof args);
-    return this.#pipeline.call(() => toPlace(args[0]), args, run, 2);
+    return this.#guard.admit(tenantOperations.place, args);
   }
 
   erase(...args: ArgsOf<Service, "erase">): ResultOf<Service, "erase"> {
-    const run = (backend: Backend, given: readonly unknown[]) => backend.erase(...given as typeof args);
-    return this.#pipeline.call(() => toErase(args[0], args[1]?.unplace), args, run, 1);
+    return this.#guard.admit(tenantOperations.erase, args);
   }
 
   locate(...args: ArgsOf<Service, "locate">): ResultOf<Service, "locate"> {
-    return this.#pipeline.call(() => toLocate(args[0]), [], (backend) => backend.locate(...args));
+    return this.#guard.admit(tenantOperations.locate, args);
   }
 
   erasure(...args: ArgsOf<Service, "erasure">): ResultOf<Service, "erasure"> {
-    return this.#pipeline.call(() => toCheckErasure(args[0]), [], (backend) => backend.erasure(...args));
+    return this.#guard.admit(tenantOperations.erasure, args);
   }
 
   snapshot(...args: ArgsOf<Service, "snapshot">): ResultOf<Service, "snapshot"> {

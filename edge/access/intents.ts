@@ -1,10 +1,11 @@
 /** An intent describes a call before it runs. Authorization and admission see nothing else of it. */
-import type { Key } from "../../services/api.ts";
+import type { EraseOptions, Key } from "../../services/api.ts";
 import { parseErasureId } from "../../services/erasure/id.ts";
 import { type KeyRange, parseBound, parseRange } from "../../services/machines/keys.ts";
 import { kvOperations } from "../../services/operations/kv.ts";
 import { logOperations } from "../../services/operations/log.ts";
-import { type Operation, optionsIn } from "../../services/operations/operation.ts";
+import { type KeyRight, type Operation, optionsIn } from "../../services/operations/operation.ts";
+import { tenantOperations } from "../../services/operations/tenants.ts";
 import { rangeOf, type Step, stores } from "../../services/txn/steps.ts";
 import type { LogRight, Need } from "./needs.ts";
 
@@ -39,8 +40,8 @@ export function intentOf(operation: Operation, args: readonly unknown[], log: st
   return {
     needs: needsOf(operation, args, log),
     kind: effect === "read" ? "read" : storesNothing ? "cleanup" : "write",
-    waits: "waitMs" in options &&
-      (effect === "ongoing" || Boolean(optionsIn<{ waitMs?: number }>(operation, args)?.waitMs)),
+    waits: operation.waits === true || "waitMs" in options &&
+        (effect === "ongoing" || Boolean(optionsIn<{ waitMs?: number }>(operation, args)?.waitMs)),
     isWatch: operation === kvOperations.watch,
     isRenewal: operation.isRenewal === true,
   };
@@ -78,12 +79,17 @@ export function needsOf(operation: Operation, args: readonly unknown[], log = ""
       }));
     case "steps":
       return (first as Step[]).map(stepNeed);
-    default:
-      return [{
-        resource: "keys",
-        right: right as "read" | "write" | "purge",
-        ...parseRange(scope(...args), anyLength),
-      }];
+    case "erasure": {
+      const { from, to } = parseErasureId(first as string);
+      return [{ resource: "keys", right: right as KeyRight, from, to }];
+    }
+    default: {
+      const { from, to } = parseRange(scope(...args), anyLength);
+      const own: Need = { resource: "keys", right: right as KeyRight, from, to };
+      const unplaces = operation === tenantOperations.erase &&
+        optionsIn<EraseOptions>(operation, args)?.unplace;
+      return unplaces ? [own, { ...own, right: "place" }] : [own];
+    }
   }
 }
 
@@ -120,32 +126,6 @@ export const toReadCommands: Intent = { ...toAdminister, kind: "read" };
 
 export function toReadRanges(ranges: readonly KeyRange[]): Intent {
   return { needs: ranges.map((range) => keysNeed(range, false)), kind: "read" };
-}
-
-export function toMeasure(prefix: string): Intent {
-  return toReadRanges([parseRange({ prefix }, anyLength)]);
-}
-
-export const toListQueues: Intent = { needs: [{ resource: "catalog", right: "read" }], kind: "read" };
-
-export function toPlace(prefix: string): Intent {
-  const { from, to } = parseRange({ prefix }, anyLength);
-  return { needs: [{ resource: "keys", right: "place", from, to }], kind: "write", waits: true };
-}
-
-export function toErase(prefix: string, unplace = false): Intent {
-  const own: Need = { resource: "keys", right: "erase", ...parseRange({ prefix }, anyLength) };
-  return { needs: [own, ...unplace ? toPlace(prefix).needs : []], kind: "cleanup", waits: true };
-}
-
-export function toLocate(prefix: string): Intent {
-  const { from, to } = parseRange({ prefix }, anyLength);
-  return { needs: [{ resource: "keys", right: "locate", from, to }], kind: "read" };
-}
-
-export function toCheckErasure(id: string): Intent {
-  const { from, to } = parseErasureId(id);
-  return { needs: [{ resource: "keys", right: "locate", from, to }], kind: "read", waits: true };
 }
 
 function stepNeed(step: Step): Need {

@@ -2,6 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import { prefixEnd } from "../../services/machines/keys.ts";
 import { binaryText } from "../../services/memory/text.ts";
+import type { KeyRight } from "../../services/operations/operation.ts";
 import { touchesInternal } from "./internal_keys.ts";
 
 /** One right on one resource. Names and keys are decoded, so no spelling in a request can change their meaning. */
@@ -9,8 +10,7 @@ export type Need =
   /** `from ≤ key < to` in binary strings, one character per byte; `to` is null for no end. One key `k` is `[k, k\0)`. */
   | {
     readonly resource: "keys";
-    /** Every right on keys includes `locate`. */
-    readonly right: "read" | "write" | "purge" | "erase" | "place" | "locate";
+    readonly right: KeyRight;
     readonly from: string;
     readonly to: string | null;
   }

@@ -20,6 +20,9 @@ export type Parameter =
   | "other"
   | Names;
 
+/** The rights on keys. Each of them includes `locate`. */
+export type KeyRight = "read" | "write" | "purge" | "erase" | "place" | "locate";
+
 /** How a method is called. */
 export interface Signature {
   /** How messages name it, such as "kv.put". */
@@ -35,12 +38,21 @@ export interface Signature {
 export interface Operation<Args extends unknown[] = unknown[], Result = unknown> extends Signature {
   /**
    * The data that it touches. `log` is the log whose method it is, and `catalog` the list of logs. The others are in the
-   * first argument: a key, the `prefix` of a new key, the names of `logs` or `groups`, or the `steps` of a transaction.
-   * A function returns a range of keys, which any number of groups may own.
+   * first argument: a key, the `prefix` of a new key, the names of `logs` or `groups`, the `steps` of a transaction,
+   * or the id of an `erasure`. A function returns a range of keys, which any number of groups may own.
    */
-  readonly scope: "key" | "prefix" | "log" | "catalog" | "logs" | "groups" | "steps" | RangeOf<Args>;
+  readonly scope:
+    | "key"
+    | "prefix"
+    | "log"
+    | "catalog"
+    | "logs"
+    | "groups"
+    | "steps"
+    | "erasure"
+    | RangeOf<Args>;
   /** What the caller needs on that data. Each step of a transaction needs its own right instead. */
-  readonly right: "read" | "write" | "purge" | "append" | "consume" | "manage" | "send" | "listen";
+  readonly right: KeyRight | "append" | "consume" | "manage" | "send" | "listen";
   /**
    * A `write` that may have arrived is not sent again, unless it has an idempotency key. A `repeatable` one is. An
    * `ongoing` operation consists of other calls, and keeps making them after it has returned.
@@ -54,6 +66,8 @@ export interface Operation<Args extends unknown[] = unknown[], Result = unknown>
   readonly leavesStrict?: boolean;
   /** A lock or lease is lost if it is refused for long, so it has room on an overloaded node. */
   readonly isRenewal?: boolean;
+  /** Whatever its options, it may wait for a long time without doing work. */
+  readonly waits?: boolean;
   /** For a write that cannot honour an idempotency key, and must not ignore one. `what` completes "Cannot …". */
   readonly refusesKey?: readonly [what: string, why: string];
   /** Its name in a batch, if a batch may hold it. */
@@ -108,6 +122,7 @@ export function operationsOf<T>(
     isOneCommand: false,
     leavesStrict: false,
     isRenewal: false,
+    waits: false,
     refusesKey: undefined,
     verb: undefined,
     warning: undefined,

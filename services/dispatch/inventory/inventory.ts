@@ -1,9 +1,9 @@
 /** `usage`, `largest` and `queues` on any node. */
 import type { Inventory } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
+import { headOf } from "../../operations/tenants.ts";
 import { hasCatalog } from "../logs/catalog.ts";
 import { largestAtCatalog, queuesAtCatalog, usageAtCatalog } from "./at_catalog.ts";
-import { headOf } from "./matches.ts";
 import { listQueues } from "./queues.ts";
 import { largestMatches, usageOf } from "./usage.ts";
 

@@ -6,6 +6,7 @@ import { type Amounts, keysPerStep, measureUsage } from "../../call/quotas/measu
 import { nextTick } from "../../call/pacing/stepwise.ts";
 import { prefixEnd } from "../../machines/keys.ts";
 import { plainName } from "../../machines/log/command.ts";
+import { headOf } from "../../operations/tenants.ts";
 import { checkWanted, listedLogs } from "./survey.ts";
 
 export interface Measured extends Amounts {
@@ -24,10 +25,6 @@ export interface Ranking {
 
 /** Finding a prefix or measuring a log costs about as much as adding up this many keys. */
 const lookupWeight = 16;
-
-export function headOf(pattern: string): string {
-  return pattern.split("*")[0]!;
-}
 
 export function topOf<T extends Measured>(all: readonly T[], { by, limit }: Ranking): T[] {
   return all.toSorted((a, b) => b[by] - a[by] || (a.prefix < b.prefix ? -1 : 1)).slice(0, limit);

@@ -17,8 +17,8 @@ import { type Share, sharesOf } from "../../kv/shares.ts";
 import { parseRange, prefixEnd } from "../../machines/keys.ts";
 import { groupedBy } from "../../memory/grouped.ts";
 import { binaryText, textBinary } from "../../memory/text.ts";
+import { headOf } from "../../operations/tenants.ts";
 import {
-  headOf,
   largestIn,
   type Measured,
   measureEach,

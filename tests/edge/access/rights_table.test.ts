@@ -8,6 +8,7 @@ import { Tokens } from "../../../edge/access/tokens.ts";
 import { carillonOperations } from "../../../services/operations/carillon.ts";
 import { kvOperations } from "../../../services/operations/kv.ts";
 import { consumerOperations, logOperations } from "../../../services/operations/log.ts";
+import { tenantOperations } from "../../../services/operations/tenants.ts";
 import { startNodes, type TestCluster } from "../protocols/http/nodes.ts";
 
 const version = "0".repeat(20);
@@ -164,7 +165,7 @@ test.each(rows)("%s needs its rights and no others", async (_, call, ...needs) =
 
 test("every operation has a row", () => {
   const named = new Set(rows.map(([name]) => name.split(" ")[0]));
-  const labels = [carillonOperations, kvOperations, logOperations, consumerOperations]
+  const labels = [carillonOperations, kvOperations, logOperations, consumerOperations, tenantOperations]
     .flatMap((operations) => Object.values(operations).map(({ label }) => label));
   expect(labels.filter((label) => !named.has(label))).toEqual([]);
 });
