@@ -171,14 +171,14 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
     mergeKeys: (key, options) => change(mergeKeys(key), options),
 
     async recoveryStatus() {
-      const cluster = control();
-      await cluster.surveyLosses();
-      const diagnosis = await cluster.diagnosis();
-      const emptied = cluster.emptied();
-      const silent = cluster.silent();
-      const { forced, removed, contested } = cluster.earlierSteps();
+      const { recovery } = control();
+      await recovery.surveyLosses();
+      const diagnosis = await recovery.diagnosis();
+      const emptied = recovery.emptied();
+      const silent = recovery.silent();
+      const { forced, removed, contested } = recovery.earlierSteps();
       return {
-        losses: cluster.losses(),
+        losses: recovery.losses(),
         silent,
         ...diagnosis.kind !== "none" && { diagnosis },
         ...forced.length > 0 && { forced },
@@ -188,17 +188,17 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
       };
     },
     forceRecovery: async (lost, options) => ({
-      groups: await control(options).recover(lost, options?.giveUp),
+      groups: await control(options).recovery.recover(lost, options?.giveUp),
     }),
     async finishRecovery(lost, options) {
-      const cluster = control(options);
-      const kv = cluster.wasForcedUnannounced(counterKey) ? sources.carillon.kv : undefined;
-      const config = await cluster.finishRecovery(lost, options?.giveUp, options?.restoring);
+      const { recovery } = control(options);
+      const kv = recovery.wasForcedUnannounced(counterKey) ? sources.carillon.kv : undefined;
+      const config = await recovery.finishRecovery(lost, options?.giveUp, options?.restoring);
       // Not earlier: a transaction that waits for a lost group may hold the counter.
       if (kv !== undefined) await skipLostRevisions(kv);
       return config;
     },
-    abandonRecovery: async (options) => await control(options).abandonRecovery(),
+    abandonRecovery: async (options) => await control(options).recovery.abandonRecovery(),
     check: async (options) => await control(options).check(),
     announceRestore: async (options) => ({
       announced: await control(options).announceRestore(options?.replaces),

@@ -175,11 +175,11 @@ export class Disaster {
     };
     try {
       this.#weighLoss();
-      for (const by of new Set(control.losses().map(({ by }) => by))) {
-        await this.#controlOf(Number(by.slice(1)))?.recover([...names, ...passedOver]);
+      for (const by of new Set(control.recovery.losses().map(({ by }) => by))) {
+        await this.#controlOf(Number(by.slice(1)))?.recovery.recover([...names, ...passedOver]);
       }
       await loop.sleep(pollMs);
-      if (this.#controlOf(node) !== control || control.losses().length > 0) return;
+      if (this.#controlOf(node) !== control || control.recovery.losses().length > 0) return;
       await this.#world.operator.at(node).admin.finishRecovery(names);
       this.counts.recoveries++;
       this.#world.say(() => `an operator has recovered without ${names}`);

@@ -3,6 +3,7 @@ import { expect, spyOn, test } from "bun:test";
 import { CarillonError } from "../../../core/errors.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { ClusterControl } from "../../../edge/cluster/control.ts";
+import { RecoveryControl } from "../../../edge/cluster/recovery_control.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster, wipe } from "../../harness/cluster.ts";
 import { slow } from "../../harness/slow.ts";
@@ -46,10 +47,10 @@ slow.test("a second give-up prints the restore of both groups, each with its bac
 
 test("a failure after the give-up says that it was applied, and how to restore", async () => {
   await using cluster = await start();
-  const { finishRecovery } = ClusterControl.prototype;
+  const { finishRecovery } = RecoveryControl.prototype;
   using config = spyOn(ClusterControl.prototype, "config");
-  using _ = spyOn(ClusterControl.prototype, "finishRecovery").mockImplementation(
-    async function (this: ClusterControl, ...given) {
+  using _ = spyOn(RecoveryControl.prototype, "finishRecovery").mockImplementation(
+    async function (this: RecoveryControl, ...given) {
       const result = await finishRecovery.apply(this, given);
       config.mockImplementation(() => {
         throw new CarillonError("forbidden", "Cannot read the configuration: the token was revoked");
@@ -96,9 +97,9 @@ slow.test("a give-up that waits for a quorum whose loss is reported late names t
   await cluster.sleep(1_000);
   await cluster.restart(["iad", "sin"], wipe);
   await cluster.sleep(4_000);
-  const { losses } = ClusterControl.prototype;
-  using _ = spyOn(ClusterControl.prototype, "losses").mockImplementation(function (this: ClusterControl) {
-    return this.config().lostGroups === undefined ? [] : losses.call(this);
+  const { losses } = RecoveryControl.prototype;
+  using _ = spyOn(RecoveryControl.prototype, "losses").mockImplementation(function (this: RecoveryControl) {
+    return cluster.control("fra").config().lostGroups === undefined ? [] : losses.call(this);
   });
   expect((await giveUp(cluster, "sin", "monday")).stderr).toMatch(
     /group both is lost too.*run: carillon recover --lose iad\n/,

@@ -20,7 +20,7 @@ slow.test("recover neither advises nor accepts the loss of a node that only the 
   expect(stderr).not.toContain("--lose");
   expect(stderr).toMatch(/Cannot recover yet: n[45] is reachable/);
   const forced = await cluster.carillon(1, ["recover", "--lose", "n5,n6"]);
-  expect([forced.stderr, cluster.control(survivor!).earlierSteps().forced]).toEqual([stderr, []]);
+  expect([forced.stderr, cluster.control(survivor!).recovery.earlierSteps().forced]).toEqual([stderr, []]);
 
   cluster.kill(cut!);
   await cluster.sleep(4_000);
@@ -34,7 +34,7 @@ slow.test("recover at the survivor refuses to lose a node that the rest of the c
     const { stderr } = await cluster.carillon(survivor!, ["recover", ...lose]);
     expect(stderr).toContain("Cannot recover yet: n5 is running and connected to n1");
   }
-  expect(cluster.control(survivor!).earlierSteps().forced).toEqual([]);
+  expect(cluster.control(survivor!).recovery.earlierSteps().forced).toEqual([]);
 
   cluster.isolate([cut!]);
   expect((await cluster.carillon(survivor!, ["recover"])).stderr).toContain("recover --lose n5,n6");

@@ -152,7 +152,7 @@ slow.test.each(["abandoned", "finished"])(
     await cluster.sleep(2_000);
     expect(cluster.control("n4").config().pending.join()).toContain("waits until the recovery is finished");
     expect((await kv.get("t/old"))?.text()).toBe("kept");
-    expect(cluster.control("n4").earlierSteps().forced).toEqual(["side"]);
+    expect(cluster.control("n4").recovery.earlierSteps().forced).toEqual(["side"]);
     expect(await cluster.node("n3").admin.abandonRecovery().catch(String)).toContain("follows its history");
     if (end === "finished") await admin.finishRecovery(lost);
     else {

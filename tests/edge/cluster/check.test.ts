@@ -88,7 +88,7 @@ slow.test("the recovery of a wiped node can be finished at a node that has not s
   await cluster.sleep(3_000);
   await cluster.restart(["n1"], wipe);
   await cluster.sleep(4_000);
-  expect(await cluster.control("n2").recover(["n1"])).toEqual(["g"]);
+  expect(await cluster.control("n2").recovery.recover(["n1"])).toEqual(["g"]);
   await cluster.sleep(2_000);
   expect((await cluster.carillon("n3", ["recover", "--lose", "n1"])).stderr).toContain("recover --repair");
   expect(await cluster.carillon("n3", ["recover", "--repair"]))
@@ -196,7 +196,7 @@ slow.test.each(["recovery", "repair"])(
 slow.test("a repair gives a forced group no lost acceptors, and names the command that removes them", async () => {
   await using cluster = await withMissedMove();
   await loseSin(cluster);
-  await cluster.control("iad").recover(["sin"]);
+  await cluster.control("iad").recovery.recover(["sin"]);
   await cluster.sleep(1_000);
   const { findings } = await cluster.node("iad").admin.repair();
   expect(findings[0]?.command).toBe("carillon recover --lose sin");

@@ -333,7 +333,7 @@ test(
     cluster.kill("fra");
     (await own)("lost");
     await cluster.sleep(4_000);
-    await cluster.control("iad").giveUp(["fra"], ["fra"]);
+    await cluster.control("iad").recovery.giveUp(["fra"], ["fra"]);
     await open;
     const range = { prefix: "i" };
     const calls = [

@@ -41,12 +41,12 @@ function copies(cluster: Cluster, regions: readonly number[], name: string): Pro
 async function giveUp(cluster: Cluster, region: number, at: NodeId): Promise<void> {
   await cluster.sleep(5_000);
   const control = cluster.control(at);
-  await control.surveyLosses();
-  for (const { by } of control.losses()) {
-    await cluster.control(Number(by.slice(1))).recover(namesOf(region), [`r${region}`]);
+  await control.recovery.surveyLosses();
+  for (const { by } of control.recovery.losses()) {
+    await cluster.control(Number(by.slice(1))).recovery.recover(namesOf(region), [`r${region}`]);
     await cluster.sleep(2_000);
   }
-  await control.giveUp(namesOf(region), [`r${region}`]);
+  await control.recovery.giveUp(namesOf(region), [`r${region}`]);
 }
 
 async function finished(cluster: Cluster, control: ClusterControl): Promise<void> {

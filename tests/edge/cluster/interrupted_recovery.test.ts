@@ -3,7 +3,7 @@ import { expect, spyOn, test } from "bun:test";
 import { readdirSync } from "node:fs";
 import { Peers } from "../../../core/peers.ts";
 import { parseTopology } from "../../../core/topology.ts";
-import { ClusterControl } from "../../../edge/cluster/control.ts";
+import { RecoveryControl } from "../../../edge/cluster/recovery_control.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { slow } from "../../harness/slow.ts";
@@ -49,7 +49,9 @@ async function interrupted(
   cluster.kill(...lost);
   await cluster.open("iad");
   await cluster.sleep(6_000);
-  expect(await cluster.control("iad").recover(lost, lost.includes("fra") ? ["fra"] : [])).toContain("g");
+  expect(await cluster.control("iad").recovery.recover(lost, lost.includes("fra") ? ["fra"] : [])).toContain(
+    "g",
+  );
   await cluster.sleep(1_000);
   await cluster.node("iad").kv.put("since", "kept");
   return cluster;
@@ -191,8 +193,8 @@ slow.test("a recovery may name nodes that an earlier one has removed", async () 
 
 slow.test("a refusal after a group was given up does not say that nothing was changed", async () => {
   await using cluster = await interrupted(["sin"], ["fra", "sin"]);
-  using _ = spyOn(ClusterControl.prototype, "finishRecovery").mockImplementation(
-    async function (this: ClusterControl, lost, giveUp) {
+  using _ = spyOn(RecoveryControl.prototype, "finishRecovery").mockImplementation(
+    async function (this: RecoveryControl, lost, giveUp) {
       await this.giveUp(lost, giveUp!);
       return await this.removeLost(["iad"]);
     },

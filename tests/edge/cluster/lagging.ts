@@ -94,9 +94,9 @@ export async function forceUnprepared(cluster: Cluster): Promise<void> {
 /** As 0.2.0 did. */
 export async function recoverWithoutRepair(cluster: Cluster): Promise<void> {
   await loseSin(cluster);
-  await cluster.control("iad").recover(["sin"]);
+  await cluster.control("iad").recovery.recover(["sin"]);
   await cluster.sleep(500);
-  await cluster.control("fra").removeLost(["sin"]);
+  await cluster.control("fra").recovery.removeLost(["sin"]);
   await rewrite(cluster, (document) => ({
     ...document,
     groups: document.groups.map(({ forcedEpoch: _, ...group }) => group),

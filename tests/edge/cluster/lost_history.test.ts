@@ -477,7 +477,7 @@ slow.test("a group that replaces a lost one refuses its past without the announc
   cluster.kill("n3");
   await cluster.sleep(5_000);
   using _ = spyOn(Losses.prototype, "has").mockReturnValue(true);
-  await cluster.control("n1").giveUp(["n3"], ["far"]);
+  await cluster.control("n1").recovery.giveUp(["n3"], ["far"]);
   await cluster.sleep(2_000);
   await expectLost(kv, time);
   expect(await kv.get("a", { at: now(cluster) })).toBeNull();

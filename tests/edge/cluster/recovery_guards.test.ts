@@ -118,7 +118,7 @@ slow.test("recover at a node that is cut off neither proposes nor accepts the lo
     expect(stderr).toContain("group main has a quorum there");
     expect(stderr).not.toContain("--lose");
   }
-  expect(cluster.control(1).earlierSteps().forced).toEqual([]);
+  expect(cluster.control(1).recovery.earlierSteps().forced).toEqual([]);
 });
 
 slow.test("an interrupted recovery is finished although the lost nodes serve again", async () => {

@@ -45,10 +45,14 @@ async function afterLoss(
 /** What `carillon recover` finds at a node. */
 function findings(cluster: Cluster, node: number) {
   const control = cluster.control(node);
-  const emptied = control.emptied();
-  const uncopied = uncopiedGroups(control.config(), [...control.silent(), ...emptied.nodes], emptied);
+  const emptied = control.recovery.emptied();
+  const uncopied = uncopiedGroups(
+    control.config(),
+    [...control.recovery.silent(), ...emptied.nodes],
+    emptied,
+  );
   return {
-    survivors: control.losses().map(({ by }) => by),
+    survivors: control.recovery.losses().map(({ by }) => by),
     uncopied: uncopied.map(({ name, holders }) => `${name} on ${holders}`),
     emptied: emptied.nodes,
   };
@@ -76,9 +80,9 @@ for (const loss of ["down", "wiped"]) {
         expect(clusterStatus(sources as never).notReady).toEqual([]);
 
         const control = cluster.control(1);
-        expect((await failure(control.recover(["n3"]))).message).toContain("--give-up g3");
-        expect((await failure(control.removeLost(["n3"]))).message).toContain("--give-up g3");
-        await control.giveUp(["n3"], ["g3"]);
+        expect((await failure(control.recovery.recover(["n3"]))).message).toContain("--give-up g3");
+        expect((await failure(control.recovery.removeLost(["n3"]))).message).toContain("--give-up g3");
+        await control.recovery.giveUp(["n3"], ["g3"]);
         await cluster.sleep(3_000);
         expect(await cluster.at(2).kv.insert("3", "new")).toMatchObject({ ok: true });
         expect(control.config().pending).toEqual([]);
@@ -89,9 +93,9 @@ for (const loss of ["down", "wiped"]) {
 test("a replica that was about to be dropped is still a copy", () =>
   afterLoss("down", setGroup("g3", { learners: ["n3"] }), async (cluster) => {
     expect(findings(cluster, 1)).toEqual({ survivors: ["n2"], uncopied: [], emptied: [] });
-    await cluster.control(2).recover(["n3"]);
+    await cluster.control(2).recovery.recover(["n3"]);
     await cluster.sleep(1_000);
-    await cluster.control(2).removeLost(["n3"]);
+    await cluster.control(2).recovery.removeLost(["n3"]);
     await cluster.sleep(3_000);
     expect((await cluster.at(1).kv.get("3"))?.text()).toBe("old");
     expect(cluster.control(1).config().pending).toEqual([]);
@@ -122,7 +126,7 @@ slow.test("a wiped group is found lost although its first acceptor is up, withou
       });
     }
     expect((await failure(cluster.at(1).kv.get("2"))).message).toContain("the data of n3 is lost");
-    await cluster.control(1).giveUp(["n3"], ["g2", "g3"]);
+    await cluster.control(1).recovery.giveUp(["n3"], ["g2", "g3"]);
     await cluster.sleep(3_000);
     expect(await cluster.at(1).kv.insert("2", "new")).toMatchObject({ ok: true });
   }, {

@@ -68,7 +68,7 @@ async function loseQuorum(cluster: Cluster, admin: Admin): Promise<void> {
   await cluster.node(1).place("side/", "side");
   await movesEnded(cluster, "fra-1");
   cluster.kill(3);
-  await until("the loss is seen", () => cluster.control(1).losses().length > 0);
+  await until("the loss is seen", () => cluster.control(1).recovery.losses().length > 0);
 }
 
 const closeSin = (_: Cluster, admin: Admin) => admin.beginRestore("monday", { groups: ["sin"] });

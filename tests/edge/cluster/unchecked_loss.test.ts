@@ -19,9 +19,9 @@ import { loseSin, move, startLagging, stopCopies } from "./lagging.ts";
 /** The node that recovers fails before the repair. */
 async function interruptRecovery(cluster: Cluster): Promise<void> {
   await loseSin(cluster);
-  await cluster.control("iad").recover(["sin"]);
+  await cluster.control("iad").recovery.recover(["sin"]);
   await cluster.sleep(500);
-  await cluster.control("fra").removeLost(["sin"]);
+  await cluster.control("fra").recovery.removeLost(["sin"]);
   await cluster.sleep(8_000);
 }
 

@@ -113,7 +113,7 @@ slow.test("a wiped sole acceptor whose directory is adopted waits for a recovery
   }
   await cluster.sleep(3_000);
   expect(await refusal(cluster)).toContain("carillon recover");
-  await cluster.control(2).recover(["n1"]);
+  await cluster.control(2).recovery.recover(["n1"]);
   await cluster.sleep(3_000);
   expect((await cluster.at(1).kv.get("0"))?.text()).toBe("old");
 });

@@ -2,7 +2,7 @@
 import { expect, spyOn, test } from "bun:test";
 import { cpSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { ClusterControl } from "../../../../edge/cluster/control.ts";
+import { RecoveryControl } from "../../../../edge/cluster/recovery_control.ts";
 import { s3Error } from "../../backups/bucket.ts";
 import { Site } from "./site.ts";
 
@@ -136,9 +136,9 @@ test("a node that has started empty is emptied only once it has reported its gro
   await site.lose("sin");
   site.bootEmpty("sin-1");
   await site.noticed();
-  const { emptied } = ClusterControl.prototype;
+  const { emptied } = RecoveryControl.prototype;
   let reportsAt = Infinity;
-  using _ = spyOn(ClusterControl.prototype, "emptied").mockImplementation(function (this: ClusterControl) {
+  using _ = spyOn(RecoveryControl.prototype, "emptied").mockImplementation(function (this: RecoveryControl) {
     return { ...emptied.call(this), ...performance.now() >= reportsAt ? {} : { groups: [] } };
   });
   expect(await site.refused("restore --region sin --yes --wait 10s")).toContain(
@@ -153,8 +153,8 @@ test("a node that has lost the configuration is not emptied while it has the onl
   await using site = new Site();
   await start(site, { fra: 1, sin: 1 });
   const loss = { group: "", missing: ["sin-1"], by: "fra-1", http: "", position: "0".repeat(20) };
-  using _losses = spyOn(ClusterControl.prototype, "losses").mockReturnValue([loss]);
-  using _emptied = spyOn(ClusterControl.prototype, "emptied").mockReturnValue({
+  using _losses = spyOn(RecoveryControl.prototype, "losses").mockReturnValue([loss]);
+  using _emptied = spyOn(RecoveryControl.prototype, "emptied").mockReturnValue({
     nodes: ["sin-1"],
     groups: [],
   });

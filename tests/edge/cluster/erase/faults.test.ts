@@ -242,7 +242,7 @@ slow.test.each(["started", "removed"])(
     await cluster.sleep(5_000);
     await db.admin.forceRecovery(["fra-2", "fra-3"]);
     await cluster.sleep(1_000);
-    await cluster.control(1).removeLost(["fra-2"]);
+    await cluster.control(1).recovery.removeLost(["fra-2"]);
     await cluster.sleep(1_000);
     expect(await failure(db.erase(prefix))).toMatchObject({
       message: expect.stringContaining("waits for fra-3"),

@@ -283,14 +283,12 @@ test("changes of the cluster that cannot be made now", async () => {
       invite: wait,
       change: wait,
       stops: { withHosts: () => Promise.resolve() },
-      finishRecovery: wait,
+      recovery: { finishRecovery: wait, abandonRecovery: wait, wasForcedUnannounced: () => false },
       repair: wait,
-      abandonRecovery: wait,
       finishUpgrade: wait,
       announceRestore: wait,
       beginRestore: wait,
       finishRestore: wait,
-      wasForcedUnannounced: () => false,
       move: wait,
       moveKeys: wait,
       moveLogs: wait,
@@ -334,8 +332,10 @@ test("a prefix that is too long, or whose move is cancelled", async () => {
 
 test("a recovery that leaves damage", async () => {
   const control = {
-    finishRecovery: () => Promise.reject(new CarillonError("corrupt", "Cannot finish the recovery")),
-    wasForcedUnannounced: () => false,
+    recovery: {
+      finishRecovery: () => Promise.reject(new CarillonError("corrupt", "Cannot finish the recovery")),
+      wasForcedUnannounced: () => false,
+    },
     recording: (): object => control,
   };
   await using cluster = await start({ cluster: control as unknown as ClusterControl });
