@@ -1,5 +1,6 @@
 /** The platforms that a rollout can drive. */
-import { ComposeDriver, DockerDriver } from "./containers.ts";
+import { ComposeDriver } from "./compose.ts";
+import { DockerDriver } from "./docker.ts";
 import type { Driver } from "./driver.ts";
 import { flyDriver } from "./fly.ts";
 import { kubernetesDriver } from "./kubernetes.ts";

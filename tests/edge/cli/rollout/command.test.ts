@@ -2,7 +2,7 @@
 import { afterAll, expect, test } from "bun:test";
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { DockerDriver } from "../../../../edge/cli/rollout/containers.ts";
+import { DockerDriver } from "../../../../edge/cli/rollout/docker.ts";
 import type { Driver } from "../../../../edge/cli/rollout/driver.ts";
 import { drivers } from "../../../../edge/cli/rollout/drivers.ts";
 import { Lock } from "../../../../edge/cli/rollout/lock.ts";
