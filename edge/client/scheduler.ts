@@ -53,7 +53,7 @@ export interface SchedulerOptions {
   readonly sendFor: (settings: CallSettings) => Send;
   /** Sends a request, with retries. `attempts`: those that the call has had so far. */
   readonly request: (call: Call, attempts: Attempts) => Promise<FullAnswer>;
-  /** See `Transport.#pingBefore`. */
+  /** See `Liveness.pingBefore`. */
   readonly pingBefore: (node: Node, timeoutMs: number) => () => void;
 }
 

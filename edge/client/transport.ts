@@ -1,6 +1,5 @@
 /** Sends requests to one of several nodes, and fails over to the next when `attempts.ts` allows a retry. */
 import { CarillonError } from "../../core/errors.ts";
-import { errorFrom } from "../../core/reasons.ts";
 import { type Activities, sleep } from "../../services/call/activities.ts";
 import { checkDuration } from "../../services/call/arguments/duration.ts";
 import { effectsOf } from "../../services/call/effects.ts";
@@ -36,6 +35,7 @@ import { type Connections, connectionsTo } from "./connections.ts";
 import { CallersActivities, keepingContext } from "./context.ts";
 import { Deadline, Share } from "./deadline.ts";
 import { Discovery } from "./discovery.ts";
+import { Liveness } from "./liveness.ts";
 import { Nearest } from "./nearest.ts";
 import { type Node, Nodes } from "./nodes.ts";
 import { Routes } from "./routes.ts";
@@ -71,8 +71,6 @@ export interface Stream extends Answer {
   /** See `UnreadyNodes.leave`. */
   leaveUnready(ageMsMax: number): Promise<boolean>;
 }
-
-const pingMs = 2_000;
 
 /** What the calls of one `getMany` share. */
 interface Scope {
@@ -126,6 +124,7 @@ export class Transport {
   readonly #scheduler: Scheduler | null;
   readonly #nearest: Nearest | null;
   readonly #unready: UnreadyNodes;
+  readonly #liveness: Liveness;
   readonly #routes: Routes | null;
   #scope: Scope | null = null;
   /** See `inSession`. */
@@ -159,6 +158,7 @@ export class Transport {
     this.#quietMs = quietMs;
     this.#throttle = new Throttle(backOff);
     this.#unready = new UnreadyNodes(nodes, send, this.#closing);
+    this.#liveness = new Liveness(nodes, send, this.#closing);
     const hasChoice = nearest === true && (urls.length > 1 || discover);
     this.#nearest = hasChoice ? new Nearest(nodes, send, this.#closing) : null;
     this.#routes = this.#nearest && newRoutes(nodes, this.#nearest, discover);
@@ -253,7 +253,7 @@ export class Transport {
       closing: this.#closing,
       sendFor: (settings) => this.#sendFor(settings),
       request: (call, attempts) => this.#request(call, attempts),
-      pingBefore: (node, timeoutMs) => this.#pingBefore(node, timeoutMs),
+      pingBefore: (node, timeoutMs) => this.#liveness.pingBefore(node, timeoutMs),
     });
   }
 
@@ -433,7 +433,9 @@ export class Transport {
         mayMove: moves < nodes.all.length,
       };
       try {
-        if (isWrite && attempts.resends === null && !nodes.isTrusted(node)) await this.#probe(node, deadline);
+        if (isWrite && attempts.resends === null && !nodes.isTrusted(node)) {
+          await this.#liveness.probe(node, deadline);
+        }
         sent = isWrite;
         const result = await send(attempt);
         attempts.succeeded();
@@ -480,7 +482,7 @@ export class Transport {
       headers["idempotency-key"] = `"${idempotencyKey.replace(/["\\]/g, "\\$&")}"`;
     }
     const { signal, ms } = share ?? deadline;
-    const cancelPing = this.#pingBefore(node, ms, waitMs);
+    const cancelPing = this.#liveness.pingBefore(node, ms, waitMs);
     const move = share !== null && isPoll(call) && attempt.mayMove && !writes(call) && ((): void => {
       attempt.isMoved = true;
       share.abort();
@@ -501,64 +503,6 @@ export class Transport {
       share?.disarm();
       cancelPing();
       if (move) this.#nodes.waits.delete(move);
-    }
-  }
-
-  /**
-   * Shortly before a request times out, finds out whether its node hangs or waits for another; see `Nodes.timedOut`.
-   * Returns a function that cancels this.
-   */
-  #pingBefore(node: Node, timeoutMs: number, waitMs: number = 0): () => void {
-    if (this.#nodes.all.length === 1) return () => {};
-    const leadMs = (timeoutMs - waitMs) / 4;
-    return this.clock.after(timeoutMs - leadMs, async () => {
-      if (this.clock.mono() - Math.max(node.heardAt, node.pingedAt) < leadMs / 2) return;
-      node.pingedAt = this.clock.mono();
-      const deadline = new Deadline(this.clock, undefined, this.#closing, Math.min(leadMs, pingMs));
-      try {
-        const answer = await this.#sendPublic(`${node.url}/livez`, {
-          method: "GET",
-          headers: {},
-          signal: deadline.signal,
-        });
-        await answer.bytes();
-        if (answer.status === 200 && answer.header("carillon-position") !== null) {
-          node.heardAt = this.clock.mono();
-        }
-      } catch {
-        // The request reports its own failure.
-      } finally {
-        deadline.clear();
-      }
-    });
-  }
-
-  /**
-   * Checks that a node responds before sending it a write without an idempotency key. Such a write cannot fail over,
-   * so a hanging node would leave its outcome unknown.
-   */
-  async #probe({ url }: Node, deadline: Deadline): Promise<void> {
-    const share = new Share(deadline, this.#nodes.shares);
-    try {
-      const answer = await this.#sendPublic(`${url}/livez`, {
-        method: "GET",
-        headers: {},
-        signal: share.signal,
-      });
-      await answer.discard();
-      // A container's address disappears when its node stops. A write sent there would time out with outcome
-      // `unknown`.
-      if (answer.header("carillon-draining") !== null) {
-        throw errorFrom("draining", {
-          action: `write at ${url}`,
-          text: "the node is stopping",
-          remark: "; nothing was written, so send it to another node",
-        }, { retryable: true });
-      }
-    } catch (error) {
-      throw share.over ? new NoResponse(url, share.ms, "none") : error;
-    } finally {
-      share.disarm();
     }
   }
 
