@@ -2,6 +2,10 @@
  * Brings a sink up to date, and keeps it so (docs/design/services.md#mirrors). A load reads pages while a watch already runs, and
  * writes both to a new copy. Each page is at least as recent as the changes before it, so the copy is exact once the watch has
  * passed the last page.
+ *
+ * Pages `at` one position would need the history to outlast the load, and a move would end them. A watch's initial entries cannot
+ * be resumed. Loading into the committed copy would show readers a mixture. `sync` opens a new watch, because the response to
+ * `requestProgress` looks like any other `caught-up`.
  */
 import { CarillonError } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";

@@ -2,6 +2,9 @@
  * The cursor that a sink stores. Clusters have no unique id, and a position of one may be valid in another. So a cursor names
  * one entry of the copy, its *witness*, and is trusted only if the cluster had that entry at that position.
  *
+ * The cluster's name would not do: many clusters have the default name, and a scoped token may not read it. Under the merge `rr`,
+ * versions are counters, so two clusters with the same sequence of writes pass the check.
+ *
  *   m1 . position . digest of the range . the witness's version . its key in hex      (the last two may be empty)
  */
 import { CarillonError } from "../../core/errors.ts";

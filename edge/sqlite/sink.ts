@@ -1,6 +1,9 @@
 /**
  * A mirror's sink in a table. A load fills a second table, and then applies only the differences, so that whatever the user has
  * attached to the first one stays, and its triggers see real changes.
+ *
+ * Renaming the loaded table would drop the user's indexes and triggers, and fails if a view uses it. Rows that swap a unique value
+ * are not deleted and inserted again, because the user's delete triggers and foreign keys would act on that.
  */
 import type { MirrorSink } from "../mirror/api.ts";
 import { hex } from "../mirror/cursor.ts";

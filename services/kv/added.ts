@@ -2,6 +2,12 @@
  * Routes a key that ends with the position of its own write (docs/design/placement.md#generated-keys). The current time
  * predicts that position. If a boundary cuts the prefix, the command carries its group's bounds, and the machine refuses
  * a key outside them.
+ *
+ * The machine cannot check that alone: it knows which keys have left it, but not which it never had.
+ *
+ * A generated key can change groups without a move. If `inbox/` is split at the key of noon, an attempt at 11:59 and its retry at
+ * 12:01 go to different groups. So an `add` with an idempotency key first asks the earlier group. Ordering the retry there would
+ * send its value to that region. Such boundaries cannot be forbidden, since the tenant `fra/t/42/` already cuts `add("fra/t/")`.
  */
 import type { GroupId, Micros } from "../../core/ids.ts";
 import { formatPosition, latest, type Position, start } from "../../core/position.ts";

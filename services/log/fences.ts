@@ -1,6 +1,9 @@
 /**
  * Keeps logs out of a group that is being removed, even if their creator has an old configuration
  * (docs/design/placement.md#removing-a-group).
+ *
+ * A fence has the version of its configuration, and a creator that sees the group open in a later version lifts it. So a late
+ * fence cannot close a group permanently.
  */
 import { mark } from "../../core/mark.ts";
 import { errorFrom } from "../../core/reasons.ts";

@@ -1,4 +1,8 @@
-/** Lets retention pass the records of waiting jobs. `apply` cannot wait for the disk, so the trim carries those that it keeps aside. */
+/**
+ * Lets retention pass the records of waiting jobs. `apply` cannot wait for the disk, so the trim carries those that it keeps aside.
+ *
+ * Keeping the record's whole run instead would let one job hold 64 KiB of deleted records.
+ */
 import type { Micros } from "../../core/ids.ts";
 import { mark } from "../../core/mark.ts";
 import type { CallOptions } from "../api.ts";

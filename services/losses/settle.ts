@@ -2,6 +2,9 @@
  * A recovered group reports the commands that it has lost as absent, and the other participants then abort them. So before a group is
  * forced, no node may commit with its old votes any more, and each commit that any node has decided must be in the logs of all intact
  * participants (docs/design/recovery.md). The survivor asks all nodes in rounds, until their reports show that.
+ *
+ * Querying the votes again would not suffice, since a group that cannot log its decision still answers yes. Closing the forced
+ * group would need the configuration group, which may be lost too, and commands that were proposed earlier would pass.
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId, NodeId } from "../../core/ids.ts";

@@ -1,6 +1,9 @@
 /**
- * The key of a job (docs/design/services.md#job-keys): its offset, a hash of its consumer, and a hash of all that identifies it. Receivers
- * store keys, so this function never changes. It uses only what moves, backups and replays preserve.
+ * The key of a job: its offset, a hash of its consumer, and a hash of all that identifies it. Receivers store keys, so this
+ * function never changes. It uses only what moves, backups and replays preserve.
+ *
+ * A restore changes a record's position and generation. A random key in each record would cost every log space, and older jobs
+ * would have none. A job that reuses an offset has another stored time, and the bytes tell apart two schedules with the same slot.
  */
 import { CarillonError } from "../../core/errors.ts";
 import { Hash } from "../memory/hash.ts";

@@ -1,6 +1,6 @@
 /**
- * Tells which parts of a dead-letter log may hold a letter (docs/design/services.md#replay). Reads build it, a page at a time, at the
- * replica that serves them. It is no part of the replicated state, and takes 4 bytes for a letter, or 8 with an id.
+ * Tells which parts of a dead-letter log may hold a letter. Reads build it, a page at a time, at the replica that serves them. It
+ * is no part of the replicated state, and takes 4 bytes for a letter, or 8 with an id.
  */
 import type { Position } from "../../core/position.ts";
 import type { Found } from "../log/find.ts";

@@ -1,6 +1,9 @@
 /**
  * A take across a network that can be cancelled at no cost (docs/design/services.md#workers). An abort can cross a response, whose
  * records would lose an attempt. So a request that leases is short and never aborted, and the long one only waits.
+ *
+ * A request that cancels the poll would have to reach the same node, which a load balancer prevents. Short polls alone would be
+ * several commands a second for each idle worker.
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { Consumer, Taken, TakeOptions } from "../api.ts";

@@ -1,6 +1,9 @@
 /**
  * The gate for jobs that have crashed a process at least twice in a row (docs/design/services.md#crashes). They run in small
  * groups, and after a third crash alone, so that the fourth has one culprit. All other jobs bypass the gate.
+ *
+ * The culprit was in each of those crashes, so it is a suspect too, and new jobs need not wait. Stopping all other jobs for each
+ * trial would also be exact with many culprits, but 200 suspects of a minute each would stall the queue for hours.
  */
 import type { After } from "../call/activities.ts";
 import type { RetryHost } from "../call/retry.ts";

@@ -2,6 +2,10 @@
  * Makes this node's share of the scheduled backups (docs/design/recovery.md). Backups are due at multiples of the interval, so
  * all regions take their snapshots at the same time without a message. A snapshot cannot be taken later, so each writer
  * of a part takes one, and holds it until the part is verified or the next is due.
+ *
+ * Standby writers watch the destination for progress, and not the failure detector: a writer may be alive and unable to store, and
+ * the destination needs no quorum. A part is read back before it counts, because a checksum header would prove nothing about the
+ * listing or the right to read.
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { NodeId } from "../../../core/ids.ts";

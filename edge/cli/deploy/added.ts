@@ -1,6 +1,9 @@
 /**
  * Regions and nodes that are added to a running deployment. The nodes join by invitation, and are listed in a file that no
  * node reads: in the nodes' configuration, they would change the groups that follow from it.
+ *
+ * Removed nodes are only marked. Deleting an entry would renumber the nodes after it, and restart all nodes. An addition changes
+ * the files first, and a removal changes them last, so the directory always lists every member.
  */
 import { defaultPrefix } from "../../cluster/document/policy.ts";
 import type { Sharding } from "../../cluster/regions/flags.ts";

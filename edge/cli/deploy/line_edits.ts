@@ -1,6 +1,9 @@
 /**
  * Tells an operator's edits in a generated file from the changes of a new release or configuration. The earlier generated
  * text is known by its fingerprints: a short hash of each line with its two neighbours. Spacing and quotes are ignored.
+ *
+ * A checksum of the whole file could not name the lines. Edits are not merged in general, because a merge of YAML by lines can
+ * produce a valid file with another meaning.
  */
 import { contentDigest } from "../../runtime/copies.ts";
 import { toBase64 } from "../../../services/memory/text.ts";

@@ -1,4 +1,10 @@
-/** Several nodes on one machine. A node uses one core, so this is how a cluster uses the others. */
+/**
+ * Several nodes on one machine. A node uses one core, so this is how a cluster uses the others.
+ *
+ * Each node gets a drop-in with a percentage of the memory, because `deploy` does not know a machine's size, and a limit in the
+ * shared unit would change on all machines when one gets another node. Docker has no relative limit, and Kubernetes and Fly choose
+ * the machines, so only systemd supports this.
+ */
 import { type Address, formatAddress } from "../../config/read.ts";
 import { variableOf } from "../../config/settings.ts";
 import { asHost, type DeployNode, ownPort, type Plan, ports } from "./platform.ts";

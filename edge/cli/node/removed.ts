@@ -1,6 +1,9 @@
 /**
  * What `carillon start` does once the cluster has removed its node. It exits with a code of its own, which systemd can
  * exclude from restarts. Container platforms restart after any exit, so there the process can wait instead.
+ *
+ * Exiting with 0 and restarting only on failure would not work: StatefulSets lack that policy, Docker ignores it after a reboot,
+ * and Fly gives up after ten failures.
  */
 import { CarillonError } from "../../../core/errors.ts";
 import { loadTls, waitingAddress } from "../../config.ts";

@@ -1,6 +1,10 @@
 /**
  * Compares three layouts: the one that was last rolled out, that of the files, and the cluster's. Only what differs between
  * the first two is an edit, so a change at runtime is never undone (docs/design/releases.md).
+ *
+ * The commands for an edit follow the restarts, because they may need the new release or a quorum. In a cluster that has never
+ * changed they come first, since its nodes would read the edited tables. A runtime change between the comparison and the command
+ * is not noticed.
  */
 import { covers, type KeyRange, normalized, withoutRange } from "../../../core/key_ranges.ts";
 import { formatDuration } from "../../../services/call/arguments/duration.ts";

@@ -1,6 +1,10 @@
 /**
  * Where a directory's cluster runs. A wrong context, namespace or Docker host looks like a cluster that was removed, or
  * has another cluster's nodes under the same names, so a rollout compares it with the location that it has recorded.
+ *
+ * The record has the platform's ids, since every operator has other names for contexts and hosts. On Kubernetes, they are the UIDs
+ * of objects in the namespace, because a namespaced role cannot read the namespace itself. Nodes that report the directory's
+ * `cluster.id` take precedence, so a running cluster can move.
  */
 import type { CarillonError } from "../../../core/errors.ts";
 import { errorFrom } from "../../../core/reasons.ts";

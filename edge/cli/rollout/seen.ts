@@ -1,4 +1,9 @@
-/** Which versions of its files one copy of a deployment directory has seen: by its own rollouts, or in git. */
+/**
+ * Which versions of its files one copy of a deployment directory has seen: by its own rollouts, or in git.
+ *
+ * Each file is judged separately. One counter for the whole directory would travel with git or with the secrets, and would certify
+ * the other half unseen.
+ */
 import { configFile, kustomizationFile } from "../deploy/files.ts";
 import { saveState, stateDirectory } from "../deploy/state.ts";
 import {

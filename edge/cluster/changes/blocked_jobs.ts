@@ -1,4 +1,4 @@
-/** Finds the jobs that cannot end while some groups have no quorum (docs/design/placement.md#moves-that-wait-for-a-region). */
+/** Finds the jobs that cannot end while some groups have no quorum (docs/design/placement.md#move-jobs). */
 import type { GroupId } from "../../../core/ids.ts";
 import { type KeyRange, overlapsAny, withRange } from "../../../core/key_ranges.ts";
 import { blockersOf, type ClusterDocument, isActive, movesOf } from "../document/document.ts";

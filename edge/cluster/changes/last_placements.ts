@@ -1,6 +1,9 @@
 /**
  * The last job that `place` has started for each prefix, so that a request which is resent or delayed starts no second one
  * (docs/design/placement.md#move-jobs). Prefixes share a fixed number of slots: that can refuse a request, but never admit one.
+ *
+ * The client reads the cluster's last job in a dry run, and its request starts a job only if the prefix has had none since. A
+ * table of requests would have to evict entries.
  */
 import { Hash } from "../../../services/memory/hash.ts";
 import type { ClusterDocument } from "../document/document.ts";

@@ -1,6 +1,9 @@
 /**
  * A group is *new* until it has elected a coordinator. It gets no keys, logs or messages meanwhile, so one that cannot
  * begin is replaced without a loss (docs/design/placement.md#adding-a-group).
+ *
+ * Removing the flag and replacing the group change the same document, so only one of them succeeds. Asking the acceptors whether
+ * they have data would prove nothing after lost disks, and waiting for all of them would block a new group while one is down.
  */
 import type { GroupId } from "../../../core/ids.ts";
 import { type GroupSpec, metaId, nextGroupOf } from "../../../core/topology.ts";

@@ -1,6 +1,8 @@
 /**
  * Keeps votes where they are until the hosts of all voters are known. The configuration does not tell a node without a host
  * from one that has yet to announce it, so such a node is asked.
+ *
+ * Recording "no host" instead would cost a change of the configuration for every node of every cluster.
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Millis, NodeId } from "../../../core/ids.ts";

@@ -1,6 +1,8 @@
 /**
  * Finds the members that respond but cannot do their work, from the heartbeats and disk reports that this node receives
  * anyway (docs/design/placement.md#sick-members). Every node samples, so a change of coordinator restarts no clock.
+ *
+ * A member's own report would not suffice, because a frozen process knows nothing of its state.
  */
 import type { GroupId, Instance, Millis, NodeId } from "../../../core/ids.ts";
 import {

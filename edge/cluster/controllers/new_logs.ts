@@ -1,4 +1,11 @@
-/** Lets a log that was created during a move follow its prefix, even if its creator fails (docs/design/placement.md). */
+/**
+ * Lets a log that was created during a move follow its prefix, even if its creator fails (docs/design/placement.md#move-jobs).
+ *
+ * A node with an old configuration may create a log in the source after the move job has read the catalog. So the configuration is
+ * read again after each creation. Each side writes before it reads, so at least one sees the other. A fence in the catalog would
+ * cost a command and replicated state for every tenant. A periodic comparison could not tell a missed log from one that an
+ * operator has left in place.
+ */
 import type { GroupId, Micros } from "../../../core/ids.ts";
 import { ownerOf } from "../../../core/key_ranges.ts";
 import { groupById, hasGroup, metaId } from "../../../core/topology.ts";

@@ -1,6 +1,9 @@
 /**
  * Replaces the silent and sick members of the groups that this node coordinates, and reports what holds that up. It counts
  * samples, which the monotonic clock spaces. So a wrong wall clock or a pause of this node never shortens the wait.
+ *
+ * Storing the time of a failure instead would cost a change of the configuration for every restart, and would compare the clocks
+ * of two nodes.
  */
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";

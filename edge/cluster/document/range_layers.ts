@@ -2,6 +2,9 @@
  * The stored form of a configuration with many key ranges, so that a change costs what it changes. The document has only
  * the recent edits of ranges. Older ones are in immutable layers, which are merged as in an LSM tree. See
  * docs/design/placement.md.
+ *
+ * With one entry for each range, giving up a group would need a transaction of unbounded size, and each start would scan all
+ * entries. Fixed pages of ranges would rewrite a page for each tenant in a batch.
  */
 import { assert } from "../../../core/assert.ts";
 import type { GroupId } from "../../../core/ids.ts";

@@ -1,4 +1,9 @@
-/** The durable state of `erase`: one entry of the configuration group for each prefix. */
+/**
+ * The durable state of `erase`: one entry of the configuration group for each prefix.
+ *
+ * In the cluster's configuration, each erase would be two changes that every node saves, and the first would override the
+ * configuration files.
+ */
 import type { CallOptions, Entry, Erased, Kv, Version } from "../../../services/api.ts";
 import { Hash } from "../../../services/memory/hash.ts";
 import { errorFrom } from "../../../core/reasons.ts";

@@ -1,6 +1,9 @@
 /**
  * Deletes what a prefix has. A command may be applied long after it was sent, when another node has finished the job and the
  * prefix is in use again. So each step lists a page, confirms that the job is unfinished, and deletes only what it has listed.
+ *
+ * The purge and the move of `unplace` follow the same confirmation but have no condition, so a late one can still end newer
+ * history, or move the prefix.
  */
 import { CarillonError } from "../../../core/errors.ts";
 import { mark } from "../../../core/mark.ts";

@@ -1,6 +1,8 @@
 /**
  * The operator's choice when the nodes that a recovery took for lost have returned, and both sides may have acknowledged writes
  * (docs/design/recovery.md). The configuration voids the forced epochs, so the survivor rolls back whenever it returns.
+ *
+ * A new epoch could not do that, since it waits for all its acceptors, and the survivor is often one of them.
  */
 import type { Contest } from "../../../core/effects.ts";
 import type { CarillonError } from "../../../core/errors.ts";

@@ -1,4 +1,11 @@
-/** Bounds the unfinished moves and jobs. Those that wait for a group without a quorum take no room from the others. */
+/**
+ * Bounds the unfinished moves and jobs. Those that wait for a group without a quorum take no room from the others.
+ *
+ * With one limit for all, placements into a region that is down would use it up. A share for each pair of groups would either grow
+ * with the square of their number, or keep one region from using the whole rate. Refusing every move that needs such a group would
+ * fail calls during a short outage. Even an empty range cannot be taken from an owner that is down: only the owner knows that it
+ * is empty, and one that is cut off still accepts writes.
+ */
 import type { GroupId } from "../../../core/ids.ts";
 import { groupName } from "../../../core/topology.ts";
 import { lostIn } from "../../../core/view.ts";

@@ -1,6 +1,9 @@
 /**
  * The readiness probe of a pod. Kubernetes evicts an unready pod without asking its disruption budget, so the probe fails
  * only if the groups can spare the node (docs/design/placement.md#evictions).
+ *
+ * The probe also fails if the node votes in a group without a coordinator. That shows the budget a region that is cut off, while
+ * the region's other pods keep serving. The cost is that an unready node calls every peer at each probe.
  */
 import type { Millis, NodeId } from "../../../core/ids.ts";
 import type { ClusterNode } from "../document/document.ts";

@@ -1,6 +1,9 @@
 /**
  * Keeps compare-and-set fair between nodes. A node near the configuration group's coordinator wins every race, so one
  * that keeps losing claims a turn, and the others wait until it has written. Safety never depends on a claim.
+ *
+ * A lock around every change would add two round trips without contention. Forwarding all changes to one node would need a wire
+ * format for each kind of change.
  */
 import type { Change, Kv } from "../../../services/api.ts";
 import { type After, sleep } from "../../../services/call/activities.ts";

@@ -1,6 +1,9 @@
 /**
  * `{sub}` and the other placeholders in the grants of an issuer. A separator that no value contains keeps `ada` out of
  * `adam/` and `ada/x/`.
+ *
+ * Only the placeholders that the issuer lists are expanded, since existing grants may contain `{name}` literally. A claim that is
+ * a list is not expanded, since the number of grants would then depend on the JWT.
  */
 import { reject } from "../../util/schema.ts";
 import { type Fields, shown } from "./fields.ts";

@@ -1,4 +1,9 @@
-/** Keeps a call for `tenant/4` from taking `tenant/42/` unasked (docs/design/placement.md#neighbours). */
+/**
+ * Keeps a call for `tenant/4` from taking `tenant/42/` unasked.
+ *
+ * A prefix such as `user1` may be intended, so a call is refused only if the key ranges show a neighbour, and otherwise gets a
+ * warning. A scan would need the right to read, and would miss a neighbour whose keys are all deleted.
+ */
 import { compareKeys, indexFrom, type KeyRange } from "../../../core/key_ranges.ts";
 import { errorFrom, type Reason } from "../../../core/reasons.ts";
 

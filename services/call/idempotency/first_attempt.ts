@@ -1,6 +1,9 @@
 /**
  * Bounds the first attempt of a write with an idempotency key. It may be ordered long after its sender has resent it through
  * another node, when the record of that resend is evicted (docs/design/services.md#evicted-records).
+ *
+ * A request without a position cannot be told from a new call. Dating it would cost every new client a round trip, or trust its
+ * clock.
  */
 import type { GroupId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";

@@ -1,6 +1,8 @@
 /**
  * Decides whether a node has room for a move, and keeps that room from other moves. Nothing here is stored or replicated: a
  * driver repeats its reservation while it copies (docs/design/placement.md).
+ *
+ * Reserving in the configuration would add changes to every move, and only a node knows what its clients have used since.
  */
 import type { Millis } from "../../../core/ids.ts";
 

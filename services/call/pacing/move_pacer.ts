@@ -1,4 +1,10 @@
-/** Limits the moves that a node drives to about a fifth of a core while clients are busy (docs/design/placement.md). */
+/**
+ * Limits the moves that a node drives to about a fifth of a core while clients are busy (docs/design/placement.md).
+ *
+ * The CPU time is estimated from keys and bytes, because it is spent on several nodes, in ticks that also serve clients. A slow
+ * machine therefore gives more than a fifth. Only the first pass and the cleanup are paced, since later passes must outrun the
+ * writers.
+ */
 import type { Millis } from "../../../core/ids.ts";
 
 /** The CPU time of moving data, at the node that does the most. */

@@ -1,4 +1,9 @@
-/** The counters of one prefix in one of this node's replicas. They are derived from its state, and never stored. */
+/**
+ * The counters of one prefix in one of this node's replicas. They are derived from its state, and never stored.
+ *
+ * An account takes about 450 bytes, and 150 more for each log. One without logs is soon reduced to a row of about 160 bytes
+ * (table.ts), which spares the garbage collector.
+ */
 import type { GroupId, Millis } from "../../../core/ids.ts";
 import { metaId } from "../../../core/topology.ts";
 import type { Quota } from "../../api/quota.ts";

@@ -1,6 +1,8 @@
 /**
  * Keeps applications away from the groups that are closed for a restore (docs/design/recovery.md). It is asked where a replica is read
  * or a command is proposed, so it does not matter how a call got there, or what the node that received it knew.
+ *
+ * Refusals have an existing error code, because released clients would not know a new one.
  */
 import type { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";

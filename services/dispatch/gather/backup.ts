@@ -3,6 +3,9 @@
  * so none may have passed that position when it learns it. For replicas on other nodes it is chosen with a lead, which grows
  * if one has passed it already. The views are then streamed through this node, which stores nothing.
  * For a group on other nodes, a second replica opens the same view, and takes over if the first one fails.
+ *
+ * Replicas send keys in the order of their own files, so after a fail-over the keys that were already sent are skipped by their
+ * hashes. Sorted keys would be easier to resume, but would read the disk at random in every backup.
  */
 import { CarillonError } from "../../../core/errors.ts";
 import { type GroupId, wallBeginsAtMs } from "../../../core/ids.ts";

@@ -1,6 +1,9 @@
 /**
  * The refusal of a resend whose record may have been evicted, and the evidence with which its sender may overcome that
  * (docs/design/services.md#evicted-records). The evidence is not replicated: each replica has its own clock.
+ *
+ * The sender compares the evidence with the age of its first attempt, which assumes only that the rates of the two clocks differ
+ * by less than 10 %. Sending the elapsed time with the resend would assume a bound on the resend's own delay.
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Millis } from "../../../core/ids.ts";

@@ -1,5 +1,9 @@
 /**
- * Keeps one holder's writes from evicting the idempotency records of the others (docs/design/services.md#a-reserve-for-smaller-holders).
+ * Keeps one holder's writes from evicting the idempotency records of the others (docs/design/services.md#evicted-records).
+ *
+ * A record enters the reserve when it leaves the newest ones, unless its holder has the most records. Deciding when it is written
+ * would not work, since a tenant may be the largest holder until another's flood begins. The reserve has gaps, so the horizon
+ * ignores it. A spanning group has none, because its replicas may store the records of parked commands in different orders.
  *
  * The reserve is whatever a table has besides its newest `countMax` records. So everything here is derived from the records, and
  * a checkpoint only marks that the table has a reserve.

@@ -2,6 +2,10 @@
  * The scope of an idempotency record: the keys and logs of its command in this group. A move takes along only the records
  * whose scope it touches (docs/design/services.md).
  *
+ * Each replica derives the scope from the command. A flag in the command would leave records without a scope whenever the proposer
+ * did not know the command level yet. Hashes of keys would be smaller, but cannot be matched with a range. An index of all scopes
+ * would slow every write, so a move skips runs by their summaries instead.
+ *
  *   scope: for each part: result u16 · from · to (empty for a single key or log)
  *   name:  bytes shared with the preceding `from` u8 · length of the rest u8 · rest
  *

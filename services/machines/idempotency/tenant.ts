@@ -2,6 +2,9 @@
  * From command level 5, an idempotency key may name the tenant for which its caller acts. Different requests of two tenants
  * may then have the same key. Equal requests with it are still one request, so a retry need not name the same tenant, or any.
  *
+ * With a separate scope for each tenant, a retry would be applied twice after an upgrade, or after a refreshed JWT has changed a
+ * claim.
+ *
  *   1 u8, which no plain key contains · tenant, 11 characters · the plain key
  */
 import { Hash } from "../../memory/hash.ts";

@@ -3,6 +3,9 @@
  * They are retained items of the data files, like the history, and are not replicated state. Duplicates and aborted
  * messages are never added.
  *
+ * Each message is an item of its own, so an erasure can remove a moved value and keep a message that shared its journal entry. In
+ * the checkpoint itself, all messages would stay in memory and be written again each time.
+ *
  *   item head: service u8 · position 10 bytes          item body: that of the command
  *   checkpoint section: evicted up to 10 bytes · messages u32
  *   from command level 5, if 2^31 is added to `messages`: · quiet spans u16 · two positions for each

@@ -1,6 +1,9 @@
 /**
- * Counts a consumer's dead letters, and replays them. It has one row for each of its dead-letter logs, however many letters
- * that holds (docs/design/services.md#replay).
+ * Counts a consumer's dead letters, and replays them. It has one row for each of its dead-letter logs, however many letters that
+ * holds.
+ *
+ * Appending a letter to its queue again would deliver it to every consumer, so a replay makes it a waiting job of one, at its old
+ * offset. A row for each letter would grow the memory for as long as the letters are not replayed.
  *
  *   replay: 24 · log · consumer · dead-letter log · round, cleared, next 7 bytes each · anchor · jobs u16 · each:
  *             offset 7 bytes · length u32 · record (see kept.ts)

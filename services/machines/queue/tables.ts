@@ -2,6 +2,9 @@
  * The tables in which a queue keeps whatever may grow without a fixed limit. Only commands of level 5 fill them. Each row is an item of
  * the data files, and has the same bytes in a move:
  *
+ * Each consumer has a table of its own. One table with a cursor for each consumer would not work, because retries belong to one
+ * consumer, and a postponed job would cross the cursors.
+ *
  *   item: head length u16 · service u8 · log · consumer · kind u8 · key · numbers (count u8 · 7 bytes each) · text · body
  *
  * Log, consumer, key and text each begin with their length, u8. Only the body is not kept in memory.

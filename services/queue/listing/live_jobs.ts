@@ -1,4 +1,8 @@
-/** The unfinished jobs of one consumer in each state, read from indexes (docs/design/services.md#listing-jobs). */
+/**
+ * The unfinished jobs of one consumer in each state, read from indexes.
+ *
+ * Waiting jobs come after the other live ones, so that a job which becomes due between two pages is not missed.
+ */
 import type { Micros } from "../../../core/ids.ts";
 import type { Consumer } from "../../machines/queue/consumer.ts";
 import { jobOfOpen, type LiveJob, liveJob, type QueueAt } from "../../machines/queue/one_job.ts";

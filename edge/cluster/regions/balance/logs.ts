@@ -1,6 +1,8 @@
 /**
  * Lets logs follow the keys of their names between the shards of a region. It compares the catalog with the ranges, so
  * it also finishes what the balancer began on another node.
+ *
+ * Announcing the logs with the move of the keys would miss those that are created meanwhile, because a range is no prefix.
  */
 import type { GroupId } from "../../../../core/ids.ts";
 import { covers, ownerOf, rangeAt } from "../../../../core/key_ranges.ts";

@@ -1,4 +1,9 @@
-/** Decides which keys move between the shards of a region. It is pure (docs/design/scaling.md#the-balancer). */
+/**
+ * Decides which keys move between the shards of a region. It is pure (docs/design/scaling.md#the-balancer).
+ *
+ * A fill takes from as many sources as it needs, because halving the busiest shard would leave three shards at 1/2, 1/4 and 1/4.
+ * Its moves are one change of the configuration; in sequence, they would need stored state to outlast the coordinator.
+ */
 import type { GroupId } from "../../../../core/ids.ts";
 import { compareKeys, rangeAt } from "../../../../core/key_ranges.ts";
 import type { KeyRange } from "../../../../core/topology.ts";

@@ -1,6 +1,10 @@
 /**
  * Decides who may still add leases, and attach keys to them, once their quota or a node's memory is used up
  * (docs/design/adapters.md#leases). It does nothing before a write has been refused.
+ *
+ * An admitted write is repeated with a check of the absent key `etcd/leases/reserve`, by which the replica's node lets the lease's
+ * entries pass. The count is in memory, so a restarted node grants another reserve. The margin of dead letters bounds that for the
+ * quota, and the reserve of appends for memory.
  */
 import { CarillonError, restated } from "../../../../core/errors.ts";
 import type { Kv } from "../../../../services/api.ts";

@@ -3,6 +3,9 @@
  * (docs/design/services.md#streams-that-share-a-reader). Every stream begins with a reader of its own, and gets a new one if it
  * falls behind.
  *
+ * A new source for the streams that share would need a quorum, and would repeat the history check. Authorization, revocation and
+ * heartbeats stay with each stream. A stream is authorized for its whole source, so rights filter nothing.
+ *
  * There are no generators or async loops here, because V8 keeps their last item alive, which no room would count.
  */
 import { mark } from "../../../../core/mark.ts";
