@@ -41,7 +41,7 @@ import { sleep } from "../util/timer.ts";
 import { Balancing, type BalancingOptions } from "./services/balancing.ts";
 import { DiskRegistry } from "./membership/disk_registry.ts";
 import type { OwnIdentity } from "./membership/identity.ts";
-import { checkMayStoreFile } from "./key_ranges/edited_file.ts";
+import type { EditedFile } from "./key_ranges/edited_file.ts";
 import { Erasures } from "./services/erasures.ts";
 import { LeftReplicas } from "./services/left_replicas.ts";
 import { watchNewLogs } from "../cluster/controllers/new_logs.ts";
@@ -69,7 +69,7 @@ export interface ClusterAgentOptions {
   /** The keys from the local configuration. */
   readonly keys: PublicKeys;
   readonly servesEtcd?: boolean;
-  readonly balancing: Pick<BalancingOptions, "samples" | "memory" | "tuning">;
+  readonly balancing: Pick<BalancingOptions, "samples" | "memory" | "sharedDisk" | "tuning">;
   readonly reporter: Reporter;
   readonly log: (message: string) => void;
   readonly onRepair: (repair: Repair) => void;
@@ -82,6 +82,9 @@ export class ClusterAgent {
   readonly balancing: Balancing | undefined;
   readonly unmet: Unmet;
   readonly health: MemberHealth;
+  readonly reports: PeerReports;
+  /** Null until the replicas are restored, and if the node has started with a stored configuration. */
+  editedFile: EditedFile | null = null;
   readonly #options: ClusterAgentOptions;
   readonly #configStore: ConfigStore | null;
   readonly #reconciler: Reconciler | null;
@@ -153,7 +156,7 @@ export class ClusterAgent {
       // The etcd ports may be on other nodes.
       usesEtcd: async (call) => options.servesEtcd || await services.kv.get(counterKey, call) !== null,
       startedEmpty: services.context.orderer.startedEmpty,
-      checkFile: (call) => checkMayStoreFile(services.context, call),
+      checkFile: async (call) => await this.editedFile?.checkMayStore(call),
       isUnmixed: () => node.releases.clusterLevel > 0,
       complete: (next, before = next) => {
         const level = services.commandLevel();
@@ -228,6 +231,7 @@ export class ClusterAgent {
       document: async (signal) => await this.#configStore?.current(signal) ?? initialDocument(topology, {}),
       homesOf,
       report: (query) => checkpoints.erasureReport(query),
+      leftovers: () => this.editedFile?.leftovers ?? { isPending: false, files: [] },
     });
     const check = new ClusterCheck({ services, configStore: this.#configStore, topology, view, log });
     this.#lossChecker = this.#configStore &&
@@ -239,6 +243,7 @@ export class ClusterAgent {
       force: (group, commands) => node.force(group, commands),
       log,
     });
+    this.reports = new PeerReports(services.context, node, options.reporter);
     this.control = new ClusterControl({
       check,
       configStore: this.#configStore,
@@ -247,7 +252,7 @@ export class ClusterAgent {
       view,
       self,
       commandLevel: () => services.commandLevel(),
-      reports: new PeerReports(services.context, node, options.reporter),
+      reports: this.reports,
       stops: new StopInquiry({ ...options, view, configStore: this.#configStore }),
       isDeployed: () => runtime.resources.machine?.().deployment !== undefined,
       restores: new RestoreSteps(services, view),

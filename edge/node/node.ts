@@ -129,7 +129,7 @@ export class LocalNode implements LocalCarillon, Extensions {
     const services = (): Services => this.#services;
     const [admission, dropCaches] = [this.#admission, (): void => this.#checkpoints.dropCaches()];
     this.#memory = new NodeMemory({ ...resolved, node, admission, services, dropCaches, log });
-    this.#services = servicesOf(
+    const { sharedDisk } = this.#services = servicesOf(
       runtime,
       node,
       log,
@@ -217,7 +217,7 @@ export class LocalNode implements LocalCarillon, Extensions {
       services: this.#services,
       checkpoints: this.#checkpoints,
       keys: options.keys ?? {},
-      balancing: { samples: this.#samples, memory: this.#memory, tuning: resolved.balance },
+      balancing: { samples: this.#samples, memory: this.#memory, sharedDisk, tuning: resolved.balance },
       servesEtcd: options.etcd !== undefined,
       log: (message) => options.onNotice?.(message),
       reporter: { status: () => this.#status(), api: this, token: () => this.#security.ownToken },

@@ -168,11 +168,11 @@ export async function openNode(
     if (own !== null) own.joins.onEvent = (event) => local.tell(event);
     node.cluster.reportTo((event) => local.tell(event));
     more.onAssembled?.(local);
-    const { services, access } = local.components;
+    const { services, agent, access } = local.components;
     const isUnconfirmed = node.standing === "trusted" && membership?.isUnconfirmed === true;
     const mayBeWrong = node.standing !== "trusted" || membership?.needsPeers || isUnconfirmed;
     if (mayBeWrong && topology.nodes.length > 1 && services.cluster !== null) {
-      new FirstRoutes(services.context, services.cluster, node.wholeView, isUnconfirmed);
+      new FirstRoutes(services.context, services.cluster, agent, node.wholeView, isUnconfirmed);
     }
     await local.begin();
     if (crashed.error !== null) throw crashed.error;
@@ -187,6 +187,7 @@ export async function openNode(
     const edited = saved === null
       ? new EditedFile({ ...local.components, file, self, membership, clock: runtime.clock, log, onRefused })
       : null;
+    agent.editedFile = edited;
     edited?.start();
     const lastRun = membership?.lastRun();
     // A standalone node needs no peer for the check, so it refuses an edit before it listens.

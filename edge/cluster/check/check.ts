@@ -15,13 +15,14 @@ import type { ConfigStore } from "../store/config_store.ts";
 import { type ClusterDocument, initialDocument, type MoveProgress, movesOf } from "../document/document.ts";
 import { markChecked, uncheckedAmong, uncheckedGroups } from "../document/unchecked.ts";
 import { failureLog } from "../../util/failure_log.ts";
-import { configuration } from "./configuration.ts";
+import { configuration, serveConfiguration } from "./configuration.ts";
+import { serveEpochs } from "./finished.ts";
 import { finished } from "./finished.ts";
-import { type Invariant, nodeParts, type Pass, type Violation } from "./invariant.ts";
+import type { Invariant, Pass, Violation } from "./invariant.ts";
 import { invariants } from "./invariants.ts";
 import { keyOwnership } from "./key_ownership.ts";
 import { logOwnership } from "./log_ownership.ts";
-import { oneHistory } from "./one_history.ts";
+import { oneHistory, serveHistories } from "./one_history.ts";
 import { type CheckReport, repairCommand, type RepairReport } from "./report.ts";
 
 /** Short enough that a client with the default timeout learns which group is silent. */
@@ -70,7 +71,10 @@ export class ClusterCheck {
 
   constructor(options: CheckOptions) {
     this.#options = options;
-    nodeParts.set(options.services.context, options);
+    const { services: { context: { peers } }, configStore, view } = options;
+    serveConfiguration(peers, configStore);
+    serveEpochs(peers, view);
+    serveHistories(peers, view);
   }
 
   async check(signal?: AbortSignal): Promise<CheckReport> {

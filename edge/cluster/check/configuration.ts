@@ -4,13 +4,15 @@
  */
 import { CarillonError } from "../../../core/errors.ts";
 import { metaId } from "../../../core/topology.ts";
-import { peerCall } from "../../../services/call/peers/operations.ts";
+import { askNodes } from "../../../services/call/peers/ask_nodes.ts";
+import { handledCall } from "../../../services/call/peers/operations.ts";
+import type { Peers } from "../../../services/call/peers/peers.ts";
 import { contentsOf, partOf } from "../store/config_entries.ts";
 import { type ClusterDocument, hasLeft } from "../document/document.ts";
 import { silentIn } from "../document/placement.ts";
 import { jsonOf, unpack } from "../document/range_layers.ts";
 import { removeLost } from "../recovery/recovery.ts";
-import { type Invariant, nodeParts, type Pass } from "./invariant.ts";
+import type { Invariant, Pass } from "./invariant.ts";
 
 export const configuration: Invariant = {
   async inspect(pass) {
@@ -36,15 +38,22 @@ export const configuration: Invariant = {
   },
 };
 
-const newerCall = peerCall("check.configuration", (context, version: number) => {
-  const stored = nodeParts.get(context)?.configStore?.stored ?? null;
-  return Promise.resolve(stored !== null && stored.document.version > version ? jsonOf(stored) : null);
-});
+const newerCall = handledCall<number, ReturnType<typeof jsonOf> | null>("check.configuration", null);
+const layerCall = handledCall<{ name: string; part: number }, ReturnType<typeof partOf> | null>(
+  "check.layer",
+  null,
+);
 
-const layerCall = peerCall("check.layer", (context, { name, part }: { name: string; part: number }) => {
-  const content = nodeParts.get(context)?.configStore?.stored?.contents?.get(name);
-  return Promise.resolve(content === undefined ? null : partOf(content, part));
-});
+export function serveConfiguration(peers: Peers, configStore: Pass["configStore"]): void {
+  peers.handle(newerCall, (version) => {
+    const stored = configStore?.stored ?? null;
+    return stored !== null && stored.document.version > version ? jsonOf(stored) : null;
+  });
+  peers.handle(layerCall, ({ name, part }) => {
+    const content = configStore?.stored?.contents?.get(name);
+    return content === undefined ? null : partOf(content, part);
+  });
+}
 
 /** The newest version that a reachable node has saved; null if none is newer than `document`. */
 export async function newerDocument(
@@ -53,15 +62,16 @@ export async function newerDocument(
   const { document, context, configStore, options, view } = pass;
   const known = configStore?.stored ?? null;
   const silent = silentIn(view());
+  const nodes = document.nodes.map(({ id }) => id).filter((id) => !silent.includes(id));
+  const calling = { what: () => "check the configuration", options };
+  const replies = await askNodes(context.peers, newerCall, nodes, document.version, calling);
   const all = await Promise.all(
-    document.nodes.filter(({ id }) => !silent.includes(id)).map(async ({ id }) => {
+    replies.map(async (json, at) => {
       try {
-        const calling = { what: () => "check the configuration", options, node: id };
-        const json = await context.peers.call(newerCall, [], document.version, calling);
         const contents = await contentsOf(
           json,
           known,
-          (name, part) => context.peers.call(layerCall, [], { name, part }, calling),
+          (name, part) => context.peers.call(layerCall, [], { name, part }, { ...calling, node: nodes[at]! }),
         );
         return (contents && unpack(json, contents, known))?.document ?? [];
       } catch (error) {

@@ -1,6 +1,7 @@
 /** No recovery was interrupted after it had forced a group, which would stay with a single acceptor. */
 import { allGroups, type GroupSpec } from "../../../core/topology.ts";
-import { factsCall } from "../../../services/call/reads/facts.ts";
+import { type FactsCall, factsCall } from "../../../services/call/reads/facts.ts";
+import type { Peers } from "../../../services/call/peers/peers.ts";
 import { silentIn } from "../document/placement.ts";
 import {
   emptiedOf,
@@ -10,14 +11,17 @@ import {
   uncopiedGroups,
 } from "../recovery/recovery.ts";
 import { namesOf } from "../document/refusals.ts";
-import { type Invariant, nodeParts, type Pass } from "./invariant.ts";
+import type { Invariant, Pass } from "./invariant.ts";
 
 /** A node without a replica learns of a new epoch only later. */
-const epochCall = factsCall(
+const epochCall: FactsCall<null, number> = factsCall(
   "check.epoch",
-  (context, id): number =>
-    nodeParts.get(context)?.view().groups.find(({ group }) => group === id)?.epoch ?? 0,
+  ({ peers }, group, args, options) => peers.handlerOf(epochCall)?.({ group, args }, options) ?? 0,
 );
+
+export function serveEpochs(peers: Peers, view: Pass["view"]): void {
+  peers.handle(epochCall, ({ group: id }) => view().groups.find(({ group }) => group === id)?.epoch ?? 0);
+}
 
 export const finished: Invariant = {
   async inspect(pass) {

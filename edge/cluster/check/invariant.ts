@@ -48,6 +48,3 @@ export interface Pass {
   /** Reports a group as unchecked. */
   skip(group: GroupId, reason: string): void;
 }
-
-/** For the serving side of a call, which gets only the context of the services. */
-export const nodeParts: WeakMap<Context, Pick<Pass, "configStore" | "view">> = new WeakMap();

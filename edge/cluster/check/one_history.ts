@@ -1,11 +1,13 @@
 /** No group is split. Every node is asked, since each side of a split looks healthy to its own replicas. */
-import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { allGroups, type GroupSpec } from "../../../core/topology.ts";
-import { peerCall } from "../../../services/call/peers/operations.ts";
+import type { NodeView } from "../../../core/view.ts";
+import { askNodes } from "../../../services/call/peers/ask_nodes.ts";
+import { handledCall } from "../../../services/call/peers/operations.ts";
+import type { Peers } from "../../../services/call/peers/peers.ts";
 import { silentIn } from "../document/placement.ts";
 import { namesOf } from "../document/refusals.ts";
-import { type Invariant, nodeParts, type Pass, type Violation } from "./invariant.ts";
+import type { Invariant, Pass, Violation } from "./invariant.ts";
 
 const pollMs = 500;
 const rollbackMs = 4_000;
@@ -21,20 +23,25 @@ interface History {
 
 type Copy = History & { readonly node: NodeId };
 
-const historiesCall = peerCall("check.histories", (context, _: null) => {
-  const { groups = [], peers = [] } = nodeParts.get(context)?.view() ?? {};
+const historiesCall = handledCall<null, readonly History[]>("check.histories", []);
+
+export function serveHistories(peers: Peers, view: Pass["view"]): void {
+  peers.handle(historiesCall, () => historiesIn(view()));
+}
+
+function historiesIn({ groups, peers }: NodeView): History[] {
   // What a node knows of another one's log is current only while they exchange heartbeats.
   const heard = peers.filter(({ suspected, isIndirect }) => !suspected && !isIndirect).map(({ node }) =>
     node
   );
-  return Promise.resolve(groups.map(({ group, epoch, coordinates, coordinator, divergent }): History => ({
+  return groups.map(({ group, epoch, coordinates, coordinator, divergent }): History => ({
     group,
     epoch,
     leads: coordinates !== 0,
     follows: coordinator,
     divergent: divergent.filter((node) => heard.includes(node)),
-  })));
-});
+  }));
+}
 
 export const oneHistory: Invariant = {
   inspect: splitGroups,
@@ -55,18 +62,11 @@ export const oneHistory: Invariant = {
 
 async function splitGroups({ document, context, options, view }: Pass): Promise<readonly Violation[]> {
   const silent = silentIn(view());
-  const all = (await Promise.all(
-    document.nodes.filter(({ id }) => !silent.includes(id)).map(async ({ id: node }) => {
-      try {
-        const calling = { what: () => "compare the histories", options, node };
-        return (await context.peers.call(historiesCall, [], null, calling)).map((one) => ({ ...one, node }));
-      } catch (error) {
-        // Its peers still report a node that is too old to respond.
-        if (error instanceof CarillonError) return [];
-        throw error;
-      }
-    }),
-  )).flat();
+  const nodes = document.nodes.map(({ id }) => id).filter((id) => !silent.includes(id));
+  const what = (): string => "compare the histories";
+  const replies = await askNodes(context.peers, historiesCall, nodes, null, { what, options });
+  // Its peers still report a node that is too old to respond.
+  const all = nodes.flatMap((node, at) => replies[at]?.map((one) => ({ ...one, node })) ?? []);
   return allGroups(document).flatMap((spec) => {
     const { id, name } = spec;
     const copies = all.filter(({ group }) => group === id);

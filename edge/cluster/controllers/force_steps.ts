@@ -11,7 +11,8 @@ import { groupName, hasGroup, metaId } from "../../../core/topology.ts";
 import { everyGroup, lostIn, type NodeView } from "../../../core/view.ts";
 import type { CallOptions } from "../../../services/api.ts";
 import type { Context } from "../../../services/call/context.ts";
-import { peerCall } from "../../../services/call/peers/operations.ts";
+import { askNodes } from "../../../services/call/peers/ask_nodes.ts";
+import { handledCall } from "../../../services/call/peers/operations.ts";
 import { fenceOf } from "../../../services/commit/fence.ts";
 import {
   groupsToSettle,
@@ -21,7 +22,6 @@ import {
   Settlement,
 } from "../../../services/losses/settle.ts";
 import { newerDocument } from "../check/configuration.ts";
-import { nodeParts } from "../check/invariant.ts";
 import { type ClusterDocument, initialDocument } from "../document/document.ts";
 import {
   commandsOf,
@@ -76,6 +76,7 @@ export class ForceSteps {
 
   constructor(options: ForceOptions) {
     this.#options = options;
+    options.context.peers.handle(settleCall, (question, call) => answer(options, question, call));
   }
 
   /** Throws a retryable `timeout`, whose fact `awaited` says what has not responded. */
@@ -146,7 +147,7 @@ export class ForceSteps {
       const ends = everyGroup(view()).filter(({ group }) => request.groups.includes(group))
         .map(({ group, frontier }) => ({ group, frontier }));
       const question = { ...settlement.round, gone, ends, timeoutMs };
-      const reports = await Promise.all(nodes.map((node) => this.#ask(node, question, request.signal)));
+      const reports = await this.#ask(nodes, question, request.signal);
       const given = reports.filter((one) => one !== "unsupported");
       const isLast = settlement.add(given);
       const silent = nodes.filter((_, at) => reports[at] === null);
@@ -164,17 +165,23 @@ export class ForceSteps {
     }
   }
 
-  /** Null if the node gives no report. */
-  async #ask(node: NodeId, question: Question, signal?: AbortSignal): Promise<Answer | "unsupported" | null> {
+  /** Null for a node that gives no report. */
+  #ask(
+    nodes: readonly NodeId[],
+    question: Question,
+    signal?: AbortSignal,
+  ): Promise<(Answer | "unsupported" | null)[]> {
     const { context } = this.#options;
     // The node reports what it has when the round's time is over.
     const options = { timeoutMs: 2 * question.timeoutMs, ...signal && { signal } };
-    try {
-      return await context.peers.call(settleCall, [], question, { what, options, node });
-    } catch (error) {
-      if (!(error instanceof CarillonError) || error.code === "cancelled") throw error;
-      return this.#isOfOlderNode(error) ? "unsupported" : null;
-    }
+    return askNodes(context.peers, settleCall, nodes, question, {
+      what,
+      options,
+      onFailure: (error) => {
+        if (!(error instanceof CarillonError) || error.code === "cancelled") throw error;
+        return this.#isOfOlderNode(error) ? "unsupported" as const : null;
+      },
+    });
   }
 
   #unsettled(request: ForceRequest, silent: readonly NodeId[], behind: readonly GroupId[]): CarillonError {
@@ -217,13 +224,12 @@ export class ForceSteps {
   ): Promise<void> {
     const { context } = this.#options;
     const learners = groups.flatMap(({ id, learners }) => request.groups.includes(id) ? learners : []);
-    await Promise.all(
-      this.#survivors(request).filter((node) => learners.includes(node)).map((node) =>
-        context.peers.call(adoptedCall, [], version, { what, options, node }).catch((error: unknown) =>
-          this.#isOfOlderNode(error) ? null : Promise.reject(error)
-        )
-      ),
-    );
+    const nodes = this.#survivors(request).filter((node) => learners.includes(node));
+    await askNodes(context.peers, adoptedCall, nodes, version, {
+      what,
+      options,
+      onFailure: (error) => this.#isOfOlderNode(error) ? null : Promise.reject(error),
+    });
   }
 
   #survivors({ lost, invited }: ForceRequest): readonly NodeId[] {
@@ -261,27 +267,29 @@ interface Answer extends Report {
   readonly departures: readonly Departure[];
 }
 
-const settleCall = peerCall(
-  "recovery.settle",
-  async (context, { gone, ends, timeoutMs, ...round }: Question, options): Promise<Answer> => {
-    const { orderer } = context;
-    const { view } = nodeParts.get(context)!;
-    const away = new Set(gone);
-    fenceOf(orderer).raise(round.lost, (node, group) => {
-      // The node has returned, or the recovery has kept it with an empty disk.
-      const isBack = away.has(node) && hasGroup(orderer.topology, group) &&
-        orderer.coordinatorOf(group) !== 0 &&
-        view().peers.some((peer) => peer.node === node && !peer.suspected);
-      if (isBack) away.delete(node);
-      return away.has(node);
-    });
-    // A command of 0.1.1 stops a replica until all its groups have ordered it.
-    const isStalled = (group: GroupId): boolean =>
-      view().subscriptions.some(({ groups, blockedOn }) =>
-        `${groups}` === `${group}` && round.lost.includes(blockedOn)
-      );
-    const report = await reportOn(context, round, isStalled, { ...options, timeoutMs });
-    const departures = ends.flatMap(({ group, frontier }) => departuresAfter(context, group, frontier));
-    return { ...report, departures };
-  },
-);
+const settleCall = handledCall<Question, Answer>("recovery.settle");
+
+async function answer(
+  { context, view }: ForceOptions,
+  { gone, ends, timeoutMs, ...round }: Question,
+  options: CallOptions,
+): Promise<Answer> {
+  const { orderer } = context;
+  const away = new Set(gone);
+  fenceOf(orderer).raise(round.lost, (node, group) => {
+    // The node has returned, or the recovery has kept it with an empty disk.
+    const isBack = away.has(node) && hasGroup(orderer.topology, group) &&
+      orderer.coordinatorOf(group) !== 0 &&
+      view().peers.some((peer) => peer.node === node && !peer.suspected);
+    if (isBack) away.delete(node);
+    return away.has(node);
+  });
+  // A command of 0.1.1 stops a replica until all its groups have ordered it.
+  const isStalled = (group: GroupId): boolean =>
+    view().subscriptions.some(({ groups, blockedOn }) =>
+      `${groups}` === `${group}` && round.lost.includes(blockedOn)
+    );
+  const report = await reportOn(context, round, isStalled, { ...options, timeoutMs });
+  const departures = ends.flatMap(({ group, frontier }) => departuresAfter(context, group, frontier));
+  return { ...report, departures };
+}

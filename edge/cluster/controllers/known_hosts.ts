@@ -9,7 +9,8 @@ import type { Millis, NodeId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import { allGroups } from "../../../core/topology.ts";
 import type { Context } from "../../../services/call/context.ts";
-import { peerCall } from "../../../services/call/peers/operations.ts";
+import { askNodes } from "../../../services/call/peers/ask_nodes.ts";
+import { handledCall } from "../../../services/call/peers/operations.ts";
 import { canStoreDomains } from "../changes/membership.ts";
 import type { ClusterDocument } from "../document/document.ts";
 import { type Domains, hasDomains } from "../document/domains.ts";
@@ -26,27 +27,23 @@ export type KnowsHosts = (before: ClusterDocument, after: ClusterDocument) => Pr
 
 const timeoutMs: Millis = 2_000;
 
-const settings = new WeakMap<Context, Domains>();
-
-const domainsCall = peerCall(
-  "node-domains",
-  (context, _: Record<string, never>) => Promise.resolve(settings.get(context) ?? null),
-);
+const domainsCall = handledCall<Record<string, never>, Domains | null>("node-domains", null);
 
 /** Also makes this node answer its peers. */
 export function knownHosts({ context, self, own, commandLevel }: KnownHostsOptions): KnowsHosts {
-  settings.set(context, own);
-  const hasNone = async (document: ClusterDocument, node: NodeId): Promise<boolean> => {
-    if (node === self) return !hasDomains(own);
-    try {
-      const calling = { what: (): string => "ask a peer for its host", options: { timeoutMs }, node };
-      const domains = await context.peers.call(domainsCall, [], {}, calling);
-      return domains !== null && !hasDomains(domains);
-    } catch (error) {
-      if (!(error instanceof CarillonError)) throw error;
-      // Releases before 0.4.0 lack the call. A cluster that names no hosts must not wait for a node that is down.
-      return error.code === "joining" || ![own, ...document.nodes].some(hasDomains);
-    }
+  context.peers.handle(domainsCall, () => own);
+  const haveNone = async (document: ClusterDocument, nodes: readonly NodeId[]): Promise<boolean> => {
+    const replies = await askNodes(context.peers, domainsCall, nodes.filter((node) => node !== self), {}, {
+      what: () => "ask a peer for its host",
+      options: { timeoutMs },
+      onFailure: (error): Domains | null => {
+        if (!(error instanceof CarillonError)) throw error;
+        // Releases before 0.4.0 lack the call. A cluster that names no hosts must not wait for a node that is down.
+        return error.code === "joining" || ![own, ...document.nodes].some(hasDomains) ? {} : null;
+      },
+    });
+    if (nodes.includes(self)) replies.push(own);
+    return replies.every((domains) => domains !== null && !hasDomains(domains));
   };
   return async (before, after) => {
     if (!canStoreDomains(before, commandLevel())) {
@@ -58,6 +55,6 @@ export function knownHosts({ context, self, own, commandLevel }: KnownHostsOptio
       old.get(id) === acceptors.toSorted().join() ? [] : acceptors
     );
     const unknown = before.nodes.filter((node) => voters.includes(node.id) && !hasDomains(node));
-    return (await Promise.all(unknown.map(({ id }) => hasNone(before, id)))).every(Boolean);
+    return await haveNone(before, unknown.map(({ id }) => id));
   };
 }

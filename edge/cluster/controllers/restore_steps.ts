@@ -1,11 +1,11 @@
 /** What groups and nodes have to do when data is closed for a restore or opened, besides the change of the configuration. */
-import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import { formatPosition } from "../../../core/position.ts";
 import { type GroupSpec, metaId, type Topology } from "../../../core/topology.ts";
 import type { NodeView } from "../../../core/view.ts";
 import type { Context } from "../../../services/call/context.ts";
+import { askNodes } from "../../../services/call/peers/ask_nodes.ts";
 import { peerCall } from "../../../services/call/peers/operations.ts";
 import { polled } from "../../../services/call/pacing/polled.ts";
 import { ready } from "../../../services/call/ready.ts";
@@ -63,18 +63,10 @@ export class RestoreSteps {
   async untilAdopted({ nodes, version }: ClusterConfig): Promise<void> {
     const silent = silentIn(this.#view());
     const asked = nodes.filter(({ id, state }) => state !== "invited" && !silent.includes(id));
-    await Promise.all(
-      asked.map(({ id }) =>
-        this.#services.context.peers.call(adoptedCall, [], version, {
-          what,
-          node: id,
-          options: { timeoutMs: adoptionMs },
-        })
-          .catch((error) => {
-            if (!(error instanceof CarillonError)) throw error;
-          })
-      ),
-    );
+    await askNodes(this.#services.context.peers, adoptedCall, asked.map(({ id }) => id), version, {
+      what,
+      options: { timeoutMs: adoptionMs },
+    });
   }
 }
 

@@ -11,7 +11,8 @@ import { everyGroup, type NodeView } from "../../../core/view.ts";
 import type { PlaceOptions } from "../../../services/api.ts";
 import { sleep } from "../../../services/call/activities.ts";
 import type { Context } from "../../../services/call/context.ts";
-import { peerCall } from "../../../services/call/peers/operations.ts";
+import { askNodes } from "../../../services/call/peers/ask_nodes.ts";
+import { handledCall } from "../../../services/call/peers/operations.ts";
 import { Backoff, isTemporary, policies } from "../../../services/call/retry.ts";
 import { beginSync } from "../../../services/call/ordering/synced.ts";
 import { unixMillis } from "../../runtime.ts";
@@ -56,13 +57,8 @@ interface Run {
   hasSwept?: boolean;
 }
 
-const runsOf = new WeakMap<Context["replicas"], ReadonlyMap<string, Run>>();
-
 /** The prefixes whose jobs a node runs without failures. */
-const runningCall = peerCall("erase.running", ({ replicas }, _: null) =>
-  Promise.resolve(
-    [...runsOf.get(replicas) ?? []].filter(([, run]) => run.failure === undefined).map(([prefix]) => prefix),
-  ));
+const runningCall = handledCall<null, readonly string[]>("erase.running", []);
 
 export class JobRunner {
   readonly #options: RunnerOptions;
@@ -84,7 +80,10 @@ export class JobRunner {
     this.#context = options.services.context;
     this.#closing = closing;
     this.#onFailure = failureLog(options.log, "Cannot finish erasing a prefix");
-    runsOf.set(this.#context.replicas, this.#runs);
+    this.#context.peers.handle(
+      runningCall,
+      () => [...this.#runs].filter(([, run]) => run.failure === undefined).map(([prefix]) => prefix),
+    );
   }
 
   get size(): number {
@@ -208,18 +207,18 @@ export class JobRunner {
   async #takeOver(jobs: readonly Job[]): Promise<void> {
     const others = jobs.filter(({ prefix }) => !this.#runs.has(prefix));
     const nodes = [...new Set(others.map(({ node }) => node))];
-    const running = new Set((await Promise.all(nodes.map((node) => this.#runningAt(node)))).flat());
+    const running = new Set(await this.#runningAt(nodes));
     for (const { prefix } of others.filter(({ prefix }) => !running.has(prefix))) {
       MARK: mark?.("erase: is taken over");
       this.#start(prefix);
     }
   }
 
-  async #runningAt(node: NodeId): Promise<readonly string[]> {
+  async #runningAt(nodes: readonly NodeId[]): Promise<readonly string[]> {
     const { orderer: { self, topology }, peers } = this.#context;
-    if (node === self || topology.nodes.every(({ id }) => id !== node)) return [];
-    const calling = { what: () => "list the running erases", node, options: { timeoutMs: askTimeoutMs } };
-    return await peers.call(runningCall, [], null, calling).catch(() => []);
+    const members = nodes.filter((node) => node !== self && topology.nodes.some(({ id }) => id === node));
+    const asking = { what: () => "list the running erases", options: { timeoutMs: askTimeoutMs } };
+    return (await askNodes(peers, runningCall, members, null, { ...asking, onFailure: () => [] })).flat();
   }
 
   /** An observer may not see the prefix. */

@@ -1,9 +1,9 @@
 /** Finds the peers whose data is on this node's file system, so that no two nodes plan with the same free space. */
-import { CarillonError } from "../../../core/errors.ts";
 import type { Millis, NodeId } from "../../../core/ids.ts";
 import type { NodeSpec } from "../../../core/topology.ts";
 import type { Context } from "../../../services/call/context.ts";
-import { peerCall } from "../../../services/call/peers/operations.ts";
+import { askNodes } from "../../../services/call/peers/ask_nodes.ts";
+import { handledCall } from "../../../services/call/peers/operations.ts";
 import { silentIn } from "../../cluster/document/placement.ts";
 import type { RunningNode } from "../start_node.ts";
 
@@ -24,13 +24,7 @@ const freshMs: Millis = 500;
 /** The balancer waits a second for the whole measurement. */
 const timeoutMs: Millis = 250;
 
-const disks = new WeakMap<Context["replicas"], SharedDisk>();
-
-const claimCall = peerCall("disk.claim", (context, _: null) => sharedDiskOf(context).claim());
-
-export function sharedDiskOf({ replicas }: Context): SharedDisk {
-  return disks.get(replicas)!;
-}
+const claimCall = handledCall<null, Claim>("disk.claim");
 
 export class SharedDisk {
   readonly #context: Context;
@@ -41,7 +35,7 @@ export class SharedDisk {
   constructor(context: Context, node: RunningNode) {
     this.#context = context;
     this.#node = node;
-    disks.set(context.replicas, this);
+    context.peers.handle(claimCall, () => this.claim());
   }
 
   /** Null if the node has no disk, or cannot measure it. */
@@ -76,27 +70,20 @@ export class SharedDisk {
     const { topology: { nodes }, self } = this.#context.orderer;
     const own = nodes.find(({ id }) => id === self)!;
     const down = silentIn(this.#node.view());
-    const claims = nodes.filter((node) => node !== own && mayShareMachine(own, node)).map(async ({ id }) => {
-      // A node that receives a copy may answer too late, just when its reservation matters.
-      const claim = down.includes(id) ? null : await this.#ask(id) ?? this.#claims.get(id);
-      // A stopped node copies nothing, but will grow again.
-      return [id, claim ?? { volume: this.#claims.get(id)?.volume ?? null, reservedBytes: 0 }] as const;
+    const near = nodes.filter((node) => node !== own && mayShareMachine(own, node)).map(({ id }) => id);
+    const up = near.filter((id) => !down.includes(id));
+    // A release before 0.4.0 fails the call.
+    const replies = await askNodes(this.#context.peers, claimCall, up, null, {
+      what: () => "ask for a node's disk",
+      options: { timeoutMs },
     });
-    this.#claims = new Map(await Promise.all(claims));
-  }
-
-  /** Null also for a release before 0.4.0. */
-  async #ask(node: NodeId): Promise<Claim | null> {
-    try {
-      return await this.#context.peers.call(claimCall, [], null, {
-        what: () => "ask for a node's disk",
-        node,
-        options: { timeoutMs },
-      });
-    } catch (error) {
-      if (error instanceof CarillonError) return null;
-      throw error;
-    }
+    this.#claims = new Map(near.map((id) => {
+      const last = this.#claims.get(id);
+      // A node that receives a copy may answer too late, just when its reservation matters.
+      const claim = down.includes(id) ? null : replies[up.indexOf(id)] ?? last;
+      // A stopped node copies nothing, but will grow again.
+      return [id, claim ?? { volume: last?.volume ?? null, reservedBytes: 0 }];
+    }));
   }
 }
 

@@ -1,9 +1,10 @@
 /** Keeps this node's part of the list of unmet goals, and gathers the parts of its peers. That needs no quorum. */
 import { CarillonError } from "../../../core/errors.ts";
-import type { Millis, NodeId } from "../../../core/ids.ts";
+import type { Millis } from "../../../core/ids.ts";
 import type { NodeView } from "../../../core/view.ts";
 import type { Context } from "../../../services/call/context.ts";
-import { peerCall } from "../../../services/call/peers/operations.ts";
+import { askNodes } from "../../../services/call/peers/ask_nodes.ts";
+import { handledCall } from "../../../services/call/peers/operations.ts";
 import type { UnmetList } from "../../cluster/document/config_view.ts";
 import type { ClusterDocument } from "../../cluster/document/document.ts";
 import { silentIn } from "../../cluster/document/placement.ts";
@@ -38,17 +39,7 @@ const timeoutMs: Millis = 1_500;
 /** The time that docs/design/store.md promises. */
 const erasureMs: Millis = 30 * 60_000;
 
-const lists = new WeakMap<Context["replicas"], Unmet>();
-
-const listCall = peerCall(
-  "unmet.list",
-  ({ replicas }, asked: { readonly version: 2 } | null) => {
-    const { derived, reported } = lists.get(replicas)!.own();
-    // 0.4.0 sends null. It does not know that this kind names a log, and would show it to any observer.
-    const known = reported.filter(({ kind }) => asked !== null || kind !== "job-stuck");
-    return Promise.resolve(bounded({ derived, reported: known }));
-  },
-);
+const listCall = handledCall<{ readonly version: 2 } | null, NodeGoals>("unmet.list");
 
 export class Unmet {
   readonly #options: UnmetOptions;
@@ -74,7 +65,12 @@ export class Unmet {
     this.#queues = new QueueWatch(options.context);
     this.#hidden = new HiddenKeys(options.context);
     this.unknownPeers = new UnknownPeers(options.context.orderer.topology, this.#mono);
-    lists.set(options.context.replicas, this);
+    options.context.peers.handle(listCall, (asked) => {
+      const { derived, reported } = this.own();
+      // 0.4.0 sends null. It does not know that this kind names a log, and would show it to any observer.
+      const known = reported.filter(({ kind }) => asked !== null || kind !== "job-stuck");
+      return bounded({ derived, reported: known });
+    });
   }
 
   /** Each controller needs one of its own. */
@@ -109,30 +105,21 @@ export class Unmet {
   }
 
   async gather(signal?: AbortSignal): Promise<UnmetList> {
-    const { context: { orderer: { topology, self } }, document, view } = this.#options;
+    const { context, context: { orderer: { topology, self } }, document, view } = this.#options;
     const members = document()?.nodes.filter((node) => !isInvited(node)) ?? topology.nodes;
     const peers = members.filter(({ id }) => id !== self);
     const down = silentIn(view());
-    const parts = await Promise.all(peers.map(({ id }) => down.includes(id) ? null : this.#ask(id, signal)));
+    const up = peers.map(({ id }) => id).filter((id) => !down.includes(id));
+    const parts = await askNodes(context.peers, listCall, up, { version: 2 }, {
+      what: () => "list the unmet goals",
+      options: { timeoutMs, ...signal && { signal } },
+      // A release before 0.4.0 fails the call too.
+      onFailure: (error) => error instanceof CarillonError && !signal?.aborted ? null : Promise.reject(error),
+    });
     return {
       ...mergedGoals(this.own(), parts.filter((part) => part !== null)),
-      unasked: peers.filter((_, at) => parts[at] === null).map(({ name }) => name),
+      unasked: peers.filter(({ id }) => !parts[up.indexOf(id)]).map(({ name }) => name),
     };
-  }
-
-  /** Null also for a release before 0.4.0. */
-  async #ask(node: NodeId, signal: AbortSignal | undefined): Promise<NodeGoals | null> {
-    const options = { timeoutMs, ...signal && { signal } };
-    try {
-      return await this.#options.context.peers.call(listCall, [], { version: 2 }, {
-        what: () => "list the unmet goals",
-        node,
-        options,
-      });
-    } catch (error) {
-      if (error instanceof CarillonError && !signal?.aborted) return null;
-      throw error;
-    }
   }
 
   #lists(): NodeGoals {

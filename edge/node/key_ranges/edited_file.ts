@@ -17,10 +17,10 @@ import {
 import { everyGroup } from "../../../core/view.ts";
 import type { CallOptions, Kv } from "../../../services/api.ts";
 import { sleep } from "../../../services/call/activities.ts";
-import type { Context } from "../../../services/call/context.ts";
 import { factsCall } from "../../../services/call/reads/facts.ts";
 import { partitionsOf } from "../../../services/call/partitions.ts";
-import { peerCall } from "../../../services/call/peers/operations.ts";
+import { askNodes } from "../../../services/call/peers/ask_nodes.ts";
+import { handledCall } from "../../../services/call/peers/operations.ts";
 import { catalogGroup } from "../../../services/log/catalog_calls.ts";
 import { counterKey, etcdKeys } from "../../../services/machines/kv/etcd_layout.ts";
 import { rangeClaim } from "../../../services/machines/parking/claims.ts";
@@ -59,7 +59,6 @@ import type { LastRun, Membership } from "../../storage/journal/members.ts";
 import { failureLog } from "../../util/failure_log.ts";
 import { hiddenSince } from "../goals/hidden_keys.ts";
 import type { Components } from "../open.ts";
-import { ownersAt } from "../membership/peer_reports.ts";
 import { mayBeOlder, type Previous, PreviousRanges } from "./previous_ranges.ts";
 
 export interface EditedFileOptions extends Omit<Components, "access"> {
@@ -85,12 +84,7 @@ const secondLookMs: Millis = 1_500;
 const awaitedMs: Millis = 10_000;
 const what = (): string => "check the edit of the configuration file";
 
-const nodes = new WeakMap<Context["replicas"], EditedFile>();
-
-const ownershipCall = peerCall(
-  "edit.ownership",
-  ({ replicas }, _: null) => Promise.resolve(nodes.get(replicas)?.ownership ?? ""),
-);
+const ownershipCall = handledCall<null, string>("edit.ownership", "");
 
 /** Whether each range has entries. Null while a parked command may still write some. */
 const storesCall = factsCall(
@@ -110,21 +104,12 @@ export interface Leftovers {
   readonly files: readonly string[];
 }
 
-export function leftoversAt({ replicas }: Context): Leftovers {
-  return nodes.get(replicas)?.leftovers ?? { isPending: false, files: [] };
-}
-
-/** Call after a linearizable read of the configuration group. */
-export async function checkMayStoreFile({ replicas }: Context, options: CallOptions): Promise<void> {
-  await nodes.get(replicas)?.checkMayStore(options);
-}
-
 export class EditedFile {
   /** A digest of who owns which keys in this node's file. */
   readonly ownership: string;
+  readonly previous: PreviousRanges;
   readonly #options: EditedFileOptions;
   readonly #owners: readonly Owner[];
-  readonly #previous: PreviousRanges;
   readonly #report: ReportUnmet;
   readonly #closing = new AbortController();
   readonly #startedAt: Millis;
@@ -146,11 +131,17 @@ export class EditedFile {
     const peersUp = (): NodeId[] =>
       file.nodes.map(({ id }) => id).filter((id) => id !== self && !this.#isSilent(id));
     const inferred = membership?.previousOwners() ?? null;
-    this.#previous = new PreviousRanges(services.context, this.#owners, inferred, peersUp);
+    this.previous = new PreviousRanges(
+      services.context,
+      options.agent.reports,
+      this.#owners,
+      inferred,
+      peersUp,
+    );
     this.#report = options.agent.unmet.reporter();
     this.#startedAt = options.clock.now().mono;
     this.#former = options.membership?.formerRoles ?? {};
-    nodes.set(options.services.context.replicas, this);
+    services.context.peers.handle(ownershipCall, () => this.ownership);
   }
 
   get leftovers(): Leftovers {
@@ -166,7 +157,7 @@ export class EditedFile {
     });
   }
 
-  /** A node that is empty or was cut off may not have noticed an edit yet. */
+  /** Call after a linearizable read of the configuration group. A node that is empty or was cut off may not have noticed an edit yet. */
   async checkMayStore(options: CallOptions): Promise<void> {
     const shared = this.#kv && await readLayout(this.#kv, { ...options, consistency: "local" });
     const fences = shared?.fences ?? [];
@@ -198,10 +189,10 @@ export class EditedFile {
     const { signal } = this.#closing;
     const isOver = (): boolean =>
       signal.aborted || this.#isOverridden || clock.now().mono >= this.#startedAt + awaitedMs;
-    let found = this.#previous.inferred;
+    let found = this.previous.inferred;
     const asking = file.nodes.filter(({ id }) => id !== self).map(async ({ id: node }) => {
       while (found === null && !isOver()) {
-        const theirs = await this.#previous.at(node, { timeoutMs, signal });
+        const theirs = await this.previous.at(node, { timeoutMs, signal });
         if (theirs === null && !this.#isSilent(node)) await this.#sleep(10 * retryMs);
         else if (!theirs?.groups.length) break;
         else found ??= theirs;
@@ -310,7 +301,7 @@ export class EditedFile {
   async #sharedLayout(kv: Kv, options: CallOptions): ReturnType<typeof readLayout> {
     const stored = await readLayout(kv, options);
     if (this.#isOverridden || stored !== null && this.#applies(stored)) return stored;
-    const previous = await this.#previous.find(kv, options);
+    const previous = await this.previous.find(kv, options);
     if (previous === null) return stored;
     const layout = { ...previous, isChecked: false, formerRoles: stored?.formerRoles ?? {} };
     await writeLayout(kv, layout, stored, options);
@@ -424,24 +415,18 @@ export class EditedFile {
 
   /** The name of one. A node that is down checks its file when it returns. */
   async #peerWithOtherFile(options: CallOptions): Promise<string | undefined> {
-    const { file, self } = this.#options;
+    const { file, self, agent, services: { context } } = this.#options;
     const peers = file.nodes.filter(({ id }) => id !== self);
-    const agree = await Promise.all(peers.map(async ({ id: node }) => {
-      const theirs = await this.#fileAt(node, options);
-      if (theirs === null) return this.#isSilent(node);
-      return typeof theirs === "string"
-        ? theirs === this.ownership
-        : reassigned(theirs, this.#owners).length === 0;
-    }));
-    return peers.find((_, at) => !agree[at])?.name;
-  }
-
-  /** A digest of the peer's ranges, or null if it does not respond. An earlier release shows the ranges themselves, or none. */
-  #fileAt(node: NodeId, options: CallOptions): Promise<string | readonly Owner[] | null> {
-    const { context } = this.#options.services;
-    return context.peers.call(ownershipCall, [], null, { what, node, options }).catch(async (error) =>
-      mayBeOlder(context, error) ? await ownersAt(context, node) ?? [] : null
-    );
+    const replies = await askNodes(context.peers, ownershipCall, peers.map(({ id }) => id), null, {
+      what,
+      options,
+      // Returns whether the peer agrees. An earlier release shows its ranges instead of their digest, or none.
+      onFailure: async (error, node) =>
+        mayBeOlder(context, error)
+          ? reassigned(await agent.reports.ownersAt(node) ?? [], this.#owners).length === 0
+          : this.#isSilent(node),
+    });
+    return peers.find((_, at) => replies[at] !== true && replies[at] !== this.ownership)?.name;
   }
 
   #isSilent(node: NodeId): boolean {

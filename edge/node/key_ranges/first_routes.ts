@@ -13,12 +13,13 @@ import type { CallOptions, Kv } from "../../../services/api.ts";
 import type { Context } from "../../../services/call/context.ts";
 import { prolongedOutage } from "../../../services/call/outages.ts";
 import { partitionsOf } from "../../../services/call/partitions.ts";
-import { peerCall } from "../../../services/call/peers/operations.ts";
+import { askNodes } from "../../../services/call/peers/ask_nodes.ts";
+import { type PeerCall, peerCall } from "../../../services/call/peers/operations.ts";
 import { digestOf, layoutOf, misrouted } from "../../cluster/document/layout.ts";
 import { unfenced } from "../../cluster/store/fences.ts";
 import { readLayout, writeLayout } from "../../cluster/store/shared_layout.ts";
-import { ownersAt } from "../membership/peer_reports.ts";
-import { mayBeOlder, previousRangesAt } from "./previous_ranges.ts";
+import type { ClusterAgent } from "../cluster_agent.ts";
+import { mayBeOlder } from "./previous_ranges.ts";
 
 const pollMsMin: Millis = 2;
 const pollMsMax: Millis = 50;
@@ -31,17 +32,20 @@ const cause =
 /** The version of a stored configuration, or else a digest of the key ranges that a node serves. */
 type Routes = number | string;
 
-const nodes = new WeakMap<Context["replicas"], FirstRoutes>();
-
-/** Null if the node cannot tell either. */
-const routesCall = peerCall("edit.routes", async ({ replicas, orderer }, _: null): Promise<Routes | null> => {
-  return await nodes.get(replicas)?.checkLocally() === false ? null : routesOf(orderer.topology);
-});
+/** Null if the node cannot tell either. A node that has no reason to doubt its routes registers no handler. */
+const routesCall: PeerCall<null, Routes | null> = peerCall(
+  "edit.routes",
+  async ({ peers, orderer }, _, options) => {
+    const handler = peers.handlerOf(routesCall);
+    return handler === undefined ? routesOf(orderer.topology) : await handler(null, options);
+  },
+);
 
 export class FirstRoutes {
   readonly #context: Context;
   /** The store of the configuration group. */
   readonly #kv: Kv;
+  readonly #agent: ClusterAgent;
   readonly #view: () => NodeView;
   readonly #startedAt: Millis;
   /** What each waiting request is for, in the order of the calls. */
@@ -54,13 +58,17 @@ export class FirstRoutes {
   #isAsking = false;
 
   /** Call before the node serves. `hasRestarted`: it began empty in an earlier run, which ended before the check. */
-  constructor(context: Context, kv: Kv, view: () => NodeView, hasRestarted: boolean) {
+  constructor(context: Context, kv: Kv, agent: ClusterAgent, view: () => NodeView, hasRestarted: boolean) {
     this.#hasRestarted = hasRestarted;
     this.#context = context;
     this.#kv = kv;
+    this.#agent = agent;
     this.#view = view;
     this.#startedAt = context.mono();
-    nodes.set(context.replicas, this);
+    context.peers.handle(
+      routesCall,
+      async () => await this.checkLocally() ? routesOf(context.orderer.topology) : null,
+    );
     partitionsOf(context.orderer.topology).untilKnown = (what, options) =>
       context.requests.ask({ what, options, write: false, cause }, (request) => {
         if (this.#isKnown) return context.requests.settle(request, undefined);
@@ -107,7 +115,7 @@ export class FirstRoutes {
     if (this.#lacksLayout) return;
     if (shared === null) {
       // `EditedFile` will record these.
-      if (topology.edit === undefined && await previousRangesAt(this.#context)?.find(this.#kv, options)) {
+      if (topology.edit === undefined && await this.#agent.editedFile?.previous.find(this.#kv, options)) {
         return;
       }
       // The first files of a cluster may differ too, and only one of them can be recorded.
@@ -130,14 +138,14 @@ export class FirstRoutes {
     const { orderer, peers } = this.#context;
     const what = (): string => "ask for the key ranges";
     this.#isAsking = true;
-    const theirs = await Promise.all(
-      orderer.heardNodes().map((node) =>
-        peers.call(routesCall, [], null, { what, node, options }).catch(async (error) => {
-          const older = mayBeOlder(this.#context, error) && await ownersAt(this.#context, node);
-          return older ? digestOf(older) : null;
-        })
-      ),
-    );
+    const theirs = await askNodes(peers, routesCall, orderer.heardNodes(), null, {
+      what,
+      options,
+      onFailure: async (error, node) => {
+        const older = mayBeOlder(this.#context, error) && await this.#agent.reports.ownersAt(node);
+        return older ? digestOf(older) : null;
+      },
+    });
     const version = Math.max(0, ...theirs.filter((routes) => typeof routes === "number"));
     if (version > 0) await this.#adopt();
     this.#isAsking = false;

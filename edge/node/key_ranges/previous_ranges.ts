@@ -6,45 +6,39 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { NodeId } from "../../../core/ids.ts";
 import type { CallOptions, Kv } from "../../../services/api.ts";
 import type { Context } from "../../../services/call/context.ts";
-import { peerCall } from "../../../services/call/peers/operations.ts";
+import { handledCall } from "../../../services/call/peers/operations.ts";
 import { digestOf, misrouted, type Owner } from "../../cluster/document/layout.ts";
 import type { SharedLayout } from "../../cluster/store/shared_layout.ts";
-import { ownersAt } from "../membership/peer_reports.ts";
+import type { PeerReports } from "../membership/peer_reports.ts";
 
 export type Previous = Pick<SharedLayout, "groups" | "inferredFor">;
 
 const what = (): string => "ask for the previous key ranges";
 
-const nodes = new WeakMap<Context["replicas"], PreviousRanges>();
-
-const previousCall = peerCall(
-  "edit.previous",
-  ({ replicas }, _: null) => Promise.resolve(nodes.get(replicas)?.inferred ?? null),
-);
-
-export function previousRangesAt({ replicas }: Context): PreviousRanges | undefined {
-  return nodes.get(replicas);
-}
+const previousCall = handledCall<null, Previous | null>("edit.previous", null);
 
 export class PreviousRanges {
   /** From this node's journal. Null if that shows no edit. */
   readonly inferred: Previous | null;
   readonly #context: Context;
+  readonly #reports: PeerReports;
   readonly #owners: readonly Owner[];
   readonly #peersUp: () => readonly NodeId[];
 
   /** `owners`: those of this node's file. */
   constructor(
     context: Context,
+    reports: PeerReports,
     owners: readonly Owner[],
     inferred: readonly Owner[] | null,
     peersUp: () => readonly NodeId[],
   ) {
     this.inferred = inferred && { groups: inferred, inferredFor: digestOf(owners) };
     this.#context = context;
+    this.#reports = reports;
     this.#owners = owners;
     this.#peersUp = peersUp;
-    nodes.set(context.replicas, this);
+    context.peers.handle(previousCall, () => this.inferred);
   }
 
   /** What the configuration group must record first, if not this node's file. */
@@ -61,7 +55,8 @@ export class PreviousRanges {
     const context = this.#context;
     return context.peers.call(previousCall, [], null, { what, node, options }).then(
       (theirs) => theirs?.inferredFor === digestOf(this.#owners) ? theirs : { groups: [] },
-      async (error) => mayBeOlder(context, error) ? { groups: await ownersAt(context, node) ?? [] } : null,
+      async (error) =>
+        mayBeOlder(context, error) ? { groups: await this.#reports.ownersAt(node) ?? [] } : null,
     );
   }
 }

@@ -3,7 +3,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { Millis, NodeId } from "../../../core/ids.ts";
 import type { ClusterStatus } from "../../../services/api.ts";
 import type { Context } from "../../../services/call/context.ts";
-import { peerCall } from "../../../services/call/peers/operations.ts";
+import { handledCall } from "../../../services/call/peers/operations.ts";
 import { relayedReport, relayedStatus, reportOf } from "../../admin/node_reports.ts";
 import type { Owner } from "../../cluster/document/layout.ts";
 import type { NodeReport } from "../../cluster/recovery/evidence.ts";
@@ -23,22 +23,7 @@ const timeoutMs: Millis = 1_000;
 const connectMs: Millis = 1_500;
 const dialsMs: Millis = 5_000;
 
-const sources = new WeakMap<Context, PeerReports>();
-
-const reportCall = peerCall(
-  "recovery.report",
-  (context, missing: readonly NodeId[]) => Promise.resolve(sources.get(context)?.about(missing) ?? null),
-);
-
-/** The key ranges that a peer of any release runs with. Null if it does not tell. */
-export async function ownersAt(context: Context, node: NodeId): Promise<Owner[] | null> {
-  const status = await sources.get(context)?.statusOf(node);
-  return status?.groups.filter(({ spans }) => spans.length === 0).map(({ id, name, keys }) => ({
-    id,
-    name,
-    keys,
-  })) ?? null;
-}
+const reportCall = handledCall<readonly NodeId[], NodeReport | null>("recovery.report", null);
 
 export class PeerReports implements ReportSource {
   readonly #context: Context;
@@ -50,7 +35,7 @@ export class PeerReports implements ReportSource {
     this.#context = context;
     this.#node = node;
     this.#reporter = reporter;
-    sources.set(context, this);
+    context.peers.handle(reportCall, (missing) => this.about(missing));
   }
 
   now(): Millis {
@@ -80,15 +65,13 @@ export class PeerReports implements ReportSource {
     return { ...this.own(), isTentative };
   }
 
-  statusOf(node: NodeId): Promise<ClusterStatus | null> {
+  /** The key ranges that a peer of any release runs with. Null if it does not tell. */
+  async ownersAt(node: NodeId): Promise<Owner[] | null> {
     const { api, token } = this.#reporter;
-    return relayedStatus(
-      api.fetch,
-      nameOf(this.#context.orderer.topology.nodes)(node),
-      timeoutMs,
-      token(),
-      "all",
-    );
+    const name = nameOf(this.#context.orderer.topology.nodes)(node);
+    const status = await relayedStatus(api.fetch, name, timeoutMs, token(), "all");
+    return status?.groups.filter(({ spans }) => spans.length === 0)
+      .map(({ id, name, keys }) => ({ id, name, keys })) ?? null;
   }
 
   async of(node: NodeId, missing: readonly NodeId[]): Promise<NodeReport | null> {

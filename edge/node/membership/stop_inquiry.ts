@@ -4,8 +4,8 @@ import type { Millis, NodeId } from "../../../core/ids.ts";
 import { reworded } from "../../../core/reasons.ts";
 import type { GroupView } from "../../../core/view.ts";
 import type { ClusterStatus } from "../../../services/api.ts";
-import type { Context } from "../../../services/call/context.ts";
-import { peerCall } from "../../../services/call/peers/operations.ts";
+import { askNodes } from "../../../services/call/peers/ask_nodes.ts";
+import { handledCall } from "../../../services/call/peers/operations.ts";
 import type { Services } from "../../../services/services.ts";
 import { relayedStatus } from "../../admin/node_reports.ts";
 import { notReadyReasonsOf } from "../../admin/older_reasons.ts";
@@ -44,12 +44,7 @@ const olderLagEntriesMax = 1_000;
 const adoptMs: Millis = 1_000;
 const pollMs: Millis = 50;
 
-const inquiries = new WeakMap<Context, StopInquiry>();
-
-const fitnessCall = peerCall(
-  "stop.fitness",
-  (context, _: null) => Promise.resolve(inquiries.get(context)?.own() ?? null),
-);
+const fitnessCall = handledCall<null, Fitness | null>("stop.fitness", null);
 
 export class StopInquiry implements Stops {
   readonly #options: StopInquiryOptions;
@@ -67,7 +62,7 @@ export class StopInquiry implements Stops {
         return { document, stopping: [self], reports, isDiskless: durability === "memory" };
       },
     });
-    inquiries.set(options.services.context, this);
+    options.services.context.peers.handle(fitnessCall, () => this.own());
   }
 
   async mayStop(names: string): Promise<StopAnswer> {
@@ -152,15 +147,19 @@ export class StopInquiry implements Stops {
   }
 
   async #gather(): Promise<ReadonlyMap<NodeId, Fitness>> {
-    const { resolved: { self }, node } = this.#options;
+    const { resolved: { self }, node, services: { context: { peers } } } = this.#options;
     const silent = silentIn(node.wholeView());
-    const reports = new Map<NodeId, Fitness>();
-    await Promise.all(
-      this.#document.nodes.filter(({ id }) => !silent.includes(id)).map(async ({ id, name }) => {
-        const report = id === self ? this.own() : await this.#ask(id, name);
-        if (report !== null) reports.set(id, report);
-      }),
+    const up = new Map(
+      this.#document.nodes.filter(({ id }) => !silent.includes(id)).map(({ id, name }) => [id, name]),
     );
+    const reports = new Map<NodeId, Fitness>(up.has(self) ? [[self, this.own()]] : []);
+    const others = [...up.keys()].filter((id) => id !== self);
+    const replies = await askNodes(peers, fitnessCall, others, null, {
+      what: () => "ask a peer",
+      options: { timeoutMs },
+      onFailure: (error, id) => this.#fitnessOfOlder(up.get(id)!, error),
+    });
+    for (const [at, reply] of replies.entries()) if (reply !== null) reports.set(others[at]!, reply);
     return reports;
   }
 
@@ -173,19 +172,11 @@ export class StopInquiry implements Stops {
     return { ...document, nodes };
   }
 
-  async #ask(node: NodeId, name: string): Promise<Fitness | null> {
-    const { services: { context: { peers } }, reporter: { api, token } } = this.#options;
-    try {
-      return await peers.call(fitnessCall, [], null, {
-        what: () => "ask a peer",
-        options: { timeoutMs },
-        node,
-      });
-    } catch (error) {
-      if (!(error instanceof CarillonError)) throw error;
-      if (error.code !== "joining") return null;
-    }
-    // Releases before 0.4.0 lack the call, but serve their status over the link.
+  /** Releases before 0.4.0 lack the call, but serve their status over the link. */
+  async #fitnessOfOlder(name: string, error: unknown): Promise<Fitness | null> {
+    if (!(error instanceof CarillonError)) throw error;
+    if (error.code !== "joining") return null;
+    const { api, token } = this.#options.reporter;
     const status = await relayedStatus(api.fetch, name, timeoutMs, token());
     return status && fitnessIn(status);
   }

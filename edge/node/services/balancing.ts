@@ -9,7 +9,7 @@ import type { UsageSources } from "../../cluster/regions/balance/usage.ts";
 import type { Contents } from "../../cluster/regions/spread.ts";
 import type { Runtime } from "../../runtime.ts";
 import type { NodeMemory } from "../memory/memory.ts";
-import { sharedDiskOf } from "../disk/shared_disk.ts";
+import type { SharedDisk } from "../disk/shared_disk.ts";
 import type { RunningNode } from "../start_node.ts";
 
 export interface BalancingOptions
@@ -19,6 +19,7 @@ export interface BalancingOptions
   readonly services: Services;
   readonly samples: KeySamples;
   readonly memory: Pick<NodeMemory, "status">;
+  readonly sharedDisk: SharedDisk;
 }
 
 export class Balancing {
@@ -69,7 +70,7 @@ export class Balancing {
 }
 
 function usageSourcesOf(
-  { runtime: { clock, resources }, node, memory, samples, services }: BalancingOptions,
+  { runtime: { clock, resources }, node, memory, samples, sharedDisk }: BalancingOptions,
 ): UsageSources {
   const startedMs = clock.mono();
   return {
@@ -80,8 +81,7 @@ function usageSourcesOf(
       return { bytes: keyBytes, bytesMax: keyBytesMax };
     },
     // A disk that is at a quota reports space that the node cannot use.
-    freeDiskBytes: async () =>
-      node.orderer.full ? 0 : (await sharedDiskOf(services.context).space())?.shareBytes ?? null,
+    freeDiskBytes: async () => node.orderer.full ? 0 : (await sharedDisk.space())?.shareBytes ?? null,
     calls: (which) => samples.forBalancer(which),
   };
 }

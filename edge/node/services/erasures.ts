@@ -1,6 +1,6 @@
 /** `erasure`: asks every member what it still has of one purge or move (docs/design/store.md#knowing-that-it-is-complete). */
 import { CarillonError } from "../../../core/errors.ts";
-import type { GroupId, Millis, NodeId } from "../../../core/ids.ts";
+import type { GroupId, Millis } from "../../../core/ids.ts";
 import { groupName, hasGroup } from "../../../core/topology.ts";
 import type {
   CallOptions,
@@ -18,7 +18,8 @@ import {
   parseErasureId,
 } from "../../../services/erasure/id.ts";
 import { partitionsOf } from "../../../services/call/partitions.ts";
-import { peerCall } from "../../../services/call/peers/operations.ts";
+import { askNodes } from "../../../services/call/peers/ask_nodes.ts";
+import { handledCall } from "../../../services/call/peers/operations.ts";
 import { ready } from "../../../services/call/ready.ts";
 import { isTemporary } from "../../../services/call/retry.ts";
 import { areShards, leavesRegion } from "../../../services/erasure/residency.ts";
@@ -37,7 +38,7 @@ import { checkErasure } from "../../library/erasure.ts";
 import type { Disk } from "../../runtime.ts";
 import type { ErasureQuery, ErasureReport } from "../../storage/checkpoints/erasure/report.ts";
 import { isSetAside } from "../../storage/journal/quarantine.ts";
-import { leftoversAt } from "../key_ranges/edited_file.ts";
+import type { Leftovers } from "../key_ranges/edited_file.ts";
 import { erasureOutlooks } from "../goals/unmet.ts";
 
 export interface ErasuresOptions {
@@ -48,6 +49,7 @@ export interface ErasuresOptions {
   /** The groups that have some of these logs. */
   readonly homesOf: (selection: LogSelection, options: CallOptions) => Promise<readonly GroupId[]>;
   readonly report: (query: ErasureQuery) => ErasureReport;
+  readonly leftovers: () => Leftovers;
 }
 
 interface NodeReport extends ErasureReport {
@@ -78,25 +80,7 @@ const removed = {
   text: "The directories of removed nodes may still have the values",
 } as const;
 
-const nodes = new WeakMap<Context["replicas"], ErasuresOptions>();
-
-const reportCall = peerCall(
-  "erasure.report",
-  async ({ replicas }, query: ErasureQuery, options): Promise<NodeReport> => {
-    const { context, disk, report } = nodes.get(replicas)!;
-    // A move has no position, so the replicas must catch up with all that their groups have ordered.
-    const moved = replicas.all.filter(({ home }) =>
-      query.groups.some(([group, major]) => group === home && major === 0)
-    );
-    const waits = await Promise.allSettled(moved.map((replica) => ready(context, replica, options, what)));
-    const own = report(query);
-    const { isPending, files } = leftoversAt(context);
-    const copies = (await disk?.list() ?? []).filter((name) => isSetAside(name) || files.includes(name))
-      .sort();
-    const isBehind = isPending || waits.some(({ status }) => status === "rejected");
-    return { ...own, copies, ...isBehind && { state: "behind" } };
-  },
-);
+const reportCall = handledCall<ErasureQuery, NodeReport>("erasure.report");
 
 export class Erasures implements Erasing {
   readonly #options: ErasuresOptions;
@@ -106,7 +90,7 @@ export class Erasures implements Erasing {
 
   constructor(options: ErasuresOptions) {
     this.#options = options;
-    nodes.set(options.context.replicas, options);
+    options.context.peers.handle(reportCall, (query, call) => this.#ownReport(query, call));
   }
 
   close(): void {
@@ -227,8 +211,9 @@ export class Erasures implements Erasing {
     document: ClusterDocument,
     options: CallOptions,
   ): Promise<Gathered> {
+    const { peers } = this.#options.context;
     const members = document.nodes.filter((node) => !isInvited(node));
-    const reports = await Promise.all(members.map(({ id }) => this.#ask(id, query, options)));
+    const reports = await askNodes(peers, reportCall, members.map(({ id }) => id), query, { what, options });
     // After the reports, since a node that has not recorded its part here reports that it is behind.
     const edited = await this.#editedRoles(options);
     const hasRemoved = Boolean(document.departures?.length) ||
@@ -281,13 +266,19 @@ export class Erasures implements Erasing {
     return (kv && await readLayout(kv, options))?.formerRoles ?? {};
   }
 
-  async #ask(node: NodeId, query: ErasureQuery, options: CallOptions): Promise<NodeReport | null> {
-    try {
-      return await this.#options.context.peers.call(reportCall, [], query, { what, node, options });
-    } catch (error) {
-      if (error instanceof CarillonError) return null;
-      throw error;
-    }
+  async #ownReport(query: ErasureQuery, options: CallOptions): Promise<NodeReport> {
+    const { context, context: { replicas }, disk, report, leftovers } = this.#options;
+    // A move has no position, so the replicas must catch up with all that their groups have ordered.
+    const moved = replicas.all.filter(({ home }) =>
+      query.groups.some(([group, major]) => group === home && major === 0)
+    );
+    const waits = await Promise.allSettled(moved.map((replica) => ready(context, replica, options, what)));
+    const own = report(query);
+    const { isPending, files } = leftovers();
+    const copies = (await disk?.list() ?? []).filter((name) => isSetAside(name) || files.includes(name))
+      .sort();
+    const isBehind = isPending || waits.some(({ status }) => status === "rejected");
+    return { ...own, copies, ...isBehind && { state: "behind" } };
   }
 }
 

@@ -25,7 +25,7 @@ export function servicesOf(
   limits: Partial<ServiceLimits>,
   memory: NodeMemory,
   { admission, tokens }: { readonly admission: Admission; readonly tokens: Tokens },
-): Services {
+): Services & { readonly sharedDisk: SharedDisk } {
   const services = createServices(node.orderer, {
     after: runtime.clock.after,
     mono: () => runtime.clock.mono(),
@@ -72,6 +72,7 @@ export function servicesOf(
   };
   return {
     ...services,
+    sharedDisk,
     start() {
       services.start();
       services.scheduler.start(failureLog(log, "Cannot run a schedule"));

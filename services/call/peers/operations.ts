@@ -12,6 +12,9 @@ export interface PeerCall<Args, Result> {
   readonly run: (context: Context, args: Args, options: CallOptions) => Promise<Result>;
 }
 
+/** See `Peers.handle`. */
+export type Handler<Args, Result> = (args: Args, options: CallOptions) => Result | Promise<Result>;
+
 /** The serving side of an open stream. */
 export interface Served<Item, Message> {
   readonly items: AsyncIterable<Item>;
@@ -39,6 +42,20 @@ export function peerCall<Args, Result>(
   assert(!calls.has(name), `Cannot define the peer call ${name} twice`);
   calls.set(name, { name, run });
   return { name, run };
+}
+
+/**
+ * A call that needs more of the node than its context, and so runs the handler that the node has registered with `Peers.handle`.
+ * `otherwise` is the reply of a node without one. If it is omitted, the handler must be registered before the node serves.
+ */
+export function handledCall<Args, Result>(name: string, otherwise?: Result): PeerCall<Args, Result> {
+  const call: PeerCall<Args, Result> = peerCall(name, ({ peers }, args, options) => {
+    const handler = peers.handlerOf(call);
+    if (handler !== undefined) return Promise.resolve(handler(args, options));
+    if (otherwise === undefined) throw new Error(`Cannot run the peer call ${name}: it has no handler`);
+    return Promise.resolve(otherwise);
+  });
+  return call;
 }
 
 export function peerStream<Args, Item, Message = never>(

@@ -18,7 +18,7 @@ import { Bundles } from "./bundles.ts";
 import { type Kind, Packed, PeerCodec } from "./codec.ts";
 import { Broken, errorOfPeer, type Exchange, noReply, single, type Turn } from "./exchange.ts";
 import { Liveness, type Ping } from "./liveness.ts";
-import type { PeerCall, PeerStream } from "./operations.ts";
+import type { Handler, PeerCall, PeerStream } from "./operations.ts";
 import { PeerServer } from "./server.ts";
 import type { Trail } from "./trail.ts";
 import type { CallHead, Load, PeerReply, PeerRequest, PeerTransport } from "./transport.ts";
@@ -80,6 +80,8 @@ export class Peers {
   readonly #liveness: Liveness;
   readonly #server: PeerServer;
   readonly #bundles: Bundles;
+  /** By the name of the call. */
+  readonly #handlers: Map<string, Handler<never, unknown>>;
   /** For ending all requests to other nodes. */
   readonly #exchanges: Set<AbortController>;
   /** That of the node's own context, which may be this one. */
@@ -95,6 +97,7 @@ export class Peers {
   constructor(context: Context, transport: PeerTransport | undefined, kinds: readonly Kind[], own?: Peers) {
     this.#own = own ?? this;
     this.#exchanges = own ? own.#exchanges : new Set();
+    this.#handlers = own ? own.#handlers : new Map();
     this.#context = context;
     this.#transport = transport;
     this.#bounds = new ForwardedBounds(context);
@@ -120,6 +123,15 @@ export class Peers {
     this.#liveness.close();
     this.#server.close();
     for (const exchange of this.#exchanges) exchange.abort();
+  }
+
+  /** Makes `handler` serve a `handledCall` at this node, whichever node calls. */
+  handle<Args, Result>(call: PeerCall<Args, Result>, handler: NoInfer<Handler<Args, Result>>): void {
+    this.#handlers.set(call.name, handler);
+  }
+
+  handlerOf<Args, Result>(call: PeerCall<Args, Result>): Handler<Args, Result> | undefined {
+    return this.#handlers.get(call.name) as Handler<Args, Result> | undefined;
   }
 
   /** See `PeerServer.served`. */

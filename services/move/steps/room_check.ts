@@ -1,11 +1,11 @@
 /** Checks that every replica of a move's target has room for its data, before and while that is copied. */
-import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, Millis } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import { groupById, hasGroup } from "../../../core/topology.ts";
 import type { Move } from "../../machines/kv/moves.ts";
 import type { Context } from "../../call/context.ts";
 import { MoveFailure } from "../../call/ordering/move_steps.ts";
+import { askNodes } from "../../call/peers/ask_nodes.ts";
 import { peerCall } from "../../call/peers/operations.ts";
 import { type Need, nothing, plus, shortageText } from "../../call/memory/move_room.ts";
 
@@ -88,16 +88,8 @@ export class RoomCheck {
     const asked = { group, move, need: this.#need };
     const learners = hasGroup(topology, group) ? groupById(topology, group).learners : [];
     const nodes = topology.nodes.filter(({ id }) => learners.includes(id));
-    const replies = await Promise.all(
-      nodes.map(({ id }) =>
-        peers.call(reserveCall, [group], asked, { what, node: id, options: { timeoutMs } }).catch(
-          (error: unknown) => {
-            if (error instanceof CarillonError) return null;
-            throw error;
-          },
-        )
-      ),
-    );
+    const asking = { what, groups: [group], options: { timeoutMs } };
+    const replies = await askNodes(peers, reserveCall, nodes.map(({ id }) => id), asked, asking);
     this.isTargetBusy = replies.some((reply) => reply?.isBusy);
     const at = replies.findIndex((reply) => reply?.shortage);
     return at < 0 || !isCancellable ? null : shortageText(nodes[at]!.name, replies[at]!.shortage!);

@@ -175,7 +175,10 @@ async function repairWith(
       }),
     );
   }
-  const context = { after: (_: number, callback: () => void) => callback(), peers };
+  const context = {
+    after: (_: number, callback: () => void) => callback(),
+    peers: { handle() {}, ...peers },
+  };
   return await new ClusterCheck(fake({ services: { context }, configStore: null, topology: plain })).repair();
 }
 
@@ -206,7 +209,7 @@ test("a healthy cluster is checked in one pass", async () => {
   const inspections = invariants.map((invariant) =>
     spies.use(spyOn(invariant, "inspect").mockResolvedValue([]))
   );
-  const context = { after: (_: number, callback: () => void) => callback() };
+  const context = { after: (_: number, callback: () => void) => callback(), peers: { handle() {} } };
   await new ClusterCheck(fake({ services: { context }, configStore: null, topology: plain })).check();
   for (const inspect of inspections) expect(inspect).toHaveBeenCalledTimes(1);
 });

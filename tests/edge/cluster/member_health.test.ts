@@ -72,7 +72,12 @@ test.each<[string, string, (sample: number) => State]>([
 test("votes wait for a node that has a host to announce, or may have one", async () => {
   const before = founded({ fra: 3 });
   const knows = (call: () => Promise<unknown>) =>
-    knownHosts({ context: { peers: { call } } as never, self: 1, own: { host: "a" }, commandLevel: () => 5 })(
+    knownHosts({
+      context: { peers: { call, handle() {} } } as never,
+      self: 1,
+      own: { host: "a" },
+      commandLevel: () => 5,
+    })(
       before,
       setMetaVoters(before, [2, 3]),
     );
@@ -88,7 +93,7 @@ test(
     ["hosts: a change is planned while they cannot be stored"],
     expectedFailure("hold-ignores-hosts", /Expected: false\s+Received: true/, async () => {
       const before = founded({ fra: 3 });
-      const context = { peers: { call: () => Promise.resolve({ host: "a" }) } } as never;
+      const context = { peers: { call: () => Promise.resolve({ host: "a" }), handle() {} } } as never;
       const knows = knownHosts({ context, self: 1, own: { host: "a" }, commandLevel: () => 3 });
       expect(await knows(before, setMetaVoters(before, [2, 3]))).toBe(false);
     }),

@@ -3,7 +3,8 @@ import { expect, spyOn, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { usageAt } from "../../../edge/cluster/regions/balance/calls.ts";
-import { sharedDiskOf } from "../../../edge/node/disk/shared_disk.ts";
+import type { SharedDisk } from "../../../edge/node/disk/shared_disk.ts";
+import type { Services } from "../../../services/services.ts";
 import { Cluster } from "../../harness/cluster.ts";
 
 const gib = 2 ** 30;
@@ -36,7 +37,8 @@ test("nodes on one disk respect each other's reservations, and divide it for the
     ))?.of;
   };
   expect([await lack("n1"), await lack("n2"), await lack("n3")]).toEqual([undefined, "disk", undefined]);
-  const slow = spyOn(sharedDiskOf(cluster.at("n1").context), "claim").mockReturnValue(new Promise(() => {}));
+  const { sharedDisk } = cluster.at("n1") as Services & { sharedDisk: SharedDisk };
+  const slow = spyOn(sharedDisk, "claim").mockReturnValue(new Promise(() => {}));
   expect(await lack("n2")).toBe("disk");
   slow.mockRestore();
   isOver = true;

@@ -3,7 +3,7 @@ import { CarillonError } from "../../../../core/errors.ts";
 import type { Millis, NodeId } from "../../../../core/ids.ts";
 import type { NodeView } from "../../../../core/view.ts";
 import type { Context } from "../../../../services/call/context.ts";
-import { peerCall } from "../../../../services/call/peers/operations.ts";
+import { handledCall } from "../../../../services/call/peers/operations.ts";
 import type { RegionalTopology, RegionPolicy } from "../../document/policy.ts";
 import { balancerNode } from "./location.ts";
 import type { BalanceReport } from "./report.ts";
@@ -20,29 +20,21 @@ export interface BalanceServer {
 const usageTimeoutMs: Millis = 1_000;
 const reportTimeoutMs: Millis = 4_000;
 
-/** By node. A peer call gets only the services' context, which knows nothing of the edge. */
-const servers = new WeakMap<Context["replicas"], BalanceServer>();
-
-export function serveBalance({ replicas }: Context, server: BalanceServer): void {
-  servers.set(replicas, server);
-}
-
-const usageCall = peerCall(
-  "balance.usage",
-  (context, request: UsageRequest) => usageOf(context, servers.get(context.replicas)!.usage, request),
-);
+const usageCall = handledCall<UsageRequest, NodeUsage>("balance.usage");
 
 /** A node that does not run the balancer returns the one that does, or 0. */
-const reportCall = peerCall(
+const reportCall = handledCall<Pick<RegionPolicy, "name" | "group">, BalanceReport | NodeId>(
   "balance.report",
-  async (
-    { replicas, orderer },
-    policy: Pick<RegionPolicy, "name" | "group">,
-  ): Promise<BalanceReport | NodeId> => {
-    const { report, view } = servers.get(replicas)!;
-    return await report(policy.name) ?? balancerNode(orderer.topology, policy, view());
-  },
 );
+
+export function serveBalance(context: Context, { usage, view, report }: BalanceServer): void {
+  const { peers, orderer } = context;
+  peers.handle(usageCall, (request) => usageOf(context, usage, request));
+  peers.handle(
+    reportCall,
+    async (policy) => await report(policy.name) ?? balancerNode(orderer.topology, policy, view()),
+  );
+}
 
 export function usageAt({ peers }: Context, node: NodeId, request: UsageRequest): Promise<NodeUsage> {
   const options = { timeoutMs: usageTimeoutMs };
