@@ -231,7 +231,7 @@ export class ClusterAgent {
       document: async (signal) => await this.#configStore?.current(signal) ?? initialDocument(topology, {}),
       homesOf,
       report: (query) => checkpoints.erasureReport(query),
-      leftovers: () => this.editedFile?.leftovers ?? { isPending: false, files: [] },
+      leftovers: () => this.editedFile?.dropped.leftovers ?? { isPending: false, files: [] },
     });
     const check = new ClusterCheck({ services, configStore: this.#configStore, topology, view, log });
     this.#lossChecker = this.#configStore &&

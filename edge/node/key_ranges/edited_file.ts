@@ -17,18 +17,14 @@ import {
 import { everyGroup } from "../../../core/view.ts";
 import type { CallOptions, Kv } from "../../../services/api.ts";
 import { sleep } from "../../../services/call/activities.ts";
-import { factsCall } from "../../../services/call/reads/facts.ts";
 import { partitionsOf } from "../../../services/call/partitions.ts";
 import { askNodes } from "../../../services/call/peers/ask_nodes.ts";
 import { handledCall } from "../../../services/call/peers/operations.ts";
 import { catalogGroup } from "../../../services/log/catalog_calls.ts";
-import { counterKey, etcdKeys } from "../../../services/machines/kv/etcd_layout.ts";
-import { rangeClaim } from "../../../services/machines/parking/claims.ts";
-import { occupiedCall } from "../../../services/move/keys/holdings.ts";
 import { rangeText } from "../../cluster/changes/keys.ts";
 import { withLeaseHolders } from "../../cluster/changes/regions/leases.ts";
 import { documentKey } from "../../cluster/document/document.ts";
-import { type FormerRoles, joinedRoles } from "../../cluster/document/former_roles.ts";
+import { joinedRoles } from "../../cluster/document/former_roles.ts";
 import {
   digestOf,
   layoutOf,
@@ -40,26 +36,20 @@ import {
   reassigned,
 } from "../../cluster/document/layout.ts";
 import { silentIn } from "../../cluster/document/placement.ts";
-import { binaryRange } from "../../cluster/document/ranges.ts";
 import type { ReportUnmet } from "../../cluster/document/unmet.ts";
-import {
-  adviceOn,
-  type HarmfulEdit,
-  hidesKeys,
-  postponeUnaccepted,
-  splitsEtcd,
-} from "../../cluster/rules/edits.ts";
+import { adviceOn, type HarmfulEdit, hidesKeys, postponeUnaccepted } from "../../cluster/rules/edits.ts";
 import { type Fence, fencesAfter, logFences, unfenced } from "../../cluster/store/fences.ts";
 import { layoutKey, readLayout, writeLayout } from "../../cluster/store/shared_layout.ts";
 import { nameOf } from "../../health/status.ts";
 import type { Clock } from "../../runtime.ts";
 import { isDiskFull } from "../../runtime/system_errors.ts";
-import { replicaOfFile } from "../../storage/checkpoints/store.ts";
 import type { LastRun, Membership } from "../../storage/journal/members.ts";
 import { failureLog } from "../../util/failure_log.ts";
 import { hiddenSince } from "../goals/hidden_keys.ts";
 import type { Components } from "../open.ts";
+import { DroppedReplicas } from "./dropped_replicas.ts";
 import { mayBeOlder, type Previous, PreviousRanges } from "./previous_ranges.ts";
+import { hiddenAmong, what } from "./stored_keys.ts";
 
 export interface EditedFileOptions extends Omit<Components, "access"> {
   /** What the node runs with once its edit is accepted. */
@@ -82,44 +72,21 @@ const timeoutMs: Millis = 2_000;
 const secondLookMs: Millis = 1_500;
 /** A node that cannot check its edit for this long becomes ready for the other keys. */
 const awaitedMs: Millis = 10_000;
-const what = (): string => "check the edit of the configuration file";
 
 const ownershipCall = handledCall<null, string>("edit.ownership", "");
-
-/** Whether each range has entries. Null while a parked command may still write some. */
-const storesCall = factsCall(
-  "edit.keys",
-  ({ replicas }, group, ranges: readonly KeyRange[]): boolean[] | null => {
-    const { machine, replica } = replicas.kv(group);
-    if (ranges.some((range) => replica.parking.touches(rangeClaim(range)))) return null;
-    return ranges.map((range) => machine.sizes(range, 1).length > 0);
-  },
-);
-
-/** What edits have left for an erasure to wait for. */
-export interface Leftovers {
-  /** The node has yet to remove a dropped replica, or to record the dropped replicas that it knows of in the configuration group. */
-  readonly isPending: boolean;
-  /** Checkpoints that it will not remove, because it cannot tell that another node has their data. */
-  readonly files: readonly string[];
-}
 
 export class EditedFile {
   /** A digest of who owns which keys in this node's file. */
   readonly ownership: string;
+  readonly dropped: DroppedReplicas;
   readonly previous: PreviousRanges;
   readonly #options: EditedFileOptions;
   readonly #owners: readonly Owner[];
   readonly #report: ReportUnmet;
   readonly #closing = new AbortController();
   readonly #startedAt: Millis;
-  #former: FormerRoles;
   /** The ranges of a peer that runs an earlier release, if this node's file takes keys from their groups. */
   #older: { readonly groups: readonly Owner[] } | undefined;
-  #isShared = false;
-  #orphans: readonly string[] = [];
-  /** The groups of which the directory has checkpoints, although the node has no replica of them. Null until it is listed. */
-  #left: readonly GroupId[] | null = null;
   /** A node that has found no hidden keys is in service, so it only holds the ranges back from then on. */
   #mayRefuse = true;
 
@@ -140,13 +107,8 @@ export class EditedFile {
     );
     this.#report = options.agent.unmet.reporter();
     this.#startedAt = options.clock.now().mono;
-    this.#former = options.membership?.formerRoles ?? {};
+    this.dropped = new DroppedReplicas(options, membership?.formerRoles ?? {});
     services.context.peers.handle(ownershipCall, () => this.ownership);
-  }
-
-  get leftovers(): Leftovers {
-    const isUnshared = !this.#isShared && Object.keys(this.#former).length > 0;
-    return { isPending: isUnshared || this.#left?.length !== 0, files: this.#orphans };
   }
 
   start(): void {
@@ -246,7 +208,7 @@ export class EditedFile {
   /** Returns false if it has to be repeated. */
   async #round(options: CallOptions): Promise<boolean> {
     const { topology, file, membership, services: { context } } = this.#options;
-    const left = this.#left ??= await this.#findLeft();
+    await this.dropped.find();
     const kv = this.#kv;
     if (kv !== null && !this.#hasCoordinator(metaId)) {
       this.#onUnchecked("the configuration group has no coordinator");
@@ -254,7 +216,7 @@ export class EditedFile {
     }
     const stored = kv && await this.#sharedLayout(kv, options);
     const shared = stored === null || this.#applies(stored) ? stored : { ...stored, groups: [] };
-    const formerRoles = joinedRoles(shared?.formerRoles ?? {}, this.#former);
+    const formerRoles = joinedRoles(shared?.formerRoles ?? {}, this.dropped.formerRoles);
     // A node that was down or is empty has yet to adopt the stored configuration, which overrides its file.
     const isOverridden = this.#isOverridden || Boolean(await kv?.get(documentKey, options));
     const isAccepted = shared?.isChecked && ownershipOf(shared.groups) === ownershipOf(this.#owners);
@@ -282,7 +244,7 @@ export class EditedFile {
     const inferredFor = isNewest ? undefined : stored?.inferredFor;
     const layout = { groups, isChecked, formerRoles, fences, inferredFor };
     if (kv !== null && !await writeLayout(kv, layout, shared, options)) return false;
-    this.#isShared = true;
+    this.dropped.onShared();
     if (!isHarmless || isOverridden && topology.edit !== undefined) return false;
     if (kv !== null && isNewest && await this.#hasPending(fences)) {
       MARK: mark?.("edited file: recorded, but not fenced");
@@ -293,7 +255,7 @@ export class EditedFile {
     this.#report([]);
     if (topology.edit !== undefined) await this.#accept();
     await membership?.confirm();
-    await this.#dropLeft(left, options);
+    await this.dropped.remove(options);
     return true;
   }
 
@@ -337,7 +299,7 @@ export class EditedFile {
     ranges: readonly Reassigned[],
     options: CallOptions,
   ): Promise<boolean> {
-    const { topology, file, node, membership } = this.#options;
+    const { topology, file, node, membership, services } = this.#options;
     const held = this.#holding(ranges);
     if (JSON.stringify(held.edit!.ranges) !== JSON.stringify(topology.edit?.ranges)) {
       this.#runWith(held);
@@ -346,10 +308,12 @@ export class EditedFile {
     }
     // First, because such a peer may still write the keys in their former group.
     const outdated = await this.#peerWithOtherFile(options);
-    const found = await this.#hiddenAmong(before.groups, ranges, options);
+    const findHidden = (): Promise<Reassigned[]> =>
+      hiddenAmong(services.context, { file, owners: this.#owners }, before.groups, ranges, options);
+    const found = await findHidden();
     if (found.length > 0 && this.#mayRefuse) {
       await this.#sleep(secondLookMs);
-      const hidden = await this.#hiddenAmong(before.groups, ranges, options).catch(() => found);
+      const hidden = await findHidden().catch(() => found);
       if (hidden.length > 0) await this.#refuse(hidesKeys({ file, before, ranges, hidden }), before);
       return false;
     }
@@ -371,46 +335,6 @@ export class EditedFile {
   #holding(ranges: readonly KeyRange[]): Topology {
     const { topology, file } = this.#options;
     return meanwhile(file, ranges, file.groups.map(({ id }) => id).filter((id) => !hasGroup(topology, id)));
-  }
-
-  async #hiddenAmong(
-    before: readonly Owner[],
-    ranges: readonly Reassigned[],
-    options: CallOptions,
-  ): Promise<Reassigned[]> {
-    const etcdOwner = splitsEtcd(before, this.#owners);
-    const hidden: Reassigned[] = [];
-    for (const source of new Set(ranges.map(({ source }) => source))) {
-      // The learners of a removed group judge that at their start.
-      if (!hasGroup(this.#options.file, source)) continue;
-      const own = ranges.filter((range) => range.source === source);
-      const counter = source === etcdOwner ? [{ from: counterKey, to: `${counterKey}\0` }] : [];
-      const stores = await this.#stores(source, [...own, ...counter].map(binaryRange), options);
-      if (stores[own.length]) hidden.push({ ...etcdKeys, source });
-      hidden.push(...own.filter((_, at) => stores[at]));
-    }
-    return [...new Map(hidden.map((range) => [JSON.stringify(range), range])).values()];
-  }
-
-  async #stores(
-    group: GroupId,
-    ranges: readonly KeyRange[],
-    options: CallOptions,
-  ): Promise<readonly boolean[]> {
-    const { context, context: { peers } } = this.#options.services;
-    const args = ranges.map(({ from, to }) => ({ from, to }));
-    const stores = await peers.call(storesCall, [group], { group, args }, { what, options }).catch(
-      (error) => {
-        if (!mayBeOlder(context, error)) throw error;
-        return Promise.all(args.map(async ({ from, to }) => {
-          const bounds = to === null ? [from] : [from, to];
-          return (await peers.call(occupiedCall, [group], { group, args: bounds }, { what, options }))
-            .includes(0);
-        }));
-      },
-    );
-    if (stores !== null) return stores;
-    throw new CarillonError("joining", "a transaction on these keys is undecided");
   }
 
   /** The name of one. A node that is down checks its file when it returns. */
@@ -525,31 +449,6 @@ export class EditedFile {
     }]);
   }
 
-  /** Empty unless all such checkpoints are of known groups, since they are removed together. */
-  async #findLeft(): Promise<readonly GroupId[]> {
-    const { file, self, node, services } = this.#options;
-    const files = (await node.checkpointing.disk?.list() ?? []).filter((name) => {
-      const replica = replicaOfFile(name);
-      return replica !== undefined && services.replicas.every(({ name }) => name !== replica);
-    });
-    const left = new Set(files.map(replicaOfFile));
-    const groups = file.groups.filter(({ name }) => left.has(name)).map(({ id }) => id);
-    if (groups.length > 0) this.#former = joinedRoles(this.#former, { [self]: groups });
-    if (groups.length === left.size) return groups;
-    this.#orphans = files;
-    return [];
-  }
-
-  /** Removes the files of replicas that an edit has taken from this node, once a present replica is known to be complete. */
-  async #dropLeft(groups: readonly GroupId[], options: CallOptions): Promise<void> {
-    if (groups.length === 0) return;
-    for (const group of groups) {
-      if (hasGroup(this.#options.topology, group)) await this.#stores(group, [], options);
-    }
-    await this.#options.checkpoints.forgetOthers();
-    this.#left = [];
-  }
-
   #hasCoordinator(id: GroupId): boolean {
     return everyGroup(this.#options.node.wholeView()).some(({ group, coordinator }) =>
       group === id && coordinator !== 0
@@ -559,7 +458,9 @@ export class EditedFile {
   /** The store of the configuration group. Null for a node that has never had peers. */
   get #kv(): Kv | null {
     const { file, services } = this.#options;
-    return file.nodes.length > 1 || Object.keys(this.#former).length > 0 ? services.cluster : null;
+    return file.nodes.length > 1 || Object.keys(this.dropped.formerRoles).length > 0
+      ? services.cluster
+      : null;
   }
 
   get #isOverridden(): boolean {

@@ -38,7 +38,7 @@ import { checkErasure } from "../../library/erasure.ts";
 import type { Disk } from "../../runtime.ts";
 import type { ErasureQuery, ErasureReport } from "../../storage/checkpoints/erasure/report.ts";
 import { isSetAside } from "../../storage/journal/quarantine.ts";
-import type { Leftovers } from "../key_ranges/edited_file.ts";
+import type { Leftovers } from "../key_ranges/dropped_replicas.ts";
 import { erasureOutlooks } from "../goals/unmet.ts";
 
 export interface ErasuresOptions {
