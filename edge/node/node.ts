@@ -21,7 +21,7 @@ import type { Happening } from "../health/event.ts";
 import { Events } from "../health/events.ts";
 import { clusterMs, type NodeHealth } from "../health/health.ts";
 import { Observer } from "../health/observer.ts";
-import { clusterStatus, nameOf, notReady, type NotReadySources } from "../health/status.ts";
+import { nameOf } from "../health/status.ts";
 import { embeddedAdmin } from "../library/embedded_admin.ts";
 import { checkedInventory } from "../library/inventory.ts";
 import { TrackedSession } from "../library/sessions.ts";
@@ -38,7 +38,7 @@ import { ClusterAgent } from "./cluster_agent.ts";
 import { drainRequests } from "./ports/drain.ts";
 import { type EtcdServer, openEtcdPort } from "./ports/etcd_port.ts";
 import { staggered } from "./memory/gc.ts";
-import { healthOf, lostReplicas, withheldReplicas } from "./monitoring/health.ts";
+import { healthOf } from "./monitoring/health.ts";
 import { HistoryKeeper } from "./disk/history.ts";
 import { HistoryForPeers } from "./disk/history_for_peers.ts";
 import { openHttpPort, sharedByApps } from "./ports/http_port.ts";
@@ -47,6 +47,7 @@ import { NodeMemory } from "./memory/memory.ts";
 import { metricsOf } from "./monitoring/metrics.ts";
 import type { Components, Internals } from "./open.ts";
 import type { LocalCarillon, NodeOptions, PublicKeys } from "./options.ts";
+import { OwnStatus } from "./monitoring/own_status.ts";
 import { Poller } from "./monitoring/poller.ts";
 import type { ResolvedOptions } from "./resolve.ts";
 import { NodeSecurity } from "./services/security.ts";
@@ -92,7 +93,7 @@ export class LocalNode implements LocalCarillon, Extensions {
   readonly #events: Events;
   readonly #poller: Poller;
   readonly #agent: ClusterAgent;
-  readonly #startedAt: number;
+  readonly #own: OwnStatus;
   readonly #health: NodeHealth;
   readonly #nowMs = (): number => clusterMs(this.#clock.now().wall, this.#health);
   /** Looks names up on every call, because nodes and groups can be added at any time. */
@@ -107,7 +108,6 @@ export class LocalNode implements LocalCarillon, Extensions {
   /** The app behind the HTTP port. Its metrics count the requests. */
   #listener: App | null = null;
   #admin: Admin | null = null;
-  #wasReady = false;
   #draining = false;
   #failed: Error | null = null;
   #closing: Promise<void> | null = null;
@@ -119,7 +119,7 @@ export class LocalNode implements LocalCarillon, Extensions {
     this.#node = node;
     const { runtime, budget } = resolved;
     this.#clock = runtime.clock;
-    this.#startedAt = runtime.clock.mono();
+    const startedAt = runtime.clock.mono();
     const log = (message: string): void => options.onNotice?.(message);
     this.#admission = new Admission(
       runtime.clock,
@@ -220,11 +220,22 @@ export class LocalNode implements LocalCarillon, Extensions {
       balancing: { samples: this.#samples, memory: this.#memory, sharedDisk, tuning: resolved.balance },
       servesEtcd: options.etcd !== undefined,
       log: (message) => options.onNotice?.(message),
-      reporter: { status: () => this.#status(), api: this, token: () => this.#security.ownToken },
+      reporter: { status: () => this.#own.status(), api: this, token: () => this.#security.ownToken },
       onRepair: (repair) => this.tell({ kind: "replacing", ...repair }),
       onRemoved: (reason) => this.crash(reason),
     });
-    node.orderer.mayLackGroups = () => this.#agent.mayLackGroups(this.#wasReady || !this.#notReady().length);
+    this.#own = new OwnStatus({
+      resolved,
+      node,
+      services: this.#services,
+      agent: this.#agent,
+      security: this.#security,
+      clock: runtime.clock,
+      startedAt,
+      url: () => this.url,
+      isDraining: () => this.#draining,
+    });
+    node.orderer.mayLackGroups = () => this.#agent.mayLackGroups(this.#own.hasBeenReady());
     node.orderer.isMetaFilled = () => this.#agent.isFilled;
     this.#events = new Events(runtime.clock, this.#names.node(resolved.self));
     if (options.onEvent !== undefined) this.#events.listen(options.onEvent);
@@ -233,7 +244,7 @@ export class LocalNode implements LocalCarillon, Extensions {
       names: this.#names,
       view: () => node.view(),
       now: () => runtime.clock.now().mono,
-      notReady: () => this.#notReady(),
+      notReady: () => this.#own.notReady(),
       draining: () => this.#draining,
       refused: () => this.#admission.stats().refused,
       health: this.#health,
@@ -365,7 +376,7 @@ export class LocalNode implements LocalCarillon, Extensions {
     checkDuration(Math.max(0, withinMs ?? Infinity), "withinMs", { maxMs: Infinity });
     const started = this.#clock.mono();
     for (;;) {
-      const notReady = this.#notReady();
+      const notReady = this.#own.notReady();
       if (this.#failed !== null || this.#closing !== null) {
         throw new CarillonError("closed", "Cannot become ready: this node is closed");
       }
@@ -419,7 +430,7 @@ export class LocalNode implements LocalCarillon, Extensions {
 
   status(): Promise<ClusterStatus> {
     return Promise.resolve({
-      ...this.#status(),
+      ...this.#own.status(),
       blocked: this.#services.blocked(),
       memory: this.#memory.status(),
       history: this.#history.status({ namesHolders: true }),
@@ -479,49 +490,6 @@ export class LocalNode implements LocalCarillon, Extensions {
     await this.#resolved.identity?.joins.close();
     await this.#node.close();
     await this.#resolved.traces?.close();
-  }
-
-  #status(): ClusterStatus {
-    const status = clusterStatus({
-      ...this.#readinessSources(),
-      position: this.#services.position(),
-      wholeView: this.#agent.health.view(),
-      now: { mono: this.#clock.mono(), wall: this.#node.orderer.timekeeping.now() },
-      journalBytes: this.#node.journalStats().bytes,
-      commandLevel: this.#services.commandLevel(),
-      heldLevel: this.#services.context.upgraded.held ?? undefined,
-      clusterId: this.#node.cluster.id,
-      refusals: this.#node.releases.refusals(),
-      url: this.url,
-    });
-    this.#wasReady ||= status.notReady.length === 0;
-    return status;
-  }
-
-  #notReady(): string[] {
-    const reasons = notReady(this.#readinessSources()).map(({ text }) => text);
-    this.#wasReady ||= reasons.length === 0;
-    return reasons;
-  }
-
-  #readinessSources(): NotReadySources {
-    const { self, topology, durability } = this.#resolved;
-    return {
-      self,
-      topology,
-      durability,
-      view: this.#node.view(),
-      upMs: this.#clock.mono() - this.#startedAt,
-      stopping: this.#draining,
-      isDrained: this.#agent.isDrained,
-      isRemoved: this.#node.isRemoved,
-      foreigners: this.#node.cluster.foreigners(),
-      lost: lostReplicas(this.#node, this.#services),
-      withheld: withheldReplicas(this.#node, this.#services),
-      lacksCredentials: !this.#security.tokens.none && this.#node.standing === "wiped" &&
-        !this.#agent.isFilled,
-      wasReady: this.#wasReady,
-    };
   }
 
   /** What protocol adapters get of this node. */
