@@ -64,6 +64,10 @@ export function canFailOver({ writes, settings }: Operation<unknown>): boolean {
   return !writes || settings.idempotencyKey !== undefined;
 }
 
+export function isKeyed({ operation }: Pending): boolean {
+  return operation.settings.idempotencyKey !== undefined;
+}
+
 /** See `Resends.token`. */
 export function resendOf({ attempts, operation }: Pending): string | undefined {
   return (attempts?.resends ?? resendsOf(operation.settings))?.token;
@@ -74,7 +78,7 @@ export function resendOf({ attempts, operation }: Pending): string | undefined {
  * refuse a new field. It must not mark a first attempt, and has no room for the proofs of many calls.
  */
 export function joinsResends(call: Pending): boolean {
-  return call.operation.settings.idempotencyKey === undefined || resendOf(call)?.includes(",") === false;
+  return !isKeyed(call) || resendOf(call)?.includes(",") === false;
 }
 
 /** The error for a result that cannot be parsed. */

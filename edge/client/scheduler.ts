@@ -25,6 +25,7 @@ import { fits, joins, split } from "./packing.ts";
 import {
   type Batch,
   canFailOver,
+  isKeyed,
   isListed,
   itemOf,
   joinsResends,
@@ -283,7 +284,10 @@ export class Scheduler {
     this.#held.delete(node);
     if (failure === null) this.#send(node, calls);
     else {for (const call of calls) {
-        this.#lost(call, node, failure, { ...sentNow(this.#clock), monoMs: call.sentAt });
+        this.#lost(call, node, failure, {
+          ...sentNow(this.#clock, undefined, isKeyed(call)),
+          monoMs: call.sentAt,
+        });
       }}
     for (const resolve of this.#behindHeld.splice(0)) resolve();
   }
@@ -336,7 +340,7 @@ export class Scheduler {
       node,
       calls,
       controller,
-      sent: sentNow(this.#clock, nodes.seen.position),
+      sent: sentNow(this.#clock, nodes.seen.position, calls.some(isKeyed)),
       open: calls.length,
       isAbandoned: false,
       isDraining: false,

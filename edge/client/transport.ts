@@ -424,7 +424,7 @@ export class Transport {
       const { node } = attempts;
       const before = this.#ended(deadline, node, attempts.mayHaveApplied);
       if (before !== null) throw before;
-      const began = sentNow(this.clock, nodes.seen.position);
+      const began = sentNow(this.clock, nodes.seen.position, attempts.resends !== null);
       let sent = false;
       const attempt: Attempt = {
         node,

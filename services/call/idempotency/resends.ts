@@ -98,8 +98,9 @@ export function givenResends(token?: string): Resends {
   return resends;
 }
 
-export function sentNow(clocks: Clocks, after?: string): Sent {
-  return { monoMs: clocks.mono(), unixMs: clocks.unixMs(), after };
+/** Only a call with an idempotency key needs the wall clock. Next.js refuses to prerender a page that reads it. */
+export function sentNow(clocks: Clocks, after?: string, isKeyed: boolean = true): Sent {
+  return { monoMs: clocks.mono(), unixMs: isKeyed ? clocks.unixMs() : NaN, after };
 }
 
 export function resendsOf(options: object | undefined): Resends | undefined {

@@ -1,5 +1,5 @@
 /** The client under a `fetch` that caches as Next.js does. tests/package/nextjs.release.test.ts has the real one. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { open as connect } from "../../../client.ts";
 import { open } from "../../../mod.ts";
 
@@ -45,4 +45,20 @@ test("also behind another wrapper", async () => {
 test("other wrappers get only standard options", async () => {
   const { sent } = await readTwice({});
   expect(Object.keys(sent[0]!)).toEqual(["method", "headers", "signal", "redirect"]);
+});
+
+test("reads do not use the wall clock, which would keep Next.js from prerendering their page", async () => {
+  await using node = await open();
+  await node.kv.put("price", "10");
+  using _fetch = spyOn(globalThis, "fetch").mockImplementation(
+    ((url: string, init: Init) => node.fetch(new Request(url, init))) as never,
+  );
+  await using client = await connect("http://localhost:4100");
+  const readers: string[] = [];
+  const now = Date.now;
+  using _now = spyOn(Date, "now").mockImplementation(() => (readers.push(new Error().stack!), now()));
+  await client.kv.get("price");
+  const entries = await Promise.all(Array.from({ length: 50 }, () => client.kv.get("price")));
+  expect(entries.map((entry) => entry?.text())).toEqual(Array(50).fill("10"));
+  expect(readers.filter((stack) => stack.includes("edge/requests/platform.ts"))).toEqual([]);
 });
