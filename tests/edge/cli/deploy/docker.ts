@@ -283,7 +283,7 @@ else if (verb === "ps") {
     : existsSync(`/proc/${container.pid}/root/etc`)
     ? "running"
     : "exited";
-  console.log(isCompose && state !== "" ? `${state} ${name}` : state);
+  console.log(state && all("--format")[0]!.replace("{{.State}}", state).replace("{{.Name}}", name!));
 } else if (verb === "volume" && rest[0] === "ls") {
   if (existsSync(join(home, "volumes"))) console.log(readdirSync(join(home, "volumes")).join("\n"));
 } else if (verb === "volume") run("rm", ["-rf", join(home, "volumes", rest.at(-1)!)]);
