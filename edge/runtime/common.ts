@@ -28,7 +28,8 @@ export const common: Pick<
   resolve,
   cryptography,
   entropy: () => getRandomValues(new Uint32Array(1))[0]!,
-  crc32: (bytes, seed) => crc32(bytes, seed),
+  // Bun 1.4.2 and earlier refuse an undefined seed.
+  crc32: (bytes, seed) => crc32(bytes, seed ?? 0),
 };
 
 function secondsOf({ user, system }: { readonly user: number; readonly system: number }): number {

@@ -2,6 +2,7 @@
  * Deno: HTTP uses its own server and client, because its node:http2 ends the process when a peer closes the
  * connection at the wrong moment.
  */
+import { CarillonError } from "../../core/errors.ts";
 import type { Runtime, TrustingOptions } from "../runtime.ts";
 import { common } from "./common.ts";
 import { openDatagrams } from "./deno_datagrams.ts";
@@ -16,12 +17,16 @@ import { arrayBytesInV8, collectInV8 } from "./v8_gc.ts";
 export { clientAddress, connectionOf } from "./client_address.ts";
 export { directly } from "./deno_direct.ts";
 
+/** On Deno 2.7, a node wrote a superblock that no later start could read. */
+const damagesFiles: boolean = /^(1|2\.[0-7])\./.test(Deno.version.deno);
+
 export const runtime: Runtime = {
   ...common,
   name: "deno",
   version: Deno.version.deno,
   // Deno's node:fs silently drops the flags that it does not know.
-  openDisk: (directory) => openDisk(directory, { flags: false }),
+  openDisk: (directory) =>
+    damagesFiles ? Promise.reject(tooOld(directory)) : openDisk(directory, { flags: false }),
   resources: { ...common.resources, streamBufferBytes: 256 << 10 },
   serveHttp,
   openStream(url, headers, events) {
@@ -47,6 +52,13 @@ export const runtime: Runtime = {
   giveMemoryBack: collectInV8,
   arrayBytes: arrayBytesInV8,
 };
+
+function tooOld(directory: string): CarillonError {
+  return new CarillonError(
+    "config",
+    `Cannot use "${directory}" with Deno ${Deno.version.deno}, which would damage it. Nothing was written. Use Deno 2.8 or later`,
+  );
+}
 
 /** Deno trusts the CA in addition to its own. */
 export function trusting(ca: string): TrustingOptions {

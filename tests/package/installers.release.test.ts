@@ -9,11 +9,14 @@ import { needs } from "../harness/prerequisite.ts";
 import { example, expectTypes, module, resolutions, shown } from "./programs.ts";
 import { Folder, root } from "./kit.ts";
 
-/** Installed for these tests alone. The first Node is the oldest that we promise. */
+/** Installed for these tests alone. The first Node, Bun and Deno are the oldest that the manual names. */
 const tools = {
   node20: `npm:node-${process.platform}-${process.arch}@20.15.0`,
   node22: `npm:node-${process.platform}-${process.arch}@22`,
   node24: `npm:node-${process.platform}-${process.arch}@24`,
+  oldBun: `npm:@oven/bun-linux-${process.arch.replace("arm64", "aarch64")}@1.3.0`,
+  oldDeno: `npm:@deno/linux-${process.arch}-glibc@2.8.0`,
+  tooOldDeno: `npm:@deno/linux-${process.arch}-glibc@2.7.7`,
   pnpm: "10.34.9",
   yarn1: "npm:yarn@1.22.22",
   yarn4: "npm:@yarnpkg/cli-dist@4.18.1",
@@ -36,13 +39,27 @@ const runtimes: Readonly<Record<string, readonly string[]>> = {
   "Node 20.15": [tool("node20/bin/node")],
   "Node 22": [tool("node22/bin/node")],
   "Node 24": [tool("node24/bin/node")],
+  "Bun 1.3": [tool("oldBun/bin/bun")],
   Bun: [bun],
+  "Deno 2.8": [tool("oldDeno/deno"), "run", "-A"],
   Deno: [deno, "run", "-A"],
 };
+
+/** Writes through the HTTP client, which on Node is undici, and reads again after a restart. */
+const restarting = `import { open } from "@carillon/carillon";
+for (const key of ["first", "second"]) {
+  const node = await open({ data: "data", http: { host: "127.0.0.1", port: 0 } });
+  const client = await open(node.url);
+  await Promise.all([1, 2, 3].map((number) => client.kv.put(key + number, key)));
+  console.log((await client.kv.get("first3")).text());
+  await client.close();
+  await node.close();
+}`;
 
 beforeAll(async () => {
   if (!isCheckout) return;
   await toolbox.must("npm", "install", "--no-audit", "--no-fund");
+  await toolbox.must("chmod", "+x", ...["oldBun/bin/bun", "oldDeno/deno", "tooOldDeno/deno"].map(tool));
   await clone.must("git", "clone", "--quiet", root, ".");
   const name = (await clone.must("npm", "pack", "--silent")).trim().split("\n").at(-1)!;
   tarball = join(clone.path, name);
@@ -75,7 +92,22 @@ describe("the package", () => {
       const version = await folder.must(...command, "node_modules/.bin/carillon", "version");
       expect(version).toContain(`(${name.split(" ")[0]!.toLowerCase()} `);
     });
+
+    test(`keeps a client's writes across a restart on ${name}`, async () => {
+      using folder = new Folder({ "package.json": module, "restarting.js": restarting });
+      await folder.must("npm", "install", tarball);
+      expect(await folder.run(...command, "restarting.js"))
+        .toEqual({ code: 0, stdout: "first\nfirst\n", stderr: "" });
+    });
   }
+
+  test("writes no data directory on a Deno that would damage it", async () => {
+    using folder = new Folder({ "package.json": module, "restarting.js": restarting });
+    await folder.must("npm", "install", tarball);
+    const { stderr } = await folder.run(tool("tooOldDeno/deno"), "run", "-A", "restarting.js");
+    expect(stderr).toContain("Nothing was written. Use Deno 2.8 or later");
+    expect(existsSync(join(folder.path, "data"))).toBe(false);
+  });
 
   test("can be loaded by CommonJS", async () => {
     const names = await user.must(
