@@ -11,9 +11,12 @@ before it takes the place of an older one. Changes nothing outside one folder, a
 [CmdletBinding()]
 param(
   [string] $To = (Join-Path $HOME ".local\bin"),
-  # In a checkout, what `npm run release` has made. The copy that is published with a release has its address here.
-  [string] $Release = (Join-Path $PSScriptRoot "dist\release")
+  # The copy that is published with a release has its address here.
+  [string] $Release = ""
 )
+
+# In a checkout, what `npm run release` has made. In a parameter's default, Windows PowerShell 5.1 has no $PSScriptRoot.
+if (-not $Release) { $Release = [IO.Path]::Combine($PSScriptRoot, "dist", "release") }
 
 # An error ends the script, also where PowerShell would only print it and go on.
 $ErrorActionPreference = "Stop"

@@ -143,15 +143,23 @@ fetch() {
       ;;
     *)
       folder=${release#file://}
-      # A URL that was copied from a browser has escapes such as %20, which curl decodes.
-      if [ "$folder" != "$release" ] && [ ! -d "$folder" ] && command -v curl > /dev/null; then
-        curl -fsS -o "$work/$1" "$release/$1" 2> "$work/why"
-      else
-        cp "$folder/$1" "$work/$1" 2> "$work/why"
-      fi
+      # A URL that was copied from a browser has escapes such as %20.
+      [ "$folder" = "$release" ] || [ -d "$folder" ] || folder=$(unescape "${folder#localhost}")
+      cp "$folder/$1" "$work/$1" 2> "$work/why"
       ;;
   esac || fail "Cannot get $1 from $release: $(reason)" \
     "sh install.sh --release ADDRESS   (or, in a checkout: npm ci && npm run build && sh install.sh)"
+}
+
+unescape() {
+  rest=$1
+  while [ "$rest" != "${rest#*%[0-9A-Fa-f][0-9A-Fa-f]}" ]; do
+    before=${rest%%%[0-9A-Fa-f][0-9A-Fa-f]*}
+    rest=${rest#"$before"%}
+    printf '%s%b' "$before" "\\0$(printf %o "0x${rest%"${rest#??}"}")"
+    rest=${rest#??}
+  done
+  printf %s "$rest"
 }
 
 checksum() {

@@ -122,6 +122,13 @@ Next: carillon dev
       }
     });
 
+    test("decodes a file URL without curl", async () => {
+      const link = join(folder, `${shell} 100% größer`);
+      symlinkSync(good, link);
+      const path = tools(`${shell} tools for a file URL`, ["curl"]);
+      expect(await install(["--release", pathToFileURL(link).href], { path })).toMatchObject({ code: 0 });
+    });
+
     test("chooses the archive for the machine", async () => {
       const machines: readonly (readonly [
         name: string,

@@ -1,6 +1,6 @@
 /** install.ps1 in PowerShell 7, which also runs on Linux. There, the release's `carillon.exe` is a shell script. */
 import { afterAll, expect } from "bun:test";
-import { appendFileSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
+import { appendFileSync, cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
@@ -15,8 +15,8 @@ const folder = mkdtempSync(join(tmpdir(), "carillon-install-"));
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 const good = smallRelease(join(folder, "a good one"));
 
-function install(args: readonly string[], processor = "AMD64"): Promise<Ended> {
-  return runToEnd([pwsh!, "-NoProfile", "-File", join(root, "install.ps1"), ...args], {
+function install(args: readonly string[], processor = "AMD64", checkout = root): Promise<Ended> {
+  return runToEnd([pwsh!, "-NoProfile", "-File", join(checkout, "install.ps1"), ...args], {
     cwd: folder,
     environment: {
       PATH: process.env["PATH"]!,
@@ -51,6 +51,17 @@ test("install.ps1 installs the machine's executable from a folder or a URL, over
     ]);
     expect(readFileSync(join(folder, to, "carillon.exe"), "utf8")).toContain(platform);
   }
+});
+
+test("without -Release, install.ps1 takes the release beside it", async () => {
+  const checkout = join(folder, "a [checkout]");
+  cpSync(good, join(checkout, "dist/release"), { recursive: true });
+  cpSync(join(root, "install.ps1"), join(checkout, "install.ps1"));
+  expect(await install(["-To", "beside"], "AMD64", checkout)).toMatchObject({ code: 0, stderr: "" });
+  // PowerShell 7 would accept it there, but not Windows PowerShell 5.1.
+  expect(/^param\($[^]*?^\)$/m.exec(readFileSync(join(root, "install.ps1"), "utf8"))![0]).not.toContain(
+    "$PSScriptRoot",
+  );
 });
 
 test("install.ps1 reports a problem, and keeps the older program", async () => {
