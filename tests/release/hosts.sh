@@ -18,6 +18,8 @@ case $call in
   # Like GitHub, this accepts several drafts for one tag.
   "gh release create "*" --draft "*) echo "$3 draft" >>releases ;;
   "gh release upload "*" --clobber "*) grep -q "^$3 " releases && cp "${@:5}" assets/ || exit ;;
+  "gh run download "*" --name staged --dir "*) cp -R ../dist/staged "${*: -1}" ;;
+  "npm login") ;;
   "gh release download"*) cp "assets/$5" "$7" ;;
   "gh release edit "*" --draft=false "*)
     cp "$5" notes.md
@@ -25,6 +27,7 @@ case $call in
     [ "$7" = --latest=false ] || echo "$3" >latest
     ;;
   "npm config get registry") echo https://npm.invalid/path ;;
+  "npm view "*" name") [ -z "${IS_NEW_PACKAGE:-}" ] || [ -f npm/integrity ] || fail "npm error code E404" ;;
   "npm view"*) cat npm/integrity || fail "npm error code E404" ;;
   "npm publish"*)
     [ ! -f npm/integrity ] || fail "You cannot publish over the previously published versions"

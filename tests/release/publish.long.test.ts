@@ -223,6 +223,18 @@ describe("publish.sh", () => {
     ]);
   });
 
+  test("for a package that npm lacks, prints commands after which it publishes the rest", async () => {
+    using checkout = tried();
+    const variables = { IS_NEW_PACKAGE: "1", GITHUB_RUN_ID: "7" };
+    const refused = await publish(checkout, variables);
+    expect(refused).toMatchObject(failed("npm has no package @ada/bells yet"));
+    expect(checkout.read("hosts/releases")).toBe("");
+    const commands = refused.stderr.match(/^ {2}.*/gm)!.join("\n");
+    expect(await checkout.run(["sh", "-ec", commands])).toMatchObject(passed);
+    expect(await publish(checkout, variables)).toMatchObject(passed);
+    expect(checkout.read("hosts/releases")).toBe("v1.2.3 public\n");
+  });
+
   test("gives NPM_TOKEN to the registry that npm is configured with", async () => {
     using checkout = tried();
     expect(await publish(checkout, { NPM_TOKEN: "secret" })).toMatchObject(passed);

@@ -778,24 +778,6 @@ const applications: readonly Finding[] = [{
 
 /** Deployments, installers, hints and the manual. */
 const operations: readonly Finding[] = [{
-  name: "first-npm-publish-fails",
-  summary:
-    "npm ends publishing by token in January 2027, and trusted publishing cannot create a package. The first tarball has to be published by hand. Found by reading.",
-  harm: "usability",
-  evidence: { kind: "code", file: ".github/workflows/release.yml", quote: "secrets.NPM_TOKEN" },
-}, {
-  name: "installers-miss-local-release",
-  summary:
-    "Windows PowerShell 5.1 leaves `$PSScriptRoot` empty in a parameter's default, so the manual's `install.ps1` command fails. `install.sh` decodes a file URL only if curl is installed. Found by reading.",
-  harm: "usability",
-  evidence: { kind: "code", file: "install.ps1", quote: "(Join-Path $PSScriptRoot" },
-}, {
-  name: "requirements-are-incomplete",
-  summary:
-    "undici 7.30 wants Node 20.18.1, and the package promises 20.15. The manual names no oldest Bun or macOS, and omits macOS's quarantine.",
-  harm: "usability",
-  evidence: { kind: "code", file: "package.json", quote: '">=20.15"' },
-}, {
   name: "readiness-builds-whole-status",
   summary:
     "Each request for /readyz builds the status of the whole cluster, so its cost grows with the nodes and groups. A busy client sends three to each of its URLs twice a minute. With 96 clients of 12 nodes, that took about 0.3 % of a core on each node.",

@@ -73,9 +73,20 @@ inspect_npm() {
     refuse "npm does not tell whether it has $package: $(cat "$work/error")"
   if [ -z "$published" ]; then
     needs_npm=true
+    [ -n "${NPM_TOKEN:-}" ] || check_package_exists
   elif [ "$published" != "sha512-$(openssl dgst -sha512 -binary "$tarball" | openssl base64 -A)" ]; then
     refuse "npm has $package with other contents. Release a new version"
   fi
+}
+
+# Trusted publishing cannot create a package. Once npm has the staged tarball, another run publishes the rest.
+check_package_exists() {
+  npm view "$(field name)" name >/dev/null 2>"$work/error" && return
+  grep -q E404 "$work/error" || refuse "npm does not tell whether it has $(field name): $(cat "$work/error")"
+  refuse "npm has no package $(field name) yet, and a workflow cannot create one. On your machine, run:
+  gh run download ${GITHUB_RUN_ID:-RUN} --repo $GH_REPO --name staged --dir staged
+  npm login && npm publish ./staged/assets/${tarball##*/} --access public
+Then name release.yml as the package's trusted publisher on npm, and choose \"Re-run failed jobs\"."
 }
 
 # npm takes a token only for a named registry. It expands the variable itself, so the token is in no file.
