@@ -124,7 +124,7 @@ export const excuses = {
   "parking-full": {
     covers: "The refusal of another parked command, in a plan that allows few.",
     page: "reference/limits.md",
-    sentence: "Parked multi-group commands per group, and as many behind them",
+    sentence: "Parked multi-group commands per group",
   },
   "late-resend": {
     covers: "A resend ends as `unknown`, in a plan whose groups keep few idempotency records.",
@@ -135,12 +135,12 @@ export const excuses = {
     covers: "A resend ends as `unknown` after a change of the cluster, which may have moved its data.",
     page: "reference/limits.md",
     sentence:
-      "A marked retry of a write that was never applied can also fail so: if its data has moved meanwhile",
+      "A marked retry of a write that was never applied can also end as `unknown` if its data has moved meanwhile",
   },
   "resend-after-older-checkpoint": {
     covers: "A resend ends as `unknown` after a replica has loaded a checkpoint from below command level 6.",
     page: "reference/limits.md",
-    sentence: "A marked retry of a write that was never applied can also fail so",
+    sentence: "A marked retry of a write that was never applied can also end as `unknown`",
   },
   "abandoned-call": {
     covers:
