@@ -2,7 +2,8 @@
  * Deno: HTTP uses its own server and client, because its node:http2 ends the process when a peer closes the
  * connection at the wrong moment.
  */
-import { CarillonError } from "../../core/errors.ts";
+import type { CarillonError } from "../../core/errors.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import type { Runtime, TrustingOptions } from "../runtime.ts";
 import { common } from "./common.ts";
 import { openDatagrams } from "./deno_datagrams.ts";
@@ -54,10 +55,13 @@ export const runtime: Runtime = {
 };
 
 function tooOld(directory: string): CarillonError {
-  return new CarillonError(
-    "config",
-    `Cannot use "${directory}" with Deno ${Deno.version.deno}, which would damage it. Nothing was written. Use Deno 2.8 or later`,
-  );
+  return errorFrom("config", {
+    kind: "unusable-directory",
+    subject: directory,
+    action: `use "${directory}"`,
+    text: `Deno ${Deno.version.deno} would damage it`,
+    remark: ". Nothing was written. Use Deno 2.8 or later",
+  });
 }
 
 /** Deno trusts the CA in addition to its own. */
