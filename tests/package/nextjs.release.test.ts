@@ -1,4 +1,4 @@
-/** The package in a real Next.js application, as docs/building/frameworks.md describes it. It installs Next.js from the npm registry. */
+/** The package in a real Next.js application, as docs/building/browsers.md describes it. It installs Next.js from the npm registry. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { mkdirSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { dirname, join } from "node:path";
