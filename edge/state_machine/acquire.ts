@@ -1,4 +1,7 @@
-/** Lets the library's own stores know when a replica starts and ends. The key is a symbol, so no user's machine has it. */
+/**
+ * A hook that tells the library's own stores, such as the SQLite adapter, when a replica starts and ends. The key is a
+ * symbol, so it cannot collide with a member of a user's machine.
+ */
 
 export const acquire: unique symbol = Symbol.for("carillon.machine.acquire");
 
@@ -14,11 +17,14 @@ export interface Acquirer {
 }
 
 export interface Acquired {
-  /** It replaces `Machine.cursor`, since a previous replica may have committed meanwhile. */
+  /** Overrides `Machine.cursor`, since a previous replica may have committed after the machine was created. */
   readonly cursor: string | null;
   /** Called when the replica has ended, or has failed to start. */
   readonly release: () => void;
 }
 
-/** Marks an error of `apply` that any command would have met, such as a failed migration. Skipping the command does not help. */
+/**
+ * Marks an error of `apply` that does not depend on the command, such as a failed migration. Skipping the command does
+ * not help.
+ */
 export const storeFailure: unique symbol = Symbol.for("carillon.storeFailure");

@@ -1,7 +1,7 @@
 /** The interface of replicated state machines. Commands, results and exchanged values are JSON values. */
 import type { Carillon } from "../../services/api.ts";
 
-/** What a state machine needs of a handle that `open` has returned. */
+/** The methods that a state machine uses from the handle that `open` returns. */
 export type Logs = Pick<Carillon, "log" | "txn">;
 
 export interface StateMachineOptions {
@@ -15,9 +15,9 @@ export interface StateMachineOptions {
 /** A service whose state is split into partitions. Each partition has any number of replicas, in any processes. */
 export interface StateMachine<Command = unknown, Result = unknown> {
   /**
-   * Starts a replica of a partition, and creates the partition's logs if they are missing. It resolves once the state is
-   * loaded, or the replica stands by for a higher version. It then catches up, and applies commands until it is stopped.
-   * Each replica needs a new `machine`.
+   * Starts a replica of a partition, and creates the partition's logs if they are missing. Resolves once the state is
+   * loaded, or the replica has become a standby for a higher version. The replica then catches up, and applies commands
+   * until it is stopped. Each replica needs a new `machine`.
    */
   serve<Item = unknown>(
     partition: string,
@@ -35,7 +35,9 @@ export interface StateMachine<Command = unknown, Result = unknown> {
     command: Command,
     options?: CommandOptions,
   ): Promise<Record<Name, Result>>;
-  /** Like `call`, with a command for each partition. A partition's region stores only its own. */
+  /**
+   * Like `call`, with a separate command for each partition. A region stores only the commands of its own partitions.
+   */
   callEach<Name extends string>(
     commands: Readonly<Record<Name, Command>>,
     options?: CommandOptions,
@@ -57,11 +59,12 @@ export interface CommandOptions {
 /** The state of one replica. Its methods are never called concurrently, except as `Capture` allows. */
 export interface Machine<Command = unknown, Result = unknown, Item = unknown> {
   /**
-   * The version of the rules and of the snapshot's items: a positive integer. Raise it whenever either changes. A command that
-   * any replica has completed keeps its version. Without one, it is 0, and changed code replays old commands under new rules.
+   * The version of the code, a positive integer. Raise it whenever `apply` or the snapshot's items change. A completed
+   * command is always replayed under the version that completed it. Without this field, the version is 0, and changed
+   * code replays old commands with its new logic.
    */
   readonly rulesVersion?: number | undefined;
-  /** Lower versions whose rules `apply` still follows, when `context.version` names them. 0 is code without a version. */
+  /** Lower versions that `apply` still implements, selected by `context.version`. 0 is code without a version. */
   readonly earlierVersions?: readonly number[] | undefined;
   /**
    * The lowest version that understands this machine's items, and so may take over in a rollback. Default: this version,
@@ -69,8 +72,8 @@ export interface Machine<Command = unknown, Result = unknown, Item = unknown> {
    */
   readonly readableFrom?: number | undefined;
   /**
-   * Names the program's build, such as a commit. Up to 64 characters are recorded with each result. A replica warns if it replays commands that another
-   * build has completed under the same version, and nothing has checked their effects.
+   * Names the program's build, such as a commit. Up to 64 characters are recorded with each result. A replica warns if
+   * it cannot verify its replay of commands that another build has completed under the same version.
    */
   readonly build?: string | undefined;
   /**
@@ -79,19 +82,19 @@ export interface Machine<Command = unknown, Result = unknown, Item = unknown> {
    */
   apply(command: Command, context: CommandContext): Result | Promise<Result>;
   /**
-   * Called once after each `apply`. Returns a digest of what that command has changed, or undefined if it cannot tell. A replica
-   * stops if its replay has other effects than are recorded. A digest has at most 32 characters of `A-Za-z0-9_-`. The first
-   * names the method, and only digests of one method are compared.
+   * Called once after each `apply`. Returns a digest of what that command has changed, or undefined if that is unknown.
+   * A replica stops if a replayed command's digest differs from the recorded one. A digest has at most 32 characters of
+   * `A-Za-z0-9_-`. Its first character names the algorithm, and only digests of the same algorithm are compared.
    */
   digestEffects?(): string | undefined;
   /**
-   * Lists the whole state as items, each a JSON value or a `Uint8Array`. They are streamed, and commands wait meanwhile. With a
-   * version, equal states must give equal items, in any order.
+   * Serializes the whole state as items, each a JSON value or a `Uint8Array`. The items are streamed, and commands wait
+   * meanwhile. With a `rulesVersion`, equal states must give equal items, in any order.
    */
   snapshot(capture: Capture): Items<Item> | Promise<Items<Item>>;
   /**
-   * Replaces the whole state with the items of a snapshot. `version` is that of the code which has listed them. It may be called
-   * again at any time, even after it or `apply` has failed.
+   * Replaces the whole state with the items of a snapshot. `version` is the version of the code that wrote the
+   * snapshot. The method may be called again at any time, even after it or `apply` has failed.
    */
   restore(items: AsyncIterable<Item>, version?: number): void | Promise<void>;
   /** For a durable store: the cursor of its last `commit`, from which the replica resumes. Null at the first start. */
@@ -102,8 +105,8 @@ export interface Machine<Command = unknown, Result = unknown, Item = unknown> {
    */
   commit?(cursor: string): void | Promise<void>;
   /**
-   * For a durable store: saves a copy of its last committed state, and returns where. It is called before `restore` replaces a
-   * state that may disagree with the partition's records. If it throws, nothing is restored.
+   * For a durable store: saves a copy of the last committed state, and returns the copy's location. It is called before
+   * `restore` replaces a state that may have diverged. If it throws, nothing is restored.
    */
   saveStoreCopy?(): string | undefined | Promise<string | undefined>;
 }
@@ -111,7 +114,7 @@ export interface Machine<Command = unknown, Result = unknown, Item = unknown> {
 export type Items<Item> = Iterable<Item> | AsyncIterable<Item>;
 
 export interface Capture {
-  /** Lets commands continue before all items are read. Call it only if they can no longer change what is listed. */
+  /** Lets commands continue before all items are read. Call it only if commands can no longer change the items. */
   readonly resume: () => void;
 }
 
@@ -124,15 +127,16 @@ export interface CommandContext {
   /** Where the command is in the partition's log. Offsets increase, with gaps. */
   readonly offset: number;
   /**
-   * The version of the rules for this command: the machine's, or one of its `earlierVersions`. A replica always sets it; only a
-   * context that a test builds may lack it.
+   * The version of the code to apply this command with: `rulesVersion`, or one of `earlierVersions`. A replica always
+   * sets it; only a context that a test builds may lack it.
    */
   readonly version?: number;
   /** When the command was ordered, in Unix milliseconds. Use it in place of a clock. Absent with `cluster.merge = "rr"`. */
   readonly timeMs: number | undefined;
   /**
-   * Sends a value to the command's other partitions, and resolves to the values of all, including this one. A partition that
-   * finishes the command without this exchange has `undefined`. Later commands wait meanwhile. Do not catch its errors.
+   * Sends a value to the command's other partitions, and resolves to the value of each partition, including this one.
+   * The value is `undefined` for a partition that finishes the command without this exchange. Later commands wait
+   * meanwhile. Do not catch its errors.
    */
   readonly exchange: <Value>(value: Value) => Promise<Record<string, Value | undefined>>;
 }
@@ -145,7 +149,10 @@ export interface ServeOptions {
   readonly snapshotEvery?: number;
   /** Stops the replica, like `stop`. */
   readonly signal?: AbortSignal;
-  /** Called for failures that the replica outlasts, such as an outage or a failed snapshot. Default: a warning on the console. */
+  /**
+   * Called for failures that do not stop the replica, such as an outage or a failed snapshot. Default: a warning on the
+   * console.
+   */
   readonly onError?: (error: Error) => void;
 }
 
@@ -154,7 +161,9 @@ export interface Replica extends AsyncDisposable {
   readonly partition: string;
   /** The offset of the next record that it will apply. */
   readonly offset: number;
-  /** True while it applies nothing, because it stands by for another version or needs a snapshot. Do not read its state then. */
+  /**
+   * True while the replica is a standby for another version, or waits for a snapshot. Its state is then not current.
+   */
   readonly waiting?: boolean;
   /**
    * Resolves when the replica is stopped, or its handle is closed. Rejects if it cannot continue; `facts.reason` is then
@@ -162,7 +171,7 @@ export interface Replica extends AsyncDisposable {
    * Unhandled, that ends the process.
    */
   readonly done: Promise<void>;
-  /** Takes a snapshot now. Resolves when one is complete that has every command that was completed before this call. */
+  /** Takes a snapshot now. Resolves when a snapshot includes every command that was completed before this call. */
   snapshot(): Promise<void>;
   /**
    * Finishes the current command unless it waits for an exchange, and commits. With a version, it leaves a snapshot for its

@@ -3,7 +3,7 @@ import type { AppendOptions, AppendResult, Log, Value } from "../../services/api
 
 export interface Text {
   readonly text: string;
-  /** The media type, unless it is that of any text. */
+  /** The media type. Undefined for the default type of text. */
   readonly type?: string | undefined;
 }
 

@@ -3,7 +3,7 @@ import { CarillonError, factsWithoutReason, type Outcome } from "../../core/erro
 import type { Timers } from "../util/timer.ts";
 
 export interface CallTerms {
-  /** The sender may replace it until the command is stored. */
+  /** The command's id. The sender may replace it until the command is stored. */
   id: string;
   readonly partitions: readonly string[];
   readonly idempotencyKey: string | undefined;
@@ -13,14 +13,14 @@ export interface CallTerms {
 
 export class Call {
   readonly terms: CallTerms;
-  /** By the monotonic clock. */
+  /** When the call times out, by the monotonic clock. */
   readonly deadline: number;
   /** The results in the order of the partitions. */
   readonly results: Promise<unknown[]>;
   /** `applied` once the command is in the logs, since every replica then applies it. */
   outcome: Outcome = "none";
   isOver = false;
-  /** For each partition that has yet to respond, says why. */
+  /** The partitions that have yet to respond, each with a function that explains the delay for a timeout error. */
   readonly awaited: Map<string, () => string> = new Map();
   readonly #values: unknown[] = [];
   readonly #cancelTimer: () => void;
@@ -42,7 +42,7 @@ export class Call {
     if (this.awaited.size === 0 && this.#end()) this.#resolve(this.#values);
   }
 
-  /** Adds the partitions, the outcome and what to do next. */
+  /** Rejects the call with an error that names its partitions and its outcome, and advises whether to retry. */
   fail(code: CarillonError["code"], why: string, cause?: unknown): void {
     if (!this.#end()) return;
     const { outcome, terms: { partitions } } = this;

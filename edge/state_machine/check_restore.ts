@@ -1,4 +1,6 @@
-/** For users' tests: checks, without a cluster, that a machine continues from its snapshots as it would have without them. */
+/**
+ * For users' tests: checks, without a cluster, that a machine behaves the same after a restore as it would without one.
+ */
 import { CarillonError } from "../../core/errors.ts";
 import { checkOptions } from "../util/warnings.ts";
 import type { CommandContext, Machine } from "./api.ts";
@@ -8,11 +10,14 @@ import { toLimitedJson } from "./json.ts";
 export interface CheckRestoreOptions<Command = unknown> {
   /** The `partition` that `apply` gets. Default "test". */
   readonly partition?: string;
-  /** The command's other partitions, each with the values that it gives to the exchanges, in order. Default: none. */
+  /**
+   * Returns the command's other partitions, each with the values that it sends to the exchanges, in order. Default:
+   * none.
+   */
   readonly others?: (command: Command) => Readonly<Record<string, readonly unknown[]>>;
 }
 
-/** Each costs a few replays of all commands. */
+/** Limits the run time, since each snapshot costs a few replays of all commands. */
 const snapshotsMax = 32;
 const firstTimeMs = 1_800_000_000_000;
 
@@ -59,16 +64,23 @@ export async function checkRestore<Command, Result, Item>(
     await resume(at, 0, "`snapshot` omits a part of the state, or `restore` does not load it");
   }
   for (const at of run.snapshots.keys()) {
-    // A replica that is behind has what was deleted since, and one that is ahead has what was added.
+    // Restore into used machines too: one that is behind still has data that was deleted since, and one that is ahead
+    // has data that was added later.
     for (const applied of new Set([at >> 1, at - 1, end])) {
       if (applied > 0) await resume(at, applied, "`restore` must replace the whole state, so clear it first");
     }
   }
 }
 
-/** What the first machine has done with the commands. */
+/**
+ * The reference run: the snapshots, results and exchanged values of the first machine, with which the others are
+ * compared.
+ */
 class Run<Command> {
-  /** By the number of commands before them. They are encoded, so that no two machines share an object. */
+  /**
+   * Keyed by the number of commands applied before the snapshot. Stored as bytes, so that no two machines share an
+   * object.
+   */
   readonly snapshots = new Map<number, readonly Uint8Array[]>();
   readonly #effects: string[] = [];
   readonly #commands: readonly Command[];
@@ -123,7 +135,10 @@ class Run<Command> {
     if (differences.length > 0) fail(where, `at offset ${at}, it ${differences.join(", and ")}. ${advice}`);
   }
 
-  /** Resolves to all that the command has shown of the state, as a clause. */
+  /**
+   * Applies one command. Resolves to a description of its exchanged values and its result, which is both compared and
+   * printed.
+   */
   async apply(machine: Machine<Command>, offset: number): Promise<string> {
     const { partition = "test" } = this.#options;
     const command = copyOf(this.#commands[offset], "send this command") as Command;

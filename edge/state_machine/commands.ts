@@ -1,6 +1,7 @@
 /**
- * Reads a partition's log of commands for one replica, a bounded distance ahead. A command may also wait for a value or a note that is
- * further on, so the reader can search ahead without keeping what it passes.
+ * Reads a partition's command log for one replica, into a bounded buffer. A command may have to wait for an exchanged
+ * value or a note that is beyond the buffer. So the reader can also search ahead, which indexes such records without
+ * buffering the commands between them.
  */
 import { mark } from "../../core/mark.ts";
 import type { LogPage, Version } from "../../services/api.ts";
@@ -13,13 +14,16 @@ import { stampOf } from "./twins.ts";
 export interface Fetched {
   readonly offset: number;
   readonly timeMs: number | undefined;
-  /** See `stampOf`. Only for a command of several partitions. */
+  /** See `stampOf`. Set only for a multi-partition command. */
   readonly stamp?: number | undefined;
   readonly text: string;
   readonly record: Parsed;
 }
 
-/** Identifies the history that a replica has read. */
+/**
+ * The generation of the log and the latest position read. A read that specifies both fails if the log was replaced or
+ * rolled back.
+ */
 export interface History {
   readonly generation: number | undefined;
   readonly position: Version;
@@ -27,17 +31,20 @@ export interface History {
 
 const waitMs = 5_000;
 const bufferedCharactersMax = 2 << 20;
-/** Roughly the memory of a record, besides its text. */
+/** The approximate memory that a buffered record takes besides its text, in bytes. */
 const overhead = 200;
 
 export class CommandReader {
   /** Notified when records have arrived. */
   readonly changed: Condition;
-  /** It has seen every record that the log had when it began. */
+  /** True once a read has reached the end of the log. */
   hasReachedTail = false;
-  /** The values and requests that are searched and not yet taken, by offset. Delete those that need no further attention. */
+  /**
+   * The exchanged values and requests for values that were read but not yet taken, by offset. Users of this map delete
+   * the entries that they have handled.
+   */
   readonly exchangesAhead: Map<number, ExchangeRecord> = new Map();
-  /** The offsets of the commands of several partitions among those records, by `exchangeId`. */
+  /** The offsets of the multi-partition commands that were read but not yet taken, by `exchangeId`. */
   readonly #commandsAhead = new Map<string, number>();
   readonly #context: Context;
   #history: History;
@@ -45,18 +52,24 @@ export class CommandReader {
   #buffer: Fetched[] = [];
   #taken = 0;
   #characters = 0;
-  /** The offset after the buffer, and that after the last record seen. Invariant: #buffered ≤ #searched. */
+  /**
+   * `#buffered` is the offset after the buffer, and `#searched` the offset after the last record read. Invariant:
+   * #buffered ≤ #searched.
+   */
   #buffered: number;
   #searched: number;
-  /** The first value of each exchange and sender, among the records that are searched and not yet taken. */
+  /** The first value of each exchange and sender, among the records that were read but not yet taken. */
   readonly #values = new Map<string, { readonly offset: number; readonly value: unknown }>();
-  /** The first statement with each offset and key, among the records that are searched. */
+  /** The first statement for each offset and key, among the records that were read. */
   readonly #statements = new Map<string, Statement>();
   readonly #oldestOpen: () => number;
-  /** The reader searches ahead until all of these are true. */
+  /** The conditions that callers of `search` wait for. The reader continues beyond its buffer until all are true. */
   readonly #searches = new Set<() => boolean>();
 
-  /** `oldestOpen`: statements about earlier offsets are no longer needed. */
+  /**
+   * `oldestOpen` returns the lowest offset whose statements are still needed. The reader evicts those about earlier
+   * offsets.
+   */
   constructor(context: Context, from: number, history: History, oldestOpen: () => number = () => from) {
     this.#oldestOpen = oldestOpen;
     this.changed = new Condition(context.signal);
@@ -100,8 +113,9 @@ export class CommandReader {
   }
 
   /**
-   * Waits for a value of the command that was taken last. Its sender has seen the command, so the value follows it in this log.
-   * The first one counts, which is the same at every replica. `onWait` is called whenever it is still missing.
+   * Waits for another partition's value for the command that was taken last. The sender has already seen that command,
+   * so its value follows the command in this log. If the log has several values, the first applies, so every replica
+   * gets the same. `onWait` is called after each check that finds no value.
    */
   async valueOf(exchange: ExchangeRecord, signal: AbortSignal, onWait: () => void): Promise<unknown> {
     const { twin, stamp } = exchange;
@@ -119,7 +133,10 @@ export class CommandReader {
     return this.#commandsAhead.has(of);
   }
 
-  /** The statement that applies, if the reader has come across it. */
+  /**
+   * The first statement in the log with this offset and key, which is binding. Undefined if the reader has not read one
+   * yet.
+   */
   firstOf({ at, key }: Pick<Statement, "at" | "key">): Statement | undefined {
     return this.#statements.get(`${at} ${key}`);
   }
@@ -146,12 +163,13 @@ export class CommandReader {
           after,
           waitMs,
           limit: 5_000,
-          // The time names an exchange, and `apply` gets it, so every replica must read the same.
+          // The time is part of an exchange's id, and `apply` receives it, so every replica must read the same time.
           rawTimes: true,
           consistency: "session",
         } as const;
         const page = await commands.read(poll);
-        // A node that is cut off has nothing new for ever. It fails this read, and the client leaves it.
+        // A node that is cut off from the cluster would return empty pages for ever. `info` is linearizable, so it
+        // fails on such a node, and the client fails over to another.
         if (page.records.length === 0 && (await commands.info(options)).next < from) {
           throw rolledBack(partition, `its log ends before offset ${from}`);
         }
@@ -200,7 +218,10 @@ export class CommandReader {
   }
 }
 
-/** A value with a stamp is found by its number only for a command without one. */
+/**
+ * The keys under which a value is indexed. A value with a stamp is matched by its stamp; its `twin` number (the key
+ * with `~`) is used only if the receiver's command has no stamp.
+ */
 function keysOf(value: ExchangeRecord): string[] {
   const { twin, stamp } = value;
   return (stamp === undefined ? [`${twin}`] : [`@${stamp}`, `~${twin}`]).map((which) => keyOf(value, which));

@@ -1,6 +1,13 @@
 /**
- * Compares the states of replicas with one version, after each snapshot and each replay. Rules can differ without giving other
- * results. It also tracks the replayed commands that nothing has checked yet.
+ * Detects divergence that results do not show: changed or non-deterministic code can return the same results from a
+ * different state. After each snapshot and each replay, the replicas of one version compare digests of their states at
+ * a `compare` note.
+ *
+ * This file also tracks unverified ("unchecked") commands: those that another replica has completed, and for which no
+ * digest of effects could be compared. They are verified when a digest of the state matches a recorded one, the newest
+ * snapshot's, or a running replica's. Until then, the replica neither commits nor takes a snapshot, because that could
+ * replace the last correct state. If no other replica supplies a digest, this one continues, and warns if the builds
+ * differ.
  */
 import { CarillonError } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
@@ -29,40 +36,59 @@ export interface Compared {
   end(reason: unknown): void;
 }
 
-/** Commands that other replicas have completed, and whose effects were not compared. */
+/**
+ * A run of unverified commands: other replicas have completed them, and their effects were not compared with this
+ * replica's.
+ */
 interface Unchecked {
-  /** The offset of the first. */
+  /** The offset of the first unverified command. */
   readonly from: number;
   /** Another build that has completed one of them, under this replica's version. */
   build?: string;
-  /** This replica was running then, so another's snapshot is no better than its state. */
+  /**
+   * This replica applied the commands live rather than in a replay, so another replica's snapshot is no more reliable
+   * than its state.
+   */
   readonly isFollowed?: boolean;
 }
 
-/** A standby leaves the first statement to the replica whose results callers have seen, and an unconfirmed state to both. */
+/**
+ * How long a replica waits before it records its own digest, since the first digest is binding. The replica that
+ * responds to callers does not wait, a standby waits once this long, and a replica with an unconfirmed replay twice
+ * this long.
+ */
 const deferMs = 1_000;
-/** A replica whose `snapshot` fails never responds. */
+/** Limits the requests for another replica's digest, since a replica whose `snapshot` fails never supplies one. */
 const asksMax = 4;
 const lostNoteMs = 5_000;
 
-/** Its methods resolve when commands may continue. A comparison may end later, but before this replica takes a snapshot. */
+/**
+ * The methods resolve when the replica may apply commands again. A comparison may finish later, but always before this
+ * replica takes a snapshot.
+ */
 export class Comparison {
   hasDiffered = false;
-  /** The state was never checked, and a new snapshot replaces it. */
+  /** True if the replica discards its unverified state, and restores a newer snapshot instead. */
   startsOver = false;
   /** See `Progress.unchecked`. */
   uncheckedUntil: number;
   /** The offsets at which the state is being compared. */
   readonly #open = new Set<number>();
-  /** The offset of the latest note that asks to compare the outcome of the replay. */
+  /** The offset of the latest `compare` note that this replica has appended to verify its state. */
   #askedAt = -1;
   #asks = 0;
   #isReplaying: boolean;
   /** The state comes from a replay, perhaps by changed code, and has not been compared since. */
   #isUnconfirmed = false;
-  /** Null once a state's digest has confirmed them, or no replica is left to do so. */
+  /**
+   * The unverified commands. Null once a matching digest of the state has verified them, or no replica is left to
+   * supply one.
+   */
   #unchecked: Unchecked | null = null;
-  /** Like `#unchecked`, for the commands since its start. They delay nothing while their replica may still compare its state. */
+  /**
+   * The unverified commands that were completed after this replica started. Unlike `#unchecked`, they delay no commit
+   * or snapshot, because the replica that completed them is probably still running, and will compare its state.
+   */
   #followed: Unchecked | null = null;
   #isTakingOver = false;
   #hasWarned = false;
@@ -82,10 +108,14 @@ export class Comparison {
     return Math.min(...this.#open);
   }
 
-  /** Whether the state before `next` has unchecked commands, which a record or a running replica may yet contradict. */
+  /**
+   * Whether the state before offset `next` has unverified commands that a recorded digest or a running replica may
+   * still contradict.
+   */
   isUnchecked(next: number): boolean {
     if (this.#unchecked === null || !this.#isEnabled) return false;
-    // The note may follow a long backlog, and the replica that completes it must be able to save its progress.
+    // The `compare` note may be behind a long backlog. A replica that is completing that backlog must be able to commit
+    // and take snapshots before it reaches the note, so after a first request only a standby waits.
     return this.#isReplaying || this.#open.size > 0 ||
       next <= this.#askedAt && (this.#replica.results.isStandby || this.#asks > 1);
   }
@@ -94,7 +124,10 @@ export class Comparison {
     return this.#open.size > 0 || this.#isReplaying && this.#isEnabled || this.isUnchecked(next);
   }
 
-  /** Call it for each command that was completed before this replica started. The recorder compares the effects. */
+  /**
+   * Call it for each command that was completed before this replica started. `ResultRecorder` compares the digests of
+   * effects; this method only notes the commands that have no comparable digest.
+   */
   onReplayed(offset: number, version: number, effects: string | undefined): void {
     const { start, results } = this.#replica;
     if (offset < (start.accepted?.until ?? 0)) return void (this.uncheckedUntil = offset + 1);
@@ -114,7 +147,10 @@ export class Comparison {
     if (build !== undefined) this.#followed.build = build;
   }
 
-  /** If this replica has taken over from another build, it asks whether that one is still there to compare states. */
+  /**
+   * Call it when this replica has appended results. If it has taken over from another build whose commands are
+   * unverified, it appends a `compare` note, in case a replica of that build is still running.
+   */
   onAppend(): void {
     if (this.#followed?.build === undefined || this.#isTakingOver) return;
     const { version, signal, platform: { clock } } = this.#context;
@@ -134,21 +170,28 @@ export class Comparison {
     await (this.#isUnconfirmed ? this.#ask() : this.continueUnchecked());
   }
 
-  /** Call it before the state is saved or stated. Throws an `Interruption` if a new snapshot makes the replay unnecessary. */
+  /**
+   * Stops waiting for verification. Call it before the state is committed, or its snapshot or digest is recorded.
+   * Throws an `Interruption` if another replica has meanwhile written a snapshot with the unverified commands, which is
+   * restored instead.
+   */
   async continueUnchecked(): Promise<void> {
     if (this.#unchecked === null) return;
     if (await this.#isSuperseded(this.#context)) this.#startOver();
     this.#giveUp();
   }
 
-  /** What a replica that ends before `next` may do with its state. `rebuild`: replay it again, from the newest snapshot. */
+  /**
+   * Decides what a replica that stops before offset `next` does with its state. `save`: commit it, and use it for the
+   * final snapshot. `discard`: do neither. `rebuild`: restore the newest snapshot, and replay from there.
+   */
   async atEnd(context: Context, next: number, bytes: number): Promise<"save" | "discard" | "rebuild"> {
     const { start, reader, results } = this.#replica;
     if (this.startsOver) return "rebuild";
     const hasFollowed = this.#doubtFollowed();
     if (this.#unchecked !== null && this.#isEnabled) {
       if (this.#isReplaying || reader.firstOf(this.#statementAt(next, bytes)) !== undefined) return "discard";
-      // If another replica is running, and has completed every command, it leaves the snapshot.
+      // If another replica is running and has completed every command, this one leaves the final snapshot to it.
       if (!results.hasAppended) {
         if (hasFollowed) await appendNote(context, { note: "snapshot", next: 0 });
         if (await results.awaitResult(hasFollowed ? next : start.results.next, deferMs / 2)) return "discard";
@@ -159,7 +202,10 @@ export class Comparison {
     return "save";
   }
 
-  /** `bytes`: the size of the records before `at`, since a rollback reuses offsets. */
+  /**
+   * Compares this replica's state with the others' at the `compare` note at offset `at`. `bytes` is the size of the
+   * records before that note. It is part of the statement's key, because a rollback of the log reuses offsets.
+   */
   async withReplicas(at: number, bytes: number, timeMs: number | undefined): Promise<void> {
     const { signal } = this.#context;
     const { start, reader, results } = this.#replica;
@@ -171,7 +217,7 @@ export class Comparison {
       const own: Statement = { ...subject, digest };
       const rank = this.#isUnconfirmed ? 2 : results.isStandby ? 1 : 0;
       const waitMs = rank * (deferMs + listedInMs);
-      // It may be the only replica.
+      // Let commands continue during the wait: if this is the only replica, callers would otherwise stall.
       if (this.#isUnconfirmed && !isStated()) resume();
       if (this.#unchecked !== null) {
         if (!await this.#awaitPeer(own, waitMs, timeMs)) return;
@@ -185,7 +231,10 @@ export class Comparison {
     });
   }
 
-  /** A durable replica may replay commands that the newest snapshot has. Call it at that snapshot's offset. */
+  /**
+   * Compares the state with the newest snapshot's digest. Call it when the replay reaches that snapshot's offset, which
+   * happens if a durable replica resumes from an older cursor.
+   */
   async withNewestSnapshot(): Promise<void> {
     const { snapshot, accepted } = this.#replica.start;
     const { version, digest: recorded, progress: { next, unchecked = 0 } } = snapshot!;
@@ -198,13 +247,18 @@ export class Comparison {
     });
   }
 
-  /** The state of the replica that has run longer stands, since the other is more likely new code. `changed`: after the last command. */
+  /**
+   * Compares the state with the final snapshot of a replica that has stopped, at its `left` note. If they differ, the
+   * replica that has run longer wins, since the other is more likely to run changed code. `changed` is the offset after
+   * the last command applied.
+   */
   async withSnapshot(at: number, left: Left, changed: number): Promise<void> {
     const { partition, version, report } = this.#context;
     const { start, snapshotter } = this.#replica;
     if (left.version !== version || start.isRestored && start.cursor.next >= left.next) return;
     const isSenior = start.results.next < left.since;
-    // If the two states can no longer be compared, the senior one replaces the other.
+    // Commands were applied after that snapshot, so the states cannot be compared. The state of the replica that has
+    // run longer replaces the other.
     if (changed > left.next) {
       if (isSenior) return snapshotter.want(at + 1);
       const from = Math.min(this.#unchecked?.from ?? Infinity, this.#followed?.from ?? Infinity);
@@ -232,7 +286,10 @@ export class Comparison {
     return { note: "state", at, key: `state ${version} ${bytes}`, version };
   }
 
-  /** `blocks`: commands wait for the outcome, even if the machine lets them resume. */
+  /**
+   * Computes the digest of the state, and passes it to `judge`. If `blocks` is set and the state comes from an
+   * unconfirmed replay, commands wait for `judge` even if the machine calls `resume`.
+   */
   async #withDigest(
     at: number,
     blocks: boolean,
@@ -242,14 +299,15 @@ export class Comparison {
     const { machine, start, reader, results, snapshotter, end } = this.#replica;
     if (version === 0 || at < (start.accepted?.until ?? 0)) return;
     await results.settle();
-    // Other replicas must not pause for a snapshot that they are writing. One that needs their digest asks again.
+    // If the state is already being serialized, skip the comparison rather than pause commands. Only a replica that
+    // must verify its replay waits. A replica that needs the skipped digest asks again.
     if (this.#isUnconfirmed || this.#isReplaying) await snapshotter.listing;
     if (snapshotter.listing !== null) return;
     this.#open.add(at);
     const beganAtMs = clock.mono();
     await new Promise<void>((resume) => {
       const mayResume = blocks && (this.#isUnconfirmed || this.#isReplaying) ? () => {} : resume;
-      // The next snapshot reports such a failure.
+      // A failure of `snapshot` is ignored here, since the next real snapshot reports it.
       const listed = withHeartbeats(this.#context, at, listItems(machine, mayResume).then(digestOfItems))
         .catch(() => null);
       void snapshotter.share(async () => void await listed);
@@ -265,7 +323,10 @@ export class Comparison {
     signal.throwIfAborted();
   }
 
-  /** Waits for another replica's statement while one shows that it runs. Resolves to false if a later note takes this one's place. */
+  /**
+   * Waits for another replica's digest, for as long as a replica is seen to serialize its state or write a snapshot.
+   * Resolves to false if a later `compare` note supersedes this one.
+   */
   async #awaitPeer(own: Statement, waitMs: number, timeMs: number | undefined): Promise<boolean> {
     const context = this.#context;
     const { reader, results, snapshotter } = this.#replica;
@@ -299,7 +360,10 @@ export class Comparison {
     this.#repeatIfLost(this.#askedAt).catch(this.#replica.end);
   }
 
-  /** A rollback can lose the note before the reader has seen it, and so without stopping this replica. */
+  /**
+   * Appends the `compare` note again if a rollback of the log has lost it. If the reader had not read the note yet,
+   * such a rollback does not stop this replica, which would wait for ever.
+   */
   async #repeatIfLost(at: number): Promise<void> {
     const context = this.#context;
     const isAwaited = (): boolean =>
@@ -312,7 +376,10 @@ export class Comparison {
     }
   }
 
-  /** Whether another replica of this version has since written a snapshot that has unchecked commands. */
+  /**
+   * Whether another replica of this version has written a snapshot, since this one started, that includes the
+   * unverified command at `from`.
+   */
   async #isSuperseded(
     context: Context,
     from: number | undefined = this.#unchecked?.isFollowed ? undefined : this.#unchecked?.from,
@@ -330,7 +397,9 @@ export class Comparison {
     throw new Interruption({ at: -1, version: this.#context.version });
   }
 
-  /** Returns whether it has followed another build, whose commands now count as unchecked. */
+  /**
+   * If another build has completed commands since this replica started, adds them to `#unchecked`, and returns true.
+   */
   #doubtFollowed(): boolean {
     const followed = this.#followed;
     if (followed?.build === undefined) return false;
@@ -350,7 +419,7 @@ export class Comparison {
     this.#context.report(uncheckedReplay(this.#context, from!, build));
   }
 
-  /** The state before `at` is that of another replica. */
+  /** Marks the commands before `at` as verified, since the state there equals another replica's. */
   #confirm(at: number): void {
     this.#isUnconfirmed = false;
     if (at > (this.#unchecked?.from ?? -1)) this.#unchecked = null;

@@ -1,4 +1,4 @@
-/** What the parts of a replica share: its logs, its end, and how it outlasts outages. */
+/** What the parts of a replica share: its logs, its abort signal, and the retries that carry it through outages. */
 import { type CarillonError, restated } from "../../core/errors.ts";
 import { policies, retry, type RetryPolicy } from "../../services/call/retry.ts";
 import { hasCode } from "../util/errors.ts";
@@ -10,28 +10,31 @@ import type { Notice, PartitionLogs } from "./records.ts";
 export interface Context {
   readonly carillon: Logs;
   readonly partition: string;
-  /** That of the machine, or 0. */
+  /** The machine's `rulesVersion`, or 0. */
   readonly version: number;
   readonly earlierVersions: readonly number[];
   /** See `buildName`. */
   readonly build?: string | undefined;
   readonly logs: PartitionLogs;
   readonly platform: Platform;
-  /** Its reason is what the interrupted work throws. */
+  /** Aborts the replica's work, which then throws the signal's reason. */
   readonly signal: AbortSignal;
   readonly report: (error: Error) => void;
-  /** The replica only leaves its snapshot, and heartbeats would hide why it ends. */
+  /**
+   * True while the replica writes its final snapshot. It then posts no heartbeats, which would hide the notice that
+   * explains why it stops.
+   */
   readonly isEnding?: boolean;
   /** Called when `persistently` begins. The returned function is called when it ends. */
   readonly onRequest?: () => () => void;
 }
 
-/** A fail-over is shorter, and not worth a warning. */
+/** An outage is reported only after this long, so that a normal fail-over causes no warning. */
 const reportAfterMs = 5_000;
 const heartbeatMs = 1_000;
 const reportEveryMs = 60_000;
 
-/** Repeats a request until it succeeds, fails for good, or the signal aborts. It must be safe to repeat. */
+/** Retries a request until it succeeds, fails permanently, or the signal aborts. The request must be safe to repeat. */
 export async function persistently<T>(
   { partition, platform, signal, report, onRequest }: Context,
   request: (options: { readonly signal: AbortSignal }) => Promise<T>,
@@ -58,13 +61,16 @@ export async function persistently<T>(
   }
 }
 
-/** A group may refuse the client's own resend as too late, but the next attempt is a new call. */
+/**
+ * A group may reject the client's automatic resend as too old, with `compacted`. Our next attempt is a new call, so it
+ * can succeed.
+ */
 function retryableIfLate(error: unknown): never {
   const isLate = hasCode(error, "compacted") && error.outcome === "unknown";
   throw isLate ? restated(error, error.message, { retryable: true }) : error;
 }
 
-/** Resolves to its offset. A note may be stored twice. */
+/** Appends a note to the command log, and resolves to its offset. A retry may store the note twice. */
 export async function appendNote(context: Context, note: Note): Promise<number> {
   return (await persistently(context, (options) => context.logs.commands.append(noteRecord(note), options)))
     .next - 1;
@@ -76,7 +82,10 @@ export async function postNotice({ logs, version }: Context, notice: Notice): Pr
   await logs.notices.append(text, { timeoutMs: 2_000 }).catch(() => {});
 }
 
-/** Keeps replicas of lower versions from taking over during long work on the state. */
+/**
+ * Posts a `restoring` notice every second during `work`, so that replicas of lower versions do not presume this one
+ * dead, and take over.
+ */
 export function withHeartbeats<T>(context: Context, offset: number, work: Promise<T>): Promise<T> {
   const { partition, version, signal, platform: { clock } } = context;
   const message = `A replica of "${partition}" with version ${version} is restoring or checking its state`;
@@ -103,7 +112,10 @@ export class Condition {
     if (this.#waiting.length > 0) { for (const wake of this.#waiting.splice(0)) wake(); }
   };
 
-  /** Throws the signal's reason. It also ends with `other`, whose owner must call `notify` when that aborts. */
+  /**
+   * Waits until `isMet`, or throws the signal's reason. The signal `other` also ends the wait, but its owner must call
+   * `notify` when it aborts.
+   */
   async until(isMet: () => boolean, other?: AbortSignal): Promise<void> {
     for (;;) {
       other?.throwIfAborted();

@@ -5,8 +5,9 @@ import { hasCode } from "../util/errors.ts";
 import type { Context } from "./context.ts";
 
 /**
- * An existing partition needs only its own region. Callers can append once the last log exists. `hasCursor`: the machine has the
- * state of earlier logs, which new ones could not continue.
+ * Creates the logs that are missing. Existing logs are only read, so a restart needs no other region. The command log
+ * is created last, because callers can append as soon as it exists. With `hasCursor`, the machine has a stored state
+ * that new, empty logs could not continue, so a missing command log is an error.
  */
 export async function ensureLogs({ logs, partition, signal }: Context, hasCursor = false): Promise<void> {
   if (hasCursor) {
@@ -19,7 +20,8 @@ export async function ensureLogs({ logs, partition, signal }: Context, hasCursor
     log.info({ signal }).catch(async (error: unknown) => {
       if (!hasCode(error, "not-found")) throw error;
       const created = await log.create({ ...settings, signal });
-      // A new name can have a higher generation too, once the cluster has forgotten many deleted ones.
+      // A generation above 0 suggests that the log has existed before. It is no proof: once the cluster has evicted the
+      // records of many deleted logs, new names get a higher generation too.
       if (log === logs.commands && created.generation) warnOfNewLogs(partition);
       return created;
     });
@@ -38,7 +40,7 @@ export async function ensureLogs({ logs, partition, signal }: Context, hasCursor
   }
 }
 
-/** Not `warnOnce`, whose few messages a process with many partitions would use up. */
+/** Avoids `warnOnce`, which prints a limited number of messages: a process with many partitions would exhaust it. */
 function warnOfNewLogs(partition: string): void {
   console.warn(
     `carillon: a replica has created the logs of "${partition}", which may have existed before. ` +

@@ -1,4 +1,7 @@
-/** An operator's ways out, for a partition that no available code can continue. Each is recorded in the partition's logs. */
+/**
+ * The operator's last resorts for a partition that no available code can continue: skipping a command, and accepting a
+ * replay. Each decision is recorded in the partition's logs.
+ */
 import { CarillonError } from "../../core/errors.ts";
 import type { CallOptions } from "../../services/api.ts";
 import type { Logs } from "./api.ts";
@@ -7,7 +10,7 @@ import { logsOf, type Notice, parseObject, parseRecord, type PartitionLogs } fro
 import { findLatest, snapshotRecord } from "./snapshots.ts";
 
 export interface SkipOptions extends CallOptions {
-  /** That of the first record without a result. */
+  /** The offset to skip. It must be the first one without a result. */
   readonly offset: number;
   /** Also skips a command of several partitions, which the others may apply. */
   readonly force?: boolean;
@@ -55,19 +58,19 @@ export async function skipCommand(
   throw refusal("unexpected-offset", `the first record without a result is at offset ${next}`);
 }
 
-/** Long enough for a replica that stands by to take over. */
+/** How long `acceptReplay` waits for a replica to respond. It is long enough for a standby to take over. */
 const responseMs = 5_000;
 
 export interface AcceptOptions extends CallOptions {
-  /** That of the code which is to continue, or 0 if it declares none. */
+  /** The version of the code that is to continue, or 0 if that code declares none. */
   readonly version: number;
-  /** Also lets that code depart from the exchanges of the first command without a result. */
+  /** Also lets that code send other exchanged values than are recorded for the first command without a result. */
   readonly force?: boolean;
 }
 
 /**
- * Lets replicas of one version replay the commands before `until` without comparing, which can change acknowledged effects.
- * The decision ends with the snapshot that the first of them takes.
+ * Lets replicas of one version replay the commands before `until` without verification, which can change the effects of
+ * acknowledged commands. The decision expires when one of those replicas has taken a snapshot of the replay.
  */
 export async function acceptReplay(
   carillon: Logs,
@@ -78,7 +81,8 @@ export async function acceptReplay(
   const what = `Cannot accept a replay of "${partition}"`;
   if (!isNatural(version)) throw new CarillonError("bad-request", `${what}: ${version} is not a version`);
   const { next: until } = await logs.results.info(options);
-  // A replica that can still continue responds to this, and its snapshot ends the decision even if it comes later.
+  // Request a snapshot first, to find out whether a replica is still working. If a slow replica takes it only later,
+  // that snapshot ends the decision.
   await logs.commands.append(noteRecord({ note: "snapshot", next: until }), options);
   const waitMs = Math.min(responseMs, Math.floor((options.timeoutMs ?? Infinity) / 2));
   if ((await logs.results.read({ ...options, from: until, limit: 1, waitMs })).tail > until) {

@@ -1,4 +1,9 @@
-/** Keeps a `restore` from replacing a durable state that may be the last correct one. */
+/**
+ * Saves a copy of a durable store before `restore` overwrites it, if the store may have diverged: it could be the last
+ * correct state. A store is suspect if it has diverged in this process, if a notice shows that it did before a restart,
+ * or if the snapshot includes an accepted or unverified replay that the store lacks. The last case covers an old store
+ * whose commands are trimmed, and so can no longer be compared.
+ */
 import { CarillonError } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
 import type { Machine } from "./api.ts";
@@ -9,7 +14,7 @@ import { digestOf, parseObject, type Progress } from "./records.ts";
 export class DurableStore {
   /** The cursor of the last commit. Null if the machine has none, or is not durable. */
   #cursor: string | null = null;
-  /** The cursor of the state that has disagreed, and of the one that was set aside last. */
+  /** `#disputed` is the cursor at which the store has diverged, and `#saved` the cursor at which it was last copied. */
   #disputed: string | null = null;
   #saved: string | null = null;
   readonly #context: Context;
@@ -31,7 +36,7 @@ export class DurableStore {
     this.#disputed = this.#cursor;
   }
 
-  /** Whether a replica has already reported a disagreement from this committed state. */
+  /** Whether a notice shows that this committed state has diverged, perhaps before a restart. */
   async #wasDisputed(): Promise<boolean> {
     const { id } = this;
     const { records } = await persistently(

@@ -1,22 +1,27 @@
-/** Finds the records by which `erase` reports that another partition is gone. A missing log is no such evidence: it may be restored. */
+/**
+ * Finds the records in the command log by which `erase` reports that it has deleted another partition. A missing log
+ * does not prove that, because the log may yet be restored.
+ */
 import { erasedId } from "../formats/erased_partition.ts";
 import type { CommandReader } from "./commands.ts";
 
 export class ErasedPartners {
   readonly #reader: CommandReader;
-  /** By partition: the commands before this offset get no further value from it. */
+  /** For each erased partition, the offset before which commands get no further value from it. */
   readonly #before = new Map<string, number>();
 
   constructor(reader: CommandReader) {
     this.#reader = reader;
   }
 
-  /** As far as `collect` has seen. */
+  /**
+   * Whether the command at `offset` gets no further value from `partition`, according to the reports collected so far.
+   */
   has(partition: string, offset: number): boolean {
     return offset < (this.#before.get(partition) ?? 0);
   }
 
-  /** Takes the reports that the reader has come across. */
+  /** Moves the reports that the reader has read into `#before`. */
   collect(): void {
     const { exchangesAhead } = this.#reader;
     for (const [at, { of, from, round }] of exchangesAhead) {

@@ -1,6 +1,7 @@
 /**
- * What a result records besides its text: the digest of the command's effects, and the build that has completed it. Both are
- * parameters of the record's media type, since replicas of earlier releases compare the text.
+ * The metadata of a result: the digest of the command's effects, and the build that completed the command. Both are
+ * stored as parameters of the record's media type, because replicas of earlier releases compare the record's text,
+ * which must not change.
  */
 import { digestOf } from "./records.ts";
 
@@ -9,7 +10,10 @@ export interface Evidence {
   readonly build?: string | undefined;
 }
 
-/** Undefined if there is no evidence, so that the record has the usual type, which takes one byte. */
+/**
+ * The media type of a result. Undefined if there is no metadata, so that the record gets the default type, which is
+ * stored in one byte.
+ */
 export function typeOf(effects: string | undefined, build: string | undefined): string | undefined {
   if (effects === undefined && build === undefined) return undefined;
   return `text/plain${effects === undefined ? "" : `;e=${effects}`}${
@@ -25,12 +29,15 @@ export function isEffects(value: unknown): value is string {
   return typeof value === "string" && /^[\w-]{1,32}$/.test(value);
 }
 
-/** The first character of a digest names its method. */
+/** Two digests of effects are comparable if they have the same first character, which names the algorithm. */
 export function areComparable(one: string | undefined, other: string | undefined): boolean {
   return one !== undefined && one[0] === other?.[0];
 }
 
-/** A name that fits into a media type. Nothing is refused, since an older program may have a field `build` of its own. */
+/**
+ * Turns `Machine.build` into a name that is valid in a media type. An invalid value is ignored rather than refused,
+ * because an older program may use a field `build` for something else.
+ */
 export function buildName(build: unknown): string | undefined {
   if (typeof build !== "string" || build === "") return undefined;
   const name = build.replace(/[^\w.+-]/g, "_").slice(0, 64);

@@ -1,7 +1,8 @@
 /**
- * Exchanges values between the partitions of a command. A value is appended to the receiver's log of commands, so it is
- * replayed and trimmed with that log, and a replay needs no other region. Its digest is first recorded in the sender's own log,
- * so that every replica, and any later code, sends the same.
+ * Exchanges values between the partitions of a command. A value is appended to the receiver's command log, so it is
+ * replayed and trimmed with that log, and a replay needs no other region. Before a replica sends a value, it records
+ * the value's digest in a `sent` note in its own partition's log. That note binds every replica, and any later code, to
+ * send the same value.
  */
 import { CarillonError } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
@@ -26,19 +27,19 @@ export interface OpenCommand {
   readonly partitions: readonly string[];
   readonly version: number;
   readonly twins: Twins;
-  /** See `stampOf`. Only if it may have twins. */
+  /** See `stampOf`. Set only if another command may have the same id. */
   readonly stamp?: number | undefined;
   /** An operator has accepted that its exchanges may differ from the recorded ones. */
   readonly isAccepted: boolean;
-  /** The digest of the values that it has sent, or empty. */
+  /** The digest of the values that the command has sent, or empty. */
   sent: string;
-  /** The number of exchanges that it has begun. */
+  /** The number of exchanges that the command has begun. */
   rounds: number;
-  /** How many of them have yet to settle. */
+  /** The number of exchanges that have yet to settle. */
   pending: number;
-  /** Settles when all of them have, and never rejects. */
+  /** Resolves when all exchanges have settled, and never rejects. */
   exchanged: Promise<unknown> | null;
-  /** Why one of them has failed. */
+  /** The error of the first exchange that failed. */
   failure?: { readonly error: unknown };
 }
 
@@ -46,10 +47,13 @@ const askAfterMs = 1_000;
 const skipPollMs = 2_000;
 const askEveryMsMax = 300_000;
 const rememberedMax = 1_000;
-/** A value up to this length is recorded itself, so that an error can show it. */
+/**
+ * A `sent` note contains a value of up to this many characters in place of its digest, so that an error message can
+ * show it.
+ */
 const shownMax = 40;
 
-/** The id is needed because a rollback reuses offsets. */
+/** The key of a `sent` note. It includes the command's id, because a rollback of the log reuses offsets. */
 export function sentKey(id: string, round: number): string {
   return `${round} ${id}`;
 }
@@ -60,7 +64,10 @@ export class Exchanger {
   readonly #results: ResultRecorder;
   readonly #erased: ErasedPartners;
   readonly #end: (reason: unknown) => void;
-  /** The rounds of the latest commands of several partitions, by `exchangeId`. It only saves time. */
+  /**
+   * The number of exchanges that each recent multi-partition command made, by `exchangeId`. This is only an
+   * optimization: without an entry, the waiting partition gets its response when it asks.
+   */
   readonly #finished = new Map<string, number>();
 
   /** `end` aborts the context's signal. */
@@ -91,7 +98,10 @@ export class Exchanger {
     return values;
   }
 
-  /** Returns what must be recorded before the command's result. */
+  /**
+   * Call it when `apply` has returned. Returns the statement that the command makes no further exchange, which must be
+   * in the log before the command's result.
+   */
   finish(
     { id, offset, timeMs, partitions, rounds, version, isAccepted }: OpenCommand,
   ): Statement | undefined {
@@ -103,7 +113,7 @@ export class Exchanger {
       : { note: "sent", at: offset, key: sentKey(id, rounds), digest: null, version };
   }
 
-  /** Throws if the log is known to have another statement on this exchange. */
+  /** Throws if the reader has found a binding statement on this exchange that differs from this replica's. */
   check(own: Statement): void {
     const { digest, version } = this.#reader.firstOf(own) ?? own;
     if (digest === own.digest) return;
@@ -116,15 +126,17 @@ export class Exchanger {
   }
 
   /**
-   * Called when this partition has finished the record's command, and all before `offset`.
-   * If the sender still waits, this partition
-   * has left out the exchange. Saying so is always safe: a real value was stored before the command finished, and so comes first.
+   * Handles a value or a request from another partition, for a command that this partition has finished. All commands
+   * before `offset` must be finished too. If the sender still waits, this partition has omitted the exchange, and
+   * responds with an empty value. That is always safe: a real value would have been stored before the command finished,
+   * and the first value applies.
    */
   pass({ kind, of, round, from, twin, stamp }: ExchangeRecord, offset: number): void {
     const isLeftOut = kind === "ask" || round >= (this.#finished.get(of) ?? Infinity);
     if (!isLeftOut || this.#results.has(offset)) return;
     MARK: mark?.("state machine: a partition has left out an exchange");
-    // Until the result is recorded, another replica may still finish the command with that exchange.
+    // Wait until the command's result is recorded. Before that, another replica could still complete the command with
+    // this exchange.
     this.#results.untilSettled(offset)
       .then(
         () => this.#tell(from, { kind: "value", of, round, from: this.#context.partition, twin, stamp }),
@@ -174,7 +186,10 @@ export class Exchanger {
     return Object.fromEntries(command.partitions.map((name) => [name, values.get(name)]));
   }
 
-  /** The awaited partition may itself wait in an earlier command, whose exchange this one has left out. Its request is behind the open one. */
+  /**
+   * Handles the values and requests for earlier commands that follow the open command in the log. This prevents a
+   * deadlock: the partition that we wait for may itself be waiting in an earlier command, whose exchange we omitted.
+   */
   #passAhead({ id, offset, timeMs, twins, stamp }: OpenCommand): void {
     const open = exchangeId(id, timeMs);
     this.#erased.collect();
@@ -191,15 +206,18 @@ export class Exchanger {
     }
   }
 
-  /** Resolves to whether the value has yet to be sent. */
+  /**
+   * Records the value's digest in a `sent` note, and checks it against the binding note. Resolves to whether the value
+   * must still be sent.
+   */
   async #record(command: OpenCommand, round: number, json: string = "undefined"): Promise<boolean> {
     const { id, offset, version } = command;
     const digest = json.length <= shownMax ? json : `#${digestOf(json)}`;
     const own: Statement = { note: "sent", at: offset, key: sentKey(id, round), digest, version };
-    // A result is recorded only after the values are sent.
+    // A result is recorded only after the values are sent, so a completed command needs to send nothing.
     const isFinished = this.#results.has(offset) && await this.#isFinished(command);
     if (!isFinished) {
-      // No value may come from a state that this replica will have to discard.
+      // Wait until all earlier results are confirmed, so that no value comes from a state that has diverged.
       await this.#results.untilSettled(offset, this.#context.signal);
       await agree(this.#context, this.#reader, [own], this.#results.isStandby ? standbyMs : 0);
     }
@@ -208,8 +226,9 @@ export class Exchanger {
   }
 
   /**
-   * All replicas use one idempotency key, so the value is usually stored once, and a different one is refused. `absent` has the
-   * receiver while its log does not exist.
+   * Appends a value to the command log of partition `to`. All replicas use the same idempotency key, so the value is
+   * usually stored once, and a different value is refused. `absent` contains `to` while that partition's log does not
+   * exist.
    */
   async #send(
     to: string,
@@ -219,18 +238,20 @@ export class Exchanger {
     absent: Set<string>,
   ): Promise<void> {
     const { commands } = logsOf(this.#context.carillon, to);
-    // A replica of 0.4.0 sends the same value without the stamp, which is another request.
+    // The key includes the stamp, because a replica of 0.4.0 sends the same value without it. With the same key, those
+    // two different requests would fail with `key-reused`.
     const name = twin === undefined
       ? of
       : `${of} ${twin} ${command.offset}${stamp === undefined ? "" : ` ${stamp}`}`;
     const idempotencyKey = `exchange ${digestOf(name)} ${round} ${digestOf(from, to)}`;
-    // The logs of a region that was given up return with its next replica.
+    // Retry `not-found` too: after a lost region is removed, the partition's next replica creates its logs again.
     const policy = { ...policies.stateMachine, also: ["not-found"] } as const;
     let tries = 0;
     try {
       await persistently(this.#context, async (options) => {
         if (this.#erased.has(to, command.offset)) return;
-        // A replica that lags must not wait for a lost region which another has reached in time.
+        // Stop retrying once another replica has completed the command. It sent the value before the receiver's region
+        // became unreachable, so this replica need not wait for that region.
         if (tries++ > 0 && await this.#isFinished(command)) return;
         await commands.append(text, { ...options, idempotencyKey }).catch((error: unknown) => {
           if (hasCode(error, "not-found")) absent.add(to);
@@ -254,7 +275,10 @@ export class Exchanger {
     return this.#results.hasResultOf(id, offset, this.#context.signal);
   }
 
-  /** An operator may skip a command that waits for a lost partition. */
+  /**
+   * Polls for an operator's decision to skip the command, which may be waiting for a lost partition. Returns a function
+   * that stops the polling.
+   */
   #watchForSkip({ id, offset, version }: OpenCommand): () => void {
     const { signal, platform: { clock } } = this.#context;
     let isOver = false;
@@ -271,8 +295,10 @@ export class Exchanger {
   }
 
   /**
-   * A partition that has restarted does not remember what it has left out, but responds when asked. For one that was erased, this
-   * replica appends that response itself. The first value in the log applies, so all replicas and replays agree.
+   * Asks the `missing` partitions for their values, at growing intervals. A partition that has restarted does not
+   * remember which exchanges it omitted, but responds when asked. For an erased partition, this replica appends the
+   * empty value itself. The first value in the log applies, so all replicas and replays agree. Returns a function that
+   * stops the asking.
    */
   #askWhileWaiting(
     offset: number,
@@ -306,7 +332,7 @@ export class Exchanger {
         if (isErased(to)) respondFor(to);
         else this.#tell(to, { ...sentTo(to), kind: "ask" }, absent);
       }
-      // The report of an erase may be beyond the reader's buffer.
+      // The record by which `erase` reports a deleted partition may be beyond the reader's buffer, so search for it.
       for (const to of afterMs === askAfterMs ? awaited : []) {
         const isSettled = (): boolean => {
           this.#erased.collect();
@@ -329,7 +355,10 @@ export class Exchanger {
     };
   }
 
-  /** Best effort, since the waiting partition asks again. */
+  /**
+   * Appends a request or an empty value to a partition's command log. Best effort, since the waiting partition asks
+   * again.
+   */
   #tell(to: string, record: ExchangeRecord, absent?: Set<string>): void {
     const { carillon, signal } = this.#context;
     logsOf(carillon, to).commands.append(exchangeRecord(record), { signal })

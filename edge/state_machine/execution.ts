@@ -1,4 +1,7 @@
-/** Applies a partition's commands to a machine, from one start until it is stopped, fails, or is interrupted. */
+/**
+ * Applies a partition's commands to a machine. One execution lasts from the loading of a state until the replica is
+ * stopped, fails, or is interrupted.
+ */
 import { CarillonError } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
 import { hasCode } from "../util/errors.ts";
@@ -23,34 +26,40 @@ export interface ExecutionOptions {
   readonly snapshotEvery: number | undefined;
   readonly takesOver?: boolean;
   readonly graceMs?: number;
-  /** Only rebuilds the state before this offset, and commits nothing. */
+  /** If set, the execution only rebuilds the state before this offset, and commits nothing. */
   readonly until?: number;
   readonly onCommit?: (cursor: string) => void;
 }
 
 const noAcceptance = { until: 0, force: false };
 const commitEveryMs = 1_000;
-/** How long the results of finished commands may take to be recorded at the end. */
+/** How long an execution that is ending waits for the results of its finished commands to be recorded. */
 const lastResultsMs = 3_000;
-/** How long a stop waits for an open command, since the next version may be unable to repeat its exchanges. */
+/**
+ * How long a stop waits for the current command to finish. Finishing it is preferable, since the next version may be
+ * unable to repeat its exchanges.
+ */
 const lastCommandMs = 3_000;
-/** How long a replica waits for another's result, before it takes itself for the only one. */
+/** How long a replica waits for another replica's result before it assumes that it is the only one. */
 const aloneAfterMs = 250;
 
 export class Execution {
-  /** After `run`: the cursor of the machine's state, if that is whole and its results are recorded. */
+  /** After `run`: the cursor of the machine's state, if no command is half applied and all results are recorded. */
   cursor: Cursor | null = null;
   /** After `run`: the offset of the command that has left the state incomplete, if all earlier results are recorded. */
   unfinished: number | null = null;
-  /** After `run`: the offset up to which a snapshot needs another replay, since this one was never checked. */
+  /**
+   * After `run`: set if the state is unverified and must not be saved. A final snapshot then needs a new replay up to
+   * this offset.
+   */
   unchecked: number | null = null;
-  /** It has applied a command under the machine's own version. */
+  /** Whether this execution has applied a command under the machine's own version, rather than an earlier one. */
   hasOwnCommand = false;
   readonly #graceMs: number;
   readonly #onCommit: ExecutionOptions["onCommit"];
   readonly #context: Context;
   readonly #machine: Machine;
-  /** Ends all work but the reading of commands and the recording of results, which `#recording` ends afterwards. */
+  /** Aborts all work except reading commands and recording results. `#recording` aborts those two afterwards. */
   readonly #applying = new AbortController();
   readonly #recording = new AbortController();
   readonly #reader: CommandReader;
@@ -65,13 +74,18 @@ export class Execution {
   /** The offset after the last command. */
   #changed: number;
   readonly #comparison: Comparison;
-  /** The state may have commands under other rules than they were completed with. */
+  /**
+   * True if the state may include commands that were applied under another version than the one that completed them.
+   */
   #isWrong = false;
-  /** How far the state has come. */
+  /** The offset of the next record to apply, and the size of all earlier records. */
   readonly #extent: { next: number; bytes: number };
   readonly #warned = new Set<string>();
   #last: Fetched | null = null;
-  /** False while a command is applied, and for good if it fails: the state may then have a part of its effects. */
+  /**
+   * False while a command is being applied, and permanently if it fails, because the state may then have only some of
+   * its effects.
+   */
   #isWhole = true;
   /** Set while a durable machine has changes to commit. */
   #commitTimer: { isDue: boolean; readonly cancel: () => void } | null = null;
@@ -110,14 +124,15 @@ export class Execution {
     this.snapshotter = new Snapshotter(applying, {
       machine,
       snapshotEvery,
-      // Until then, a rollback must find a snapshot of the old version.
+      // Until this version has applied a command, keep the old version's snapshot, which a rollback needs.
       isTentative: () => !this.hasOwnCommand && (start.snapshot?.version ?? 0) < context.version,
-      // Changed code can replay to the same results and another state, which must not replace the snapshot.
+      // Changed code can replay to the same results but a different state, which must not replace the snapshot.
       isUnchecked: () => this.#comparison.delaysSnapshot(this.offset),
       settle: () => this.#comparison.continueUnchecked().then(() => this.#settle()),
       verify: async (progress) => void await verify(applying, progress, generation),
       onComplete: async (_manifest, previous) => {
-        // Notes alone must not lead to further notes.
+        // Compare states only if a command was applied since the previous snapshot. Otherwise notes could cause
+        // snapshots, and those further notes, without end.
         const isChanged = this.#changed > (previous?.progress.next ?? 0);
         if (context.version > 0 && isChanged) await appendNote(applying, { note: "compare" });
       },
@@ -131,7 +146,8 @@ export class Execution {
       snapshotter: this.snapshotter,
       end: (reason) => this.#applying.abort(reason),
     });
-    // Other replicas of this version may be unable to restore the newer snapshot.
+    // After a rollback, replace the higher version's snapshot, which other replicas of this version may be unable to
+    // restore.
     if (takesOver && (start.snapshot?.version ?? 0) > context.version) {
       this.snapshotter.want(start.snapshot!.progress.next + 1);
     }
@@ -143,7 +159,7 @@ export class Execution {
     if (start.isRestored) this.#onChange();
   }
 
-  /** The offset at which its replay ends. */
+  /** The offset at which the replay ends: the first that had no result when this execution started. */
   get since(): number {
     return this.#start.results.next;
   }
@@ -161,7 +177,8 @@ export class Execution {
       cancelGrace();
       cancelGrace = clock.after(lastResultsMs, () => this.#recording.abort(applying.reason));
     };
-    // Between two commands, the loop may itself be waiting for the results.
+    // Between two commands, the loop may be blocked until results are recorded, so the time limit must start at the
+    // abort.
     applying.addEventListener("abort", () => this.#isWhole && beginGrace());
     applying.addEventListener("abort", this.#reader.changed.notify);
     const end = (reason: unknown): void => this.#applying.abort(reason);
@@ -172,7 +189,7 @@ export class Execution {
     };
     signal.addEventListener("abort", stop);
     if (signal.aborted) stop();
-    // After a rollback, the results that are still pending must not be appended.
+    // Abort the recording too: after a rollback of the log, the pending results must not be appended.
     const fail = (error: unknown): void => {
       end(error);
       this.#recording.abort(error);
@@ -212,7 +229,7 @@ export class Execution {
       if (next < this.#start.results.next) {
         if (this.#results.outcomeAt(next) === undefined) await this.#results.readAhead(next, signal);
       } else if (this.#versions.isContested(next)) {
-        // Only a replica whose replay has proved right may displace the others.
+        // Verify the replay's results first, so that a diverged replica cannot displace the others.
         await this.#results.settle();
         await this.#versions.negotiate(next, this.#graceMs);
       }
@@ -224,7 +241,8 @@ export class Execution {
       else {
         if (fetched.record.kind === "command" && next >= this.since) {
           if (next >= this.#start.tail && this.#versions.precedesSwitch(next)) await this.#chooseRules(next);
-          // An exchange may wait for long, and the comparison that a requested snapshot awaits is behind it.
+          // An exchange may block for a long time. A requested snapshot waits for a `compare` note that follows this
+          // command in the log, so a replica that runs alone takes the snapshot now, unverified.
           const mayBlock = fetched.record.partitions !== undefined && this.snapshotter.isRequested(next);
           if (mayBlock && this.#comparison.isUnchecked(next) && await this.#isAlone(next)) {
             await this.#comparison.continueUnchecked();
@@ -249,24 +267,27 @@ export class Execution {
     }
   }
 
-  /** Whether no other replica completes the command at this offset. */
+  /** Waits briefly, and resolves to true if no other replica has completed the command at this offset. */
   async #isAlone(offset: number): Promise<boolean> {
     await this.#results.settle();
     return !await this.#results.awaitResult(offset, aloneAfterMs, this.#applying.signal);
   }
 
-  /** A call that was made after this replica's start gets its rules, unless an older replica responds. */
+  /**
+   * Chooses the version for a call that was made after this replica started, but precedes its `switch` note. The call
+   * gets this replica's version, unless an older replica completes it in time.
+   */
   async #chooseRules(offset: number): Promise<void> {
     if (this.#results.outcomeAt(offset) !== undefined) return;
     if (await this.#isAlone(offset)) await this.#versions.claim(offset);
     else await this.#results.readAhead(offset, this.#applying.signal);
   }
 
-  /** The callers of earlier commands still get their results. */
+  /** Ends the execution. It first records the pending results, so that the callers of finished commands get them. */
   async #finish(reason: unknown): Promise<void> {
     await this.snapshotter.close(reason);
     const isSettled = await this.#results.settle().then(() => true, () => false);
-    // The results may turn out to differ while the replica stops.
+    // Recording those results may reveal a divergence, which then takes precedence over the stop.
     const failure = isSettled || isMachineFailure(reason) ? reason : this.#recording.signal.reason;
     const isStopped = failure === this.#context.signal.reason && this.#context.signal.aborted;
     if (isSettled && !this.#isWrong && !this.#comparison.hasDiffered) {
@@ -293,7 +314,7 @@ export class Execution {
     }
   }
 
-  /** Adds the record's result. */
+  /** Applies one record of the command log, and queues its result. */
   #process({ record, offset, timeMs, stamp, text }: Fetched): void | Promise<void> {
     switch (record.kind) {
       case "command":
@@ -328,7 +349,7 @@ export class Execution {
     const { id, partitions = this.#alone } = record;
     const { until, force } = this.#start.accepted ?? noAcceptance;
     const outcome = this.#results.outcomeAt(offset);
-    // After a rollback, the result may be that of a lost command.
+    // After a rollback of the log, the result at this offset may belong to a lost command.
     const recorded = outcome?.id === id ? outcome : undefined;
     const isShared = partitions.length > 1;
     let version: number | null = null;
@@ -366,7 +387,8 @@ export class Execution {
       pending: 0,
       exchanged: null,
     };
-    // Replicas of 0.3.0 give such a record to `apply`.
+    // Without a version, such a record is passed to `apply`, because replicas of 0.3.0 do that, and the results must
+    // match.
     if (version > 0 && (record.command === undefined || !partitions.includes(partition))) {
       return this.#results.add(resultRecord(open, "error", '"malformed"'));
     }
@@ -391,7 +413,8 @@ export class Execution {
         return this.#versions.pass(note);
       case "switch": {
         await this.#results.settle();
-        // Its writer may have completed commands whose results this replica has never seen.
+        // The replica that appended this note may have completed earlier commands under its version. If retention
+        // deleted their results before this replica compared them, it may have applied them under the wrong version.
         const from = Math.max(note.at ?? offset, this.#start.cursor.next, this.#start.accepted?.until ?? 0);
         if (
           from < Math.min(this.#results.uncompared, this.#changed) &&
@@ -400,7 +423,7 @@ export class Execution {
           this.#isWrong = true;
           throw new Interruption({ at: from, version: note.version });
         }
-        // A partition of 0.3.0 has no snapshot of its initial state.
+        // A partition that was created by release 0.3.0 has no snapshot of its initial state, so take one.
         if (this.#start.snapshot === null) this.snapshotter.want(0);
         return this.#versions.pass(note);
       }
@@ -477,7 +500,10 @@ export class Execution {
     return void this.#warn(new CarillonError("bad-request", message));
   }
 
-  /** The command is applied even if its result cannot be sent, so that is the caller's error and not the replica's. */
+  /**
+   * Encodes a result. The command stays applied even if its result cannot be encoded, so the caller gets an error, and
+   * the replica continues.
+   */
   #recordOf(open: OpenCommand, result: unknown): string {
     try {
       return resultRecord(
@@ -486,7 +512,7 @@ export class Execution {
         toLimitedJson(result, `send a result of "${this.#context.partition}"`),
       );
     } catch (error) {
-      // Replicas compare their records, so the details stay here.
+      // Replicas compare their result records, so the record has only a code, and the details are reported locally.
       if (hasCode(error, "unsupported-type")) this.#warn(error);
       return resultRecord(open, "error", hasCode(error, "too-large") ? '"too-large"' : '"unsupported-type"');
     }
@@ -508,7 +534,10 @@ export class Execution {
     this.#commitTimer = { isDue: false, cancel };
   }
 
-  /** A store is never ahead of the recorded results, since a restart could not compute the missing ones again. */
+  /**
+   * Commits the durable store, after all its results are recorded. If the store got ahead of them, a restarted replica
+   * could not compute the missing results again.
+   */
   async #commit(): Promise<void> {
     const { partition } = this.#context;
     const cursor = formatCursor(partition, this.#cursorAt(await this.#settle()));

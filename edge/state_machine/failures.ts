@@ -1,4 +1,7 @@
-/** The errors with which a replica stops or stands by, rather than skip a command or continue with a wrong state. */
+/**
+ * The errors with which a replica stops or becomes a standby, rather than skip a command or continue with a wrong
+ * state.
+ */
 import { CarillonError } from "../../core/errors.ts";
 import { hasCode } from "../util/errors.ts";
 import type { Context } from "./context.ts";
@@ -6,25 +9,30 @@ import type { NoticeReason } from "./records.ts";
 
 type Identity = Pick<Context, "partition" | "version">;
 
-/** What keeps a replica from applying commands for now. */
+/** The reason why a replica cannot apply commands for now, and what it needs to continue. */
 export interface Obstacle {
-  /** It needs a state that has the record at this offset. With -1, any will do. */
+  /** The replica needs a state that includes the record at this offset. With -1, any state suffices. */
   readonly at: number;
-  /** The version that the partition has there. */
+  /** The version that is active in the partition at that offset. */
   readonly version: number;
-  /** That version needs this replica's snapshot. */
+  /** The higher `version` has requested a handover, so this replica must take a snapshot for it. */
   readonly handsOver?: boolean;
-  /** The disagreement with which it stops, unless it gets such a state. */
+  /** The divergence with which the replica stops, unless it obtains such a state. */
   readonly error?: CarillonError;
-  /** That version has begun the command, and may still complete it. */
+  /** A replica of `version` has begun the command at `at`, and may still complete it. */
   readonly isOpen?: boolean;
-  /** Replaces `error` if that version has thrown there, so that starting it again is no remedy. */
+  /**
+   * Replaces `error` if `apply` of that version has thrown at this command. The usual advice, to start that version
+   * again, would not help.
+   */
   readonly errorIfThrown?: CarillonError | undefined;
-  /** It has disagreed too often, and continues only when no other replica does. */
+  /** The replica has diverged too often, and continues only if no other replica makes progress. */
   readonly isPassive?: boolean;
 }
 
-/** Ends an execution, but not its replica. */
+/**
+ * Ends an execution. The replica itself continues: it waits until the obstacle is resolved, and loads a state again.
+ */
 export class Interruption extends Error {
   readonly obstacle: Obstacle;
 
@@ -59,7 +67,10 @@ export function isMachineFailure(error: unknown): boolean {
   return error instanceof CarillonError && error.facts["reason"] === "machine-failed";
 }
 
-/** `what` names a result, an effect or a state that is not that of another replica. `rules`: the version that it was computed under. */
+/**
+ * `what` describes the result, effect or state that differs from another replica's. `rules` is the version under which
+ * it was computed.
+ */
 export function diverged(
   { partition, version }: Identity,
   offset: number,
@@ -81,7 +92,7 @@ export function diverged(
   return new Interruption({ at: offset, version, error });
 }
 
-/** It is only reported, since most builds keep the rules. */
+/** A warning that does not stop the replica, since most new builds do not change what `apply` does. */
 export function uncheckedReplay(
   { partition, version }: Identity,
   offset: number,
@@ -97,7 +108,10 @@ export function uncheckedReplay(
   );
 }
 
-/** `begunBy`: the version that has recorded the exchange, if this replica applies the command under another. */
+/**
+ * The replica would send another value than is recorded for an exchange. `begunBy` is the version that recorded the
+ * exchange, if this replica applies the command under a different one.
+ */
 export function otherExchange(
   { partition, version }: Identity,
   offset: number,
@@ -133,7 +147,7 @@ export function notReproduced({ partition, version }: Identity, writer: number):
   );
 }
 
-/** It is only reported, since the replica continues once there is a snapshot. */
+/** A warning that does not stop the replica, which continues once a suitable snapshot exists. */
 export function lacksRules({ partition, version }: Identity, needs: number): CarillonError {
   const code = needs === 0
     ? "the code without a version, on this release of the package,"
@@ -148,7 +162,7 @@ export function lacksRules({ partition, version }: Identity, needs: number): Car
   );
 }
 
-/** It is only reported, since the higher version may return. */
+/** A warning that does not stop the replica, since a replica of the higher version may return. */
 export function unreadableState({ partition, version }: Identity, needs: number): CarillonError {
   return new CarillonError(
     "behind",
@@ -177,13 +191,16 @@ export function rolledBack(partition: string, why: string, cause?: unknown): Car
   );
 }
 
-/** Restates the errors by which a read tells that it has followed another history. */
+/**
+ * Turns the errors of a read from a log that was rolled back, deleted or replaced into a `rolled-back` error. Returns
+ * others unchanged.
+ */
 export function explainLoss(partition: string, error: unknown): unknown {
   if (!hasCode(error, "compacted", "not-found", "past-tail")) return error;
   return rolledBack(partition, `its log no longer has what it has read (${error.message})`, error);
 }
 
-/** No replica can start from these logs. */
+/** The partition's logs are inconsistent with each other, so no replica can start from them. */
 export function unusableLogs(partition: string, why: string): CarillonError {
   return new CarillonError(
     "corrupt",
@@ -193,7 +210,7 @@ export function unusableLogs(partition: string, why: string): CarillonError {
   );
 }
 
-/** It is only reported, since the replica starts once the commands slow down. */
+/** A warning that does not stop the replica, which starts once snapshots become less frequent. */
 export function outrun(partition: string, restarts: number): CarillonError {
   return new CarillonError(
     "behind",

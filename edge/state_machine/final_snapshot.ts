@@ -1,4 +1,7 @@
-/** The snapshot that a replica leaves when it stops, fails or yields, so that its successor needs none of its rules. */
+/**
+ * The final snapshot, which a replica takes when it stops, fails, or hands over to a higher version. Its successor then
+ * has no commands to replay, and so does not need the old code.
+ */
 import { CarillonError } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
 import { hasCode } from "../util/errors.ts";
@@ -12,14 +15,20 @@ import { readLatest } from "./snapshots.ts";
 import { Snapshotter } from "./snapshotter.ts";
 import { type Cursor, start, verify } from "./start.ts";
 
-/** An outage must not keep a replica from stopping. It is longer than a long poll. */
+/**
+ * The time limit of each request, so that an outage cannot keep a replica from stopping. It exceeds the duration of a
+ * long poll.
+ */
 const requestMsMax = 6_000;
-/** Callers wait meanwhile, so a silent writer is replaced sooner than usual. */
+/** Callers are waiting, so another replica's stalled snapshot is considered abandoned sooner than usual. */
 const abandonedMs = 3_000;
 
 /**
- * Reports its failures. `state` is an offset if the machine has a part of the effects of the command there. The state before that
- * command is then rebuilt, and not committed. With `since`, the replicas that continue check the snapshot.
+ * Takes the final snapshot, if one is needed. Failures are reported rather than thrown.
+ *
+ * `state` is the cursor of the machine's state, or an offset if that state is unusable, for example because the command
+ * there is half applied. The state before that offset is then rebuilt, without a commit. With `since`, a `left` note is
+ * appended, so that the remaining replicas compare their states with the snapshot.
  */
 export async function leaveSnapshot(
   shared: Context,
@@ -35,9 +44,11 @@ export async function leaveSnapshot(
     const { complete } = await readLatest(context);
     const results = await persistently(context, (options) => context.logs.results.info(options));
     const last = await lastCompleted(context, complete?.progress.next ?? 0, results.next);
-    // A replica that has completed a later command leaves its own.
+    // No snapshot is needed if the newest has every completed command. If another replica has completed a later command
+    // than this state has, that replica will take the final snapshot.
     if (last === null || last.offset >= (typeof state === "number" ? state : state.next)) return;
-    // A build that is withdrawn before its first command must leave the snapshot that the old one can read.
+    // A new version that is stopped before its first command must not replace the snapshot that the old version can
+    // read.
     if (since !== undefined && (last.version ?? Infinity) < context.version && !await isDisputed(context)) {
       return;
     }
@@ -57,7 +68,10 @@ export async function leaveSnapshot(
   }
 }
 
-/** Whether another replica has said, within the commands that are kept, that it cannot replay them. */
+/**
+ * Whether a notice shows that another replica cannot replay the commands still in the log: one of this version has
+ * diverged, or a higher version waits for a snapshot.
+ */
 export async function isDisputed({ logs, version: own }: Context): Promise<boolean> {
   const options = { timeoutMs: 1_000 };
   const [page, commands] = await Promise.all([

@@ -12,13 +12,16 @@ import { type Latest, type Manifest, readLatest, SnapshotWriter } from "./snapsh
 const pollMs = 50;
 const abandonedMs = 2_000;
 
-/** Resolves to `lost` if another replica has completed a snapshot first, and to null if this one must start without any. */
+/**
+ * Resolves to the snapshot's manifest; to `lost` if another replica has completed a snapshot first; or to null if this
+ * replica must start without a snapshot.
+ */
 export async function saveInitialState(
   context: Context,
   machine: Machine,
   progress: Progress,
 ): Promise<Manifest | "lost" | null> {
-  // The wait doubles, or two slow writers would fence each other off for ever.
+  // The wait doubles, or two slow replicas would keep fencing off each other's snapshot for ever.
   for (let waitMs = abandonedMs;; waitMs *= 2) {
     const latest = await untilNoWriter(context, waitMs);
     if (latest.complete !== null) return "lost";
@@ -33,7 +36,8 @@ export async function saveInitialState(
       await writer.abandon();
       context.signal.throwIfAborted();
       if (hasCode(error, "closed")) throw error;
-      // Programs without a version have always started without a working `snapshot`. Their next one reports the failure.
+      // For compatibility, a machine without a version starts even if its `snapshot` fails. The next snapshot reports
+      // the failure.
       if (context.version === 0) return null;
       throw machineFailed(context.partition, "`snapshot` of the initial state", error);
     }

@@ -27,7 +27,7 @@ export async function listItems(
   return items instanceof Uint8Array ? [items] : items;
 }
 
-/** The last chunk may be short or empty. `onListed` is called once the items are no longer needed. */
+/** Encodes the items. The last chunk may be short or empty. `onListed` is called once all items have been read. */
 export async function* chunksOf(
   items: Items<unknown>,
   onListed: () => void,
@@ -94,7 +94,7 @@ export class StateDigest {
   }
 }
 
-/** The sum of two digests is still exact. */
+/** The modulus of the digests. It keeps the sum of two digests within the safe integers. */
 const digestsMax = 2 ** 52;
 
 export async function digestOfItems(items: Items<unknown>): Promise<string> {

@@ -6,7 +6,9 @@ export const jsonBytesMax = 1_000_000;
 
 const encoder = new TextEncoder();
 
-/** Undefined stays undefined. `what` completes "Cannot …". Throws `unsupported-type`. */
+/**
+ * Encodes a value, or returns undefined for undefined. Throws `unsupported-type`, with the message "Cannot `what`: …".
+ */
 export function toJson(value: unknown, what: string): string | undefined {
   let problem: string | null;
   try {
@@ -40,7 +42,8 @@ function problemIn(value: unknown): string | null {
   if (typeof value === "number") return Number.isFinite(value) ? null : String(value);
   if (typeof value !== "object") return value === undefined ? "undefined in an array" : `a ${typeof value}`;
   const isArray = Array.isArray(value);
-  // By the tag, since another realm has other prototypes, and the rows of some databases have their own.
+  // Test the tag rather than the prototype: objects from another realm, and the rows of some database drivers, have
+  // other prototypes.
   const tag = isArray ? "Object" : Object.prototype.toString.call(value).slice(8, -1);
   if (tag !== "Object") return `a value of type ${tag}`;
   const members: unknown[] = isArray ? value : Object.values(value);

@@ -1,8 +1,17 @@
-/** Notes: the records that replicas append to their own partition's log of commands, to agree with each other. */
+/**
+ * Notes are control records that replicas append to their own partition's command log. All replicas read them in the
+ * same order, and so agree on exchanged values, digests of the state, snapshots and versions.
+ */
 
-/** Of all notes with one `at` and `key`, the first in the log applies. */
+/**
+ * A note in which a replica proposes a digest. Among the statements with the same `at` and `key`, the first in the log
+ * is binding, and a replica with another digest has diverged.
+ */
 export interface Statement {
-  /** `sent`: what the partition gives to an exchange, or null if the command ends without it. `state`: a state's digest. */
+  /**
+   * `sent`: `digest` identifies the value that the partition sends to an exchange, or is null if the command ends
+   * without that exchange. `state`: `digest` is the digest of the state at a `compare` note.
+   */
   readonly note: "sent" | "state";
   /** The offset of the command, or of the `compare` note. */
   readonly at: number;
@@ -11,13 +20,16 @@ export interface Statement {
   readonly version: number;
 }
 
-/** A replica has left a snapshot as it stopped, and could compare its state with no other. */
+/**
+ * Announces the final snapshot of a replica that has stopped. That replica can no longer take part in a comparison, so
+ * the others compare their states with this digest.
+ */
 export interface Left {
   readonly note: "left";
   readonly next: number;
   readonly digest: string;
   readonly version: number;
-  /** The offset from which it has applied commands as they arrived. */
+  /** The offset at which that replica's replay ended. A lower offset means that it has run longer. */
   readonly since: number;
 }
 
@@ -26,14 +38,23 @@ export type Note =
   | Left
   /** Replicas with a version compare their states here. */
   | { readonly note: "compare" }
-  /** Asks for a snapshot that has the records before `next`. */
+  /** Requests a snapshot that includes the records before `next`. */
   | { readonly note: "snapshot"; readonly next: number }
-  /** Asks replicas of lower versions to take a snapshot here, and to stand by. */
+  /** Asks replicas of lower versions to take a snapshot at this note, and to become standbys. */
   | { readonly note: "handover"; readonly version: number }
-  /** Later commands have this version. If its writer lacks the previous rules, it competes for those from `at` on too. */
+  /**
+   * Commands after this note are applied under `version`. `at` is set if the replica that appended the note also
+   * applies the waiting commands from offset `at` on under `version`, usually because its code does not implement the
+   * previous version. An older replica may still complete those commands first; the recorded result of each decides
+   * which version applies.
+   */
   | { readonly note: "switch"; readonly version: number; readonly at?: number };
 
-/** Replicas of 0.3.0 take a note for a value that no command awaits. Only at a switch to a version must they stop. */
+/**
+ * Encodes a note. Release 0.3.0 has no notes, so a note is disguised as an exchanged value that no command waits for,
+ * which its replicas ignore. The exception is a `switch` to a version above 0: they must stop there, so it has format
+ * 2.
+ */
 export function noteRecord(note: Note): string {
   const isFence = note.note === "switch" && note.version > 0;
   return JSON.stringify({ ...note, ...isFence ? { v: 2 } : { kind: "value", of: "", round: 0, from: "-" } });

@@ -1,4 +1,4 @@
-/** Reads from the log of results which commands are completed, and under which rules. */
+/** Reads from the result log which commands are completed, and under which version. */
 import { type Context, persistently } from "./context.ts";
 import type { Evidence } from "./evidence.ts";
 import { isNatural } from "./notes.ts";
@@ -18,13 +18,13 @@ export function parseOutcome(text: string): Outcome {
 
 export interface Completed {
   readonly offset: number;
-  /** Null if its result is no longer kept. */
+  /** The version that completed the command. Null if retention has deleted its result. */
   readonly version: number | null;
 }
 
 const pageRecords = 16;
 
-/** The last command from offset `from` up to `next` that a replica has completed. */
+/** The last completed command with an offset from `from` up to, but excluding, `next`. */
 export async function lastCompleted(context: Context, from: number, next: number): Promise<Completed | null> {
   for (let end = next, limit = 1; end > from; limit = pageRecords) {
     const first = Math.max(from, end - limit);

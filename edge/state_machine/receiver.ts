@@ -1,6 +1,6 @@
 /**
- * Gets the results of one partition for this process's calls. A result has the offset of its command, so only the stretch
- * between the open calls is read, and nothing while there are none.
+ * Fetches one partition's results for the calls of this process. A result has the same offset as its command, so the
+ * receiver reads only the range of offsets that calls are waiting for, and nothing while no call waits.
  */
 import { CarillonError } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
@@ -14,11 +14,14 @@ import { type Notice, parseObject, type PartitionLogs, type ResultRecord } from 
 interface Awaited {
   readonly call: Call;
   readonly offset: number;
-  /** Where the command was stored. A read after it fails if that history is lost. */
+  /**
+   * The position at which the command was stored. Reading `after` it fails if a rollback of the log has lost the
+   * command.
+   */
   readonly position: Version;
 }
 
-/** After a poll without a result, the receiver looks for the cause. */
+/** The duration of a long poll. If one returns no result, the receiver reads the notices to find out why. */
 const waitMs = 500;
 const retryMs = 100;
 const pageRecords = 10_000;
@@ -49,7 +52,7 @@ export class Receiver {
 
   async #read(): Promise<void> {
     this.#isReading = true;
-    // The other calls of the same append are about to be added.
+    // Yield once, so that the other calls of the same append are added before the first read.
     await null;
     while ((this.#awaited = this.#awaited.filter(this.#isOpen)).length > 0) {
       const first = this.#awaited.reduce((a, b) => b.offset < a.offset ? b : a);
@@ -110,7 +113,10 @@ export class Receiver {
       );}
   }
 
-  /** The read is linearizable, so it also makes the client leave a node that is cut off. */
+  /**
+   * Explains why offset `tail` has no result. The read is linearizable, so it also makes the client fail over from a
+   * node that is cut off from the cluster.
+   */
   async #causeAt(tail: number): Promise<string> {
     const page = await this.#logs.notices.read({ from: "tail-1", timeoutMs: 2_000 })
       .catch((error: unknown) => isTemporary(error) ? Promise.reject(error) : null);

@@ -11,7 +11,7 @@ export interface PartitionLogs {
   /** One record for each record of `commands`, at the same offset. */
   readonly results: Log;
   readonly snapshots: Log;
-  /** Why a replica has stopped or waits, for the callers that time out. */
+  /** Status records that tell callers and operators why a replica has stopped or is waiting. */
   readonly notices: Log;
 }
 
@@ -25,7 +25,7 @@ export function logsOf(carillon: Logs, partition: string): PartitionLogs {
   };
 }
 
-/** The longest name of a log, less "/snapshots". */
+/** The maximum length of a log's name, minus that of "/snapshots". */
 export const partitionLengthMax = 118;
 
 export function isPartitionName(name: unknown): name is string {
@@ -35,60 +35,68 @@ export function isPartitionName(name: unknown): name is string {
 export interface CommandRecord {
   readonly kind: "command";
   readonly id: string;
-  /** Absent if there is only one. */
+  /** Absent if the command has only one partition. */
   readonly partitions?: readonly string[];
   readonly command: unknown;
 }
 
-/** `value`: what a partition gives to an exchange. `ask`: it still waits for the receiver's value. */
+/**
+ * `value`: a partition's value for an exchange. `ask`: a request from a partition that still waits for the receiver's
+ * value.
+ */
 export interface ExchangeRecord {
   readonly kind: "value" | "ask";
-  /** See `exchangeId`. */
+  /** Identifies the command; see `exchangeId`. */
   readonly of: string;
   /** The number of the exchange within its command, from 0. */
   readonly round: number;
   readonly from: string;
-  /** Which of several commands with this `of` is meant. Absent means any. */
+  /**
+   * Selects among several commands with the same `of`; see twins.ts. If it is absent, the record matches any of them.
+   */
   readonly twin?: number | undefined;
-  /** See `stampOf`. It takes precedence over `twin` if the receiver's command has one too. */
+  /** See `stampOf`. It takes precedence over `twin` if the receiver's command also has a stamp. */
   readonly stamp?: number | undefined;
   readonly value?: unknown;
 }
 
-/** `newer`: it has a format version that this release does not know. */
+/** A record of the command log. `newer` means that it has a format version that this release does not know. */
 export type Parsed = CommandRecord | ExchangeRecord | { readonly kind: "note"; readonly note: Note } | {
   readonly kind: "malformed";
 } | { readonly kind: "newer" };
 
 export interface ResultRecord {
-  /** That of the command. Absent for the other records. */
+  /** The command's id. Absent if the record at this offset is not a command. */
   readonly id?: string;
   readonly result?: unknown;
   /** Why there is no result. */
   readonly error?: "malformed" | "too-large" | "unsupported-type" | "skipped";
-  /** The rules under which the command was completed. Absent means 0. */
+  /** The version of the code that completed the command. Absent means 0. */
   readonly version?: number;
-  /** With a version: the digest of what the command has given to its exchanges. */
+  /** The digest of the values that the command sent to its exchanges. Only for versions above 0. */
   readonly sent?: string;
 }
 
 export interface Notice {
-  /** The command that a replica cannot finish. */
+  /** The offset in the command log that the notice is about, usually the first without a result. */
   readonly offset: number;
   readonly message: string;
-  /** Replicas of 0.3.0 write none of the following. */
+  /** Replicas of 0.3.0 write neither this field nor the following ones. */
   readonly reason?: NoticeReason;
-  /** That of the replica. */
+  /** The version of the replica that posted the notice. */
   readonly version?: number;
-  /** For `machine-failed`: the command at which `apply` has thrown. Absent if another method has. */
+  /** For `machine-failed`: the offset of the command at which `apply` threw. Absent if another method threw. */
   readonly threwAt?: number;
   /** For `diverged`: the digest of a durable replica's cursor. */
   readonly store?: string | undefined;
-  /** For `version`: the rules that the replica lacks. */
+  /** For `version`: the version whose code or snapshot the replica needs. */
   readonly needs?: number;
-  /** For `restoring`: how long lower versions should wait for its first result. */
+  /**
+   * For `restoring`: how long replicas of lower versions should wait for this replica's first result before they take
+   * over.
+   */
   readonly graceMs?: number;
-  /** For `exchange`: the partitions that it waits for. */
+  /** For `exchange`: the partitions whose values the replica waits for. */
   readonly partitions?: readonly string[];
 }
 
@@ -122,7 +130,9 @@ export function exchangeRecord(
   return `${JSON.stringify({ kind, of, round, from, twin, stamp }).slice(0, -1)}${field("value", value)}}`;
 }
 
-/** Without a version, it is the text that replicas of 0.3.0 compare with theirs. */
+/**
+ * For version 0, the text must stay exactly as release 0.3.0 writes it, because replicas compare their results as text.
+ */
 export function resultRecord(
   { id, version, sent }: { readonly id: string; readonly version: number; readonly sent: string },
   name: "result" | "error",
@@ -136,7 +146,7 @@ function field(name: string, json: string | undefined): string {
   return json === undefined ? "" : `,"${name}":${json}`;
 }
 
-/** Any client may append to the log, so nothing is assumed. */
+/** Any client with the right to append may have written the record, so every field is validated. */
 export function parseRecord(text: string): Parsed {
   const fields = parseObject(text);
   const { v = 1, kind = "command", id, partitions, command, of, round, from, twin, stamp, value } = fields;
@@ -170,7 +180,10 @@ export function parseObject(text: string): Readonly<Record<string, unknown>> {
   }
 }
 
-/** Names a command in all its partitions. The time is needed because an idempotency key, and so an id, can be used again. */
+/**
+ * Identifies a command in all its partitions. It includes the time, because an idempotency key, and thus an id, can be
+ * reused.
+ */
 export function exchangeId(id: string, appendedAtMs: number | undefined): string {
   return `${id}@${appendedAtMs ?? 0}`;
 }
@@ -179,23 +192,32 @@ export function digestOf(...texts: readonly string[]): string {
   return texts.reduce((hash, text) => hash.text(text), new Hash()).digest();
 }
 
-/** How much of the log of commands a state contains. */
+/** Describes which part of the command log a state includes. It is stored in snapshots and cursors. */
 export interface Progress {
-  /** The offset of the first record that it lacks. */
+  /** The offset of the first record that the state does not include. */
   readonly next: number;
   /** The size of all earlier records, by which snapshots are scheduled. */
   readonly bytes: number;
   /** The digest of the record before `next`. If the log has another record there, the state is from another history. */
   readonly last: string;
-  /** The version of the last command or `switch`. Like the following numbers, it is 0 if absent. */
+  /**
+   * The active version: that of the last command or `switch` note. This field and the following numbers are 0 if
+   * absent.
+   */
   readonly rules?: number;
-  /** The highest version that has asked for a snapshot since then. */
+  /** The highest version that has requested a handover, or claimed the waiting commands, since the last command. */
   readonly wanted?: number;
-  /** The offset after the last command that was skipped, or had another version than `rules`. Only its result tells that. */
+  /**
+   * The offset after the last command that was skipped, or was completed under another version than the active one. The
+   * notes do not show this, so a replay of that command needs its result.
+   */
   readonly unpredicted?: number;
   /** The lowest version that understands the state. */
   readonly readableFrom?: number;
-  /** The end of the last replay that may have changed effects: one that an operator has accepted, or another build's unchecked one. */
+  /**
+   * The offset at which the last replay ended that may have changed effects: one that an operator accepted, or an
+   * unverified replay of another build's commands.
+   */
   readonly unchecked?: number;
   readonly twins?: Twins;
 }

@@ -1,6 +1,6 @@
 /**
- * A replica from `serve` to its end. It loads a state and applies commands. Whenever it is interrupted, by another version, a
- * disagreement or a trimmed log, it stands by until it can load a state again.
+ * The life cycle of a replica, from `serve` until it stops. The replica loads a state and applies commands. If another
+ * version, a divergence or a trimmed log interrupts it, it waits until it can load a state again.
  */
 import { CarillonError, restated } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
@@ -25,7 +25,10 @@ export interface ReplicaOptions {
   readonly signal: AbortSignal | undefined;
 }
 
-/** Each recovery from a disagreement costs a snapshot, so a replica that needs more stands by. */
+/**
+ * Each recovery from a divergence costs a snapshot, so a replica that diverges more often than this within the window
+ * becomes a standby.
+ */
 const recoveriesMax = 3;
 const recoveriesWindowMs = 600_000;
 const [graceMsMin, graceMsMax] = [6_000, 600_000];
@@ -57,7 +60,7 @@ export async function startReplica(
     store = await machine[acquire]?.({ partition, signal: stopping.signal, stop });
     const cursor = (store ?? machine).cursor ?? null;
     const own = cursor === null ? null : parseCursor(partition, cursor);
-    // It is not retried, so that a wrong URL or token is an error of `serve`.
+    // This request is not retried, so that a wrong URL or token makes `serve` throw.
     await ensureLogs(context, own !== null);
     runner.store.onCommit(cursor);
     await runner.load({ own, isFresh: own === null });
@@ -79,7 +82,7 @@ export async function startReplica(
     get waiting() {
       return runner.isWaiting;
     },
-    // Only the user handles this promise, so a failure that they ignore is an unhandled rejection.
+    // The library attaches no handler to this promise, so a failure that the user ignores is an unhandled rejection.
     done: ended.then((failure) => failure === null ? undefined : Promise.reject(failure.error)),
     snapshot: () =>
       runner.snapshot().catch((cause: unknown) => {
@@ -100,16 +103,22 @@ class Runner {
   readonly #context: Context;
   readonly #machine: Machine;
   readonly #snapshotEvery: number | undefined;
-  /** The execution whose state the machine has. Null while a state is loaded. */
+  /** The execution that produced the machine's current state. Null while a state is being loaded. */
   #execution: Execution | null = null;
   #offset = 0;
   /** Null while the execution runs. */
   #obstacle: Obstacle | null = null;
-  /** The records before this offset were in the log before this replica was served. */
+  /** The end of the command log when this replica first loaded a state. */
   #inherited: number | null = null;
-  /** It has discarded an unchecked state before this offset, and no other replica may have a snapshot of those commands. */
+  /**
+   * Set if the replica has discarded an unverified state that reached up to this offset. Possibly no snapshot has those
+   * commands, so the final snapshot must include them.
+   */
   #owed: number | null = null;
-  /** Doubles whenever a lower version takes over, or a slow first command, such as a migration, would lose for ever. */
+  /**
+   * How long lower versions are asked to wait before they take over. It doubles after each such takeover; otherwise a
+   * slow first command, such as a migration, would be overtaken every time.
+   */
   #graceMs = 0;
   #recoveredAtMs: number[] = [];
 
@@ -164,7 +173,8 @@ class Runner {
     }
     const own = (cursor?.next ?? unfinished ?? -1) >= (this.#owed ?? -1) ? cursor ?? unfinished : this.#owed;
     const state = isStopped ? own : isMachineFailure(error) ? unfinished : null;
-    // A program without a version may never have needed a correct `snapshot`.
+    // A machine without a version may have a faulty `snapshot` that was never used, so it leaves a final snapshot only
+    // if another replica needs one.
     if (state !== null && (context.version > 0 || await isDisputed(context))) {
       await leaveSnapshot(context, this.#machine, state, this.#execution?.since ?? this.#inherited!);
     }
@@ -175,7 +185,7 @@ class Runner {
     const context = this.#context;
     const { offset } = this;
     const results = await persistently(context, (options) => context.logs.results.info(options));
-    // A replica that stands by may never pass the notes after the last command.
+    // Require only the last completed command, not the notes after it, which a standby may never apply.
     const next = offset > results.next
       ? offset
       : ((await lastCompleted(context, 0, results.next))?.offset ?? -1) + 1;
@@ -227,7 +237,10 @@ class Runner {
     }
   }
 
-  /** The replica still waits a little, since another may have been mended correctly. */
+  /**
+   * Reports that this code does not repeat the exchanges of a command at which an earlier version threw. The replica
+   * does not stop yet, because another replica may have a correct fix.
+   */
   async #reportWrongMend(obstacle: Obstacle, error: CarillonError): Promise<void> {
     const context = this.#context;
     const { records } = await persistently(
@@ -240,12 +253,16 @@ class Runner {
     await tellCallers(context, error);
   }
 
-  /** What is recorded stands, since callers and other partitions may have acted on it. */
+  /**
+   * Handles a divergence. The recorded outcome is final, because callers and other partitions may have acted on it. So
+   * this replica either stops, or discards its state and waits for another replica's snapshot.
+   */
   async #disagree(obstacle: Obstacle, error: CarillonError): Promise<void> {
     const context = this.#context;
     const { at } = obstacle;
     if (context.signal.aborted) throw error;
-    // Code that cannot replay the log is most likely a wrong deployment. If it is not, its next start finds a snapshot.
+    // Code that diverges while it replays old commands is most likely a faulty deployment, so stop. Request a snapshot
+    // first, so that the next start can restore it instead of replaying.
     if (at < this.#inherited! && ((await readLatest(context)).complete?.progress.next ?? 0) <= at) {
       await appendNote(context, { note: "snapshot", next: at + 1 });
       throw error;
@@ -267,7 +284,10 @@ class Runner {
   }
 }
 
-/** Callers look for a notice about the first command without a result, and a replay may fail long before that one. */
+/**
+ * Posts a notice about an error. The notice names the first offset without a result, which is the one that callers look
+ * for, even if a replay failed at an earlier offset.
+ */
 async function tellCallers(
   context: Context,
   error: CarillonError,

@@ -1,6 +1,6 @@
 /**
- * Records a replica's results. Each is appended at the offset of its command, by compare-and-append, so the first replica
- * writes it and the others compare theirs with it.
+ * Records a replica's results. Each result is appended at the offset of its command, with a conditional append. So the
+ * first replica writes the result, and the others compare their own results with it.
  */
 import { mark } from "../../core/mark.ts";
 import type { LogInfo, LogPage, LogRecord, Version } from "../../services/api.ts";
@@ -19,29 +19,35 @@ interface Pending {
   readonly text: string;
   /** See `typeOf`. */
   readonly type: string | undefined;
-  /** For a command of several partitions: the statement that it has no further exchange. */
+  /** For a multi-partition command: the statement that the command makes no further exchange. */
   readonly end: Statement | undefined;
 }
 
 export interface RecorderTerms {
   /** An operator has accepted that the results before this offset may differ. */
   readonly acceptedUntil: number;
-  /** Resolves when the log of commands has a statement on each of these. */
+  /** Resolves when the command log has a binding statement for each of these offsets and keys. */
   agree(ends: readonly Statement[]): Promise<void>;
-  /** Throws if another statement is known to apply. */
+  /** Throws if the binding statement is known, and differs from this one. */
   check(end: Statement): void;
-  /** Another replica has completed this command, and no digest of its effects was compared. `build`: its build, if that is another one under this version. */
+  /**
+   * Called for a command that another replica has completed, if no digest of its effects could be compared. `build` is
+   * that replica's build, if it differs from this one under the same version.
+   */
   onFollowed?(offset: number, build: string | undefined): void;
   onAppend?(): void;
 }
 
-/** A replica that lost the last race waits this long for the winner, so that usually only one appends. */
+/**
+ * A replica that has lost the race for the last result waits this long for the winner's next one, so that usually only
+ * one replica appends.
+ */
 export const standbyMs = 100;
 const pendingMax = 10_000;
 const pendingCharactersMax = 4 << 20;
 
 export class ResultRecorder {
-  /** It may have been the first to record a result. */
+  /** True once this replica has tried to append a result, and so may have been the first to record one. */
   hasAppended = false;
   readonly #context: Context;
   readonly #generation: number | undefined;
@@ -55,7 +61,10 @@ export class ResultRecorder {
   #position: Version;
   #isStandby: boolean;
   readonly #terms: RecorderTerms;
-  /** What a replay has read ahead. Retention has deleted the results from `from` up to `first`. */
+  /**
+   * The results that a replay has read ahead, from offset `first` on. Retention has deleted those from `from` up to
+   * `first`.
+   */
   #ahead: { readonly from: number; readonly first: number; readonly outcomes: readonly Outcome[] } = {
     from: 0,
     first: 0,
@@ -64,7 +73,8 @@ export class ResultRecorder {
   #uncompared = 0;
 
   constructor(context: Context, from: number, { next, generation, position }: LogInfo, terms: RecorderTerms) {
-    // If a new replica disagrees with those that have been running, theirs should be the results that stand.
+    // A new replica starts as a standby, so that if it diverges, the results of the running replicas are the ones that
+    // are recorded.
     this.#isStandby = next > 0;
     this.#terms = terms;
     this.#context = context;
@@ -75,12 +85,15 @@ export class ResultRecorder {
     this.#position = position;
   }
 
-  /** Whether another replica has been the first lately. */
+  /**
+   * Whether another replica recorded the latest results first. This one then waits for the next result before it
+   * appends.
+   */
   get isStandby(): boolean {
     return this.#isStandby;
   }
 
-  /** The results before this offset are recorded, and are this replica's. */
+  /** The results before this offset are recorded, and agree with this replica's. */
   get settled(): number {
     return this.#first;
   }
@@ -99,7 +112,10 @@ export class ResultRecorder {
     return offset < this.#recorded;
   }
 
-  /** Like `has`, but it asks the log, and checks that the result is this command's. After a rollback, it may be that of a lost one. */
+  /**
+   * Like `has`, but reads the log, and checks the result's id. After a rollback of the log, the result may belong to a
+   * lost command.
+   */
   async hasResultOf(id: string, offset: number, signal: AbortSignal): Promise<boolean> {
     const { records: [record], tail } = await this.#read(offset, 1, 0, signal);
     return offset < tail && (record?.offset !== offset || parseObject(record.text())["id"] === id);
@@ -111,7 +127,9 @@ export class ResultRecorder {
     return outcome.id === id && outcome.isSkipped;
   }
 
-  /** The outcome at an offset that has a result: null if that is deleted, and undefined before `readAhead`. */
+  /**
+   * The recorded outcome at an offset. Null if retention has deleted it, and undefined if `readAhead` has not read it.
+   */
   outcomeAt(offset: number): Outcome | null | undefined {
     const { from, first, outcomes } = this.#ahead;
     return offset >= from && offset < first ? null : outcomes[offset - first];
@@ -125,7 +143,10 @@ export class ResultRecorder {
     this.#ahead = { from, first, outcomes: records.map(outcomeOf) };
   }
 
-  /** Resolves to whether another replica records a result at this offset in time. The earlier ones must be recorded. */
+  /**
+   * Resolves to whether another replica records a result at this offset within `waitMs`. All earlier results must be
+   * recorded.
+   */
   async awaitResult(offset: number, waitMs: number, signal?: AbortSignal): Promise<boolean> {
     return this.has(offset) || (await this.#read(offset, 1, waitMs, signal)).tail > offset;
   }
@@ -141,7 +162,7 @@ export class ResultRecorder {
     return this.#changed.until(() => !this.isFull);
   }
 
-  /** Resolves when the log has all results so far, and they are this replica's. */
+  /** Resolves when all results added so far are recorded, and agree with this replica's. */
   settle(): Promise<void> {
     return this.#changed.until(() => this.#pending.length === 0);
   }
@@ -161,10 +182,14 @@ export class ResultRecorder {
     }
   }
 
-  /** After a lost response, the repeated append is refused, and the replica compares its own results. */
+  /**
+   * If the response to an append is lost, the retry fails its condition, and the replica then compares with its own
+   * recorded results.
+   */
   async #append(): Promise<void> {
     const batch = this.#pending.slice(0, batchLength(this.#pending));
-    // Another replica may be about to send a value that this one has left out. The log decides between them.
+    // Another replica may be about to send a value to an exchange that this one has omitted. The first statement in the
+    // log decides which is right.
     const ends = batch.filter(({ end }) => end !== undefined).map(({ end }) => end!);
     if (ends.length > 0) await this.#terms.agree(ends);
     for (const end of ends) this.#terms.check(end);
@@ -220,17 +245,23 @@ export class ResultRecorder {
     throw diverged(this.#context, record.offset, what, parseOutcome(record.text()).version);
   }
 
-  /** Without their results, commands can be applied only if the notes tell their rules. A snapshot follows those where they do not. */
+  /**
+   * Call it when retention has deleted results. The version of each command must then be derived from the notes. Where
+   * that would be wrong, a later snapshot says so in `unpredicted`, and this throws so that the replica restores it.
+   */
   async #checkPredictable(from: number): Promise<void> {
     const { unpredicted = 0, rules = 0 } = (await readLatest(this.#context)).complete?.progress ?? {};
     if (unpredicted > from) throw new Interruption({ at: unpredicted - 1, version: rules });
   }
 
-  /** Throws, unless the stored result is that of a lost command, which a replica has appended after a rollback. */
+  /**
+   * Handles a recorded result that differs from this replica's. Throws, unless the difference is harmless: for example,
+   * the recorded result belongs to a lost command, and was appended just after a rollback of the log.
+   */
   async #explain(offset: number, stored: string, own: string): Promise<void> {
     const { partition, logs: { commands } } = this.#context;
     const [{ id, version }, first] = [parseOutcome(own), parseOutcome(stored)];
-    // Other records change no state, so a foreign record in place of their result is harmless.
+    // Records other than commands change no state, so it does not matter what is recorded as their result.
     if (id === undefined && first.id === undefined) return;
     if (id === first.id) {
       if (first.isSkipped) throw new Interruption({ at: -1, version });
@@ -274,7 +305,10 @@ export class ResultRecorder {
     return page;
   }
 
-  /** `known`: the log had this many records before the request. */
+  /**
+   * Notes the end of the result log. `known` is the number of records that it had before the request; fewer mean a
+   * rollback.
+   */
   #learn(known: number, next: number, position: Version): void {
     if (next < known) throw rolledBack(this.#context.partition, `its results end at offset ${next}`);
     this.#recorded = Math.max(this.#recorded, next);

@@ -14,10 +14,10 @@ import { appendTexts, batchLength } from "./batches.ts";
 import { digestOf } from "./records.ts";
 import { isTimestamp } from "./twins.ts";
 
-/** Where a partition's log has a command. */
+/** Called with the offset and position at which a partition's log has stored the command. */
 export type OnStored = (call: Call, partition: string, offset: number, position: Version) => void;
 
-/** A record with this id for each of the call's partitions. */
+/** Encodes a call's command under the given id, as one record for each of its partitions. */
 type Texts = (id: string) => readonly string[];
 
 interface Queued {
@@ -34,7 +34,7 @@ export class Sender {
   readonly #onStored: OnStored;
   /** The partitions with an append in flight, and the calls that wait for the next. */
   readonly #queues = new Map<string, Queued[]>();
-  /** The cluster is known to give its records times. */
+  /** True once the cluster is known to give its records timestamps, which it does not with `cluster.merge = "rr"`. */
   #hasTimes = false;
 
   constructor(carillon: Logs, platform: Platform, logOf: (partition: string) => Log, onStored: OnStored) {
@@ -49,7 +49,7 @@ export class Sender {
     if (call.isOver) return;
     if (partitions.length > 1) return void this.#transact(call, texts);
     const [partition, queued] = [partitions[0]!, { call, text: texts(id)[0]! }];
-    // A retry must be the same request, so a call with its own key shares none.
+    // A retry must repeat exactly the same request, so a call with its own idempotency key is not batched.
     if (idempotencyKey !== undefined) return void this.#append(partition, [queued]);
     const queue = this.#queues.get(partition);
     if (queue === undefined) void this.#drain(partition, [queued]);
@@ -58,7 +58,7 @@ export class Sender {
 
   async #drain(partition: string, queue: Queued[]): Promise<void> {
     this.#queues.set(partition, queue);
-    // Calls that start together leave together.
+    // Yield once, so that calls made in the same tick share an append.
     await null;
     while (queue.length > 0) {
       const batch = queue.splice(0, batchLength(queue)).filter(({ call }) => !call.isOver);
@@ -87,7 +87,7 @@ export class Sender {
     const stored = await this.#once([call], (options) =>
       commit(options).catch((error: unknown) => {
         if (terms.id === plainId || !hasCode(error, "key-reused")) throw error;
-        // The first attempt may have been made by a library before 0.5.0.
+        // A release before 0.5.0, which does not extend the id, may have made the first attempt. Repeat that request.
         terms.id = plainId;
         return commit(options);
       }));
@@ -98,8 +98,12 @@ export class Sender {
   }
 
   /**
-   * Without times, nothing else tells equal calls of two credentials apart. The id gets the position of an append that changes nothing.
-   * That has an idempotency key too, so a retry of the call gets the same id.
+   * Makes a call's id unique if records have no timestamps. Otherwise, two credentials that send the same command with
+   * the same idempotency key could not be told apart.
+   *
+   * The id is extended by the position of a conditional append that always fails. That append has an idempotency key
+   * too, so a retry of the call gets the same position. The position also shows whether the cluster has timestamps, in
+   * which case the id stays, and later calls skip this step.
    */
   async #makeUnique(call: Call): Promise<void> {
     const { id, partitions } = call.terms;
@@ -118,7 +122,10 @@ export class Sender {
     if (!this.#hasTimes) call.terms.id = `${id}.${refused.position}`;
   }
 
-  /** Repeats the write while its outcome is unknown and a call still waits. Null if the calls have failed. */
+  /**
+   * Performs a write at most once, and resends it while its outcome is unknown and a call still waits. Null if the
+   * calls have failed.
+   */
   async #once<T>(
     calls: readonly Call[],
     write: (options: IdempotentOptions) => Promise<T>,
@@ -130,7 +137,7 @@ export class Sender {
     const resends = new Resends(clock);
     for (let mayBeStored = false; calls.some(({ isOver }) => !isOver); await sleep(clock, resendMs)) {
       try {
-        // It ends a little earlier than the call, since its error knows more.
+        // Time out slightly before the call does, because the write's error is more informative.
         const timeoutMs = Math.max(1, Math.floor((deadline - clock.mono()) * 0.95));
         const stored = await resends.send(() => write(withResends({ idempotencyKey, timeoutMs }, resends)));
         for (const call of calls) call.outcome = "applied";

@@ -1,6 +1,7 @@
 /**
- * A partition's log of snapshots. Every record is a line of JSON and a chunk. The line names the newest complete snapshot, so
- * the last record is all that a reader needs. Each append expects its offset: a writer that begins fences off the previous one.
+ * Reads and writes a partition's snapshot log. Every record is a header line of JSON, followed by a chunk. Each header
+ * names the newest complete snapshot, so a reader needs only the last record to find it. Each append is conditional on
+ * its offset, so a writer that begins a snapshot fences off the previous writer.
  */
 import { CarillonError } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
@@ -14,14 +15,14 @@ import { chunksOf, StateDigest } from "./items.ts";
 import { isNatural } from "./notes.ts";
 import { isProgress, parseObject, type Progress } from "./records.ts";
 
-/** A complete snapshot. Its chunks are in the records between `first` and `end`, which have none. */
+/** A complete snapshot. Its chunks are in the records between `first` and `end`; those two records have no chunk. */
 export interface Manifest {
   readonly writer: string;
   readonly first: number;
   readonly end: number;
   readonly bytes: number;
   readonly progress: Progress;
-  /** That of the machine which has listed the items. Absent means 0. */
+  /** The version of the code that wrote the snapshot. Absent means 0. */
   readonly version?: number;
   /** The digest of the items, if the machine has a version or this is the initial state. */
   readonly digest?: string;
@@ -41,12 +42,12 @@ interface Header {
   readonly accepted?: Acceptance | undefined;
 }
 
-/** The end of the log. */
+/** What the last valid record of the snapshot log says. */
 export interface Latest {
   readonly complete: Manifest | null;
   readonly accepted?: Acceptance | undefined;
   readonly next: number;
-  /** Set if a writer has begun another snapshot, with the time of its last record. */
+  /** Set if a writer has begun a newer snapshot. `atMs` is the time of its last record. */
   readonly unfinished: { readonly writer: string; readonly atMs: number | undefined } | null;
 }
 
@@ -60,12 +61,12 @@ export function readLatest(context: Context): Promise<Latest> {
   );
 }
 
-/** Passes records that another program has appended. */
+/** Finds the last valid record, skipping any that another program has appended. */
 export async function findLatest(
   partition: string,
   read: (terms: LogReadOptions) => Promise<LogPage>,
 ): Promise<Latest> {
-  // Its time is compared with that of a command, which is raw.
+  // Read the raw time, because it is compared with a command's time, which is also raw.
   const { records, next } = await read({ from: "tail-1", rawTimes: true });
   for (let record = records.at(0); record !== undefined;) {
     const { offset, appendedAtMs: atMs } = record;
@@ -163,7 +164,7 @@ export class SnapshotWriter {
     return complete;
   }
 
-  /** Best effort: it spares the next writer its wait. */
+  /** Marks the snapshot as abandoned, so that the next writer need not wait for a timeout. Best effort. */
   async abandon(): Promise<void> {
     const record = snapshotRecord({ ...this.#previous, writer: "" });
     await this.#context.logs.snapshots.append(record, { expect: this.#next, timeoutMs: 1_000 }).catch(
@@ -197,7 +198,10 @@ export class SnapshotWriter {
   }
 }
 
-/** Replicas of 0.3.0 refuse format 2, and so never continue from a state that has a version. A chunk has the format of its own `state`. */
+/**
+ * Encodes a record. A state with a version gets format 2, which replicas of 0.3.0 refuse, so they never continue from
+ * such a state. For a chunk, `state` is the snapshot being written; otherwise it is the newest complete one.
+ */
 export function snapshotRecord(
   header: Header,
   chunk: Uint8Array = new Uint8Array(),

@@ -9,15 +9,15 @@ import { listItems } from "./items.ts";
 import type { Progress } from "./records.ts";
 import { type Latest, type Manifest, readLatest, SnapshotWriter } from "./snapshots.ts";
 
-/** What the snapshotter asks of its replica. */
+/** What the snapshotter needs from its replica. */
 export interface Snapshotted {
   readonly machine: Machine;
   readonly snapshotEvery: number | undefined;
   /** While this is true, snapshots are taken only on request. */
   isTentative?(): boolean;
-  /** While this is true, requests wait too. */
+  /** While this is true, no snapshot is taken, even on request. */
   isUnchecked?(): boolean;
-  /** Overrides how long another writer may be silent. */
+  /** Overrides how long another writer may append nothing before its snapshot is considered abandoned. */
   readonly abandonedMs?: number;
   /** Called when a snapshot is complete, before the logs are trimmed. */
   onComplete?(manifest: Manifest, previous: Manifest | null): Promise<void>;
@@ -38,11 +38,17 @@ interface Request {
 }
 
 const intervalBytesMin = 4 << 20;
-/** The replica that responds to callers waits this much longer, so that a standby pauses in its place. */
+/**
+ * The replica that responds to callers multiplies the snapshot interval by this, so that a standby takes the snapshot
+ * first, and calls are not delayed.
+ */
 const leaderFactor = 1.25;
-/** A writer that has appended nothing for this long is taken for dead. */
+/** A writer that has appended nothing for this long is presumed dead. */
 const abandonedMs = 30_000;
-/** Another replica waits for this snapshot, and would give up first. */
+/**
+ * Shortens `abandonedMs` if another replica is waiting for the snapshot, since that replica would otherwise give up
+ * first.
+ */
 const urgentFactor = 0.2;
 const recheckMs = 1_000;
 
@@ -51,19 +57,25 @@ export class Snapshotter {
   readonly #replica: Snapshotted;
   /** The newest snapshot that this replica knows of. */
   #known: Manifest | null;
-  /** Where its last attempt has failed. The next comes an interval later, since each may leave chunks behind. */
+  /**
+   * Where the last attempt failed. The next attempt comes a full interval later, since each may leave chunks in the
+   * log.
+   */
   #failedAt: Extent = { next: 0, bytes: 0 };
-  /** It is writing, or waits for another writer. */
+  /** Pending while this replica writes a snapshot, or waits for another writer. */
   #busy: Promise<void> | null = null;
-  /** The end of the log when this replica first saw it there, by the monotonic clock. */
+  /** The end of the snapshot log, and when this replica first saw that end, by the monotonic clock. */
   #seen = { next: -1, atMs: 0 };
-  /** Doubles whenever this replica is fenced off, or two slow writers would stop each other for ever. */
+  /**
+   * Doubles whenever this replica is fenced off. Otherwise two slow writers would keep interrupting each other for
+   * ever.
+   */
   #abandonedMs: number;
   #lastWriter = "";
   #requests: Request[] = [];
-  /** A snapshot should have the records before this offset, although no caller waits for it. */
+  /** The offset that the next snapshot should reach. Unlike with `#requests`, no local caller waits for it. */
   #wanted = -1;
-  /** Settles when the machine is no longer read. */
+  /** Pending while the machine's state is being serialized. */
   #listing: Promise<unknown> | null = null;
 
   constructor(context: Context, replica: Snapshotted, known: Manifest | null) {
@@ -94,7 +106,7 @@ export class Snapshotter {
     return done;
   }
 
-  /** Whether a caller waits for a snapshot that the state before `next` would give. */
+  /** Whether a snapshot of the state before offset `next` would satisfy a waiting caller. */
   isRequested(next: number): boolean {
     return this.#requests.length > 0 && this.#requests.some((request) => request.next <= next);
   }
@@ -104,12 +116,15 @@ export class Snapshotter {
     return this.#listing;
   }
 
-  /** Like `request`, but a failure is reported. */
+  /** Like `request`, but nothing waits for the snapshot, and a failure goes to `onError`. */
   want(next: number): void {
     this.#wanted = Math.max(this.#wanted, next);
   }
 
-  /** Lets other work read the machine, unless a snapshot does. It resolves when commands may continue. `work` must not throw. */
+  /**
+   * Runs `work` with exclusive access to the machine's `snapshot`, or skips it if the state is already being
+   * serialized. Resolves when commands may continue. `work` must not throw.
+   */
   share(work: (resume: () => void) => Promise<void>): Promise<void> {
     if (this.#listing !== null) return Promise.resolve();
     return new Promise((resume) => {
@@ -122,8 +137,8 @@ export class Snapshotter {
   }
 
   /**
-   * Call it between two commands, if `isDue`. It resolves when commands may continue, and the snapshot is completed in the
-   * background. `timeMs` is that of the latest command.
+   * Call it between two commands, if `isDue`. It resolves when commands may continue, and completes the snapshot in the
+   * background. `timeMs` is the time of the latest command.
    */
   async take(now: Extent, isStandby: boolean, timeMs: number | undefined): Promise<void> {
     const latest = await readLatest(this.#context);
@@ -152,12 +167,13 @@ export class Snapshotter {
     return this.#wanted > (this.#known?.progress.next ?? -1);
   }
 
-  /** Whether another replica is writing a snapshot. `timeMs` is that of a recent record. */
+  /** Whether another replica is writing a snapshot. `timeMs` is the time of a recent record in the command log. */
   isBeingWritten({ unfinished, next }: Latest, timeMs: number | undefined): boolean {
     if (unfinished === null || unfinished.writer === this.#lastWriter) return false;
     const now = this.#context.platform.clock.mono();
     if (this.#seen.next !== next) this.#seen = { next, atMs: now };
-    // The cluster's times also work for a replica that restarts often.
+    // Also measure the silence by the records' times, because a replica that restarts often never observes it for long
+    // enough.
     const byCluster = timeMs === undefined || unfinished.atMs === undefined ? 0 : timeMs - unfinished.atMs;
     const isAlive =
       Math.max(now - this.#seen.atMs, byCluster) < this.#abandonedMs * (this.#isWanted ? urgentFactor : 1);
@@ -175,7 +191,8 @@ export class Snapshotter {
       if (!hasCode(error, "unexpected-offset")) await writer.abandon();
       throw error;
     }
-    // A later rollback that loses these commands also loses the chunks, and then the last append is refused.
+    // One check suffices: a later rollback that loses these commands also loses the chunks, and the last append then
+    // fails its condition.
     await this.#replica.verify(progress);
     return await writer.complete();
   }
@@ -188,15 +205,16 @@ export class Snapshotter {
   }
 
   /**
-   * The commands since the previous snapshot stay, so that a replica that lags a little need not restore. Nothing is retried:
-   * the next snapshot trims further, and a late trim could follow a rollback.
+   * Trims both logs. The commands since the previous snapshot are kept, so that a replica that lags a little need not
+   * restore. Failures are not retried: the next snapshot trims further, and a delayed trim could reach the log after a
+   * rollback.
    */
   async #trim(manifest: Manifest, previous: Manifest | null): Promise<void> {
     const { logs: { commands, snapshots }, signal } = this.#context;
     if ((await readLatest(this.#context)).complete?.writer !== manifest.writer) return;
     await Promise.allSettled([
       snapshots.trim(manifest.first, { signal }),
-      // A state's last command stays, since a replica that starts from it checks that.
+      // Keep the last command of the previous snapshot, because a replica that starts from that state verifies it.
       previous &&
       commands.trim(Math.max(0, Math.min(previous.progress.next, manifest.progress.next) - 1), { signal }),
     ]);

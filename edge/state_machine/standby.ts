@@ -1,6 +1,7 @@
 /**
- * Waits until an interrupted replica can continue: it needs a state from behind the commands that it cannot apply, and no running
- * replica of a higher version. The timers here decide only who acts. The log of results keeps every choice safe.
+ * Waits until an interrupted replica can continue. The replica needs a state that already includes the commands that it
+ * cannot apply, and no replica of a higher version may be running. The timeouts here only decide which replica acts. A
+ * wrong guess is safe, because the first recorded result of each command is final.
  */
 import { mark } from "../../core/mark.ts";
 import { sleep } from "../../services/call/activities.ts";
@@ -14,22 +15,28 @@ import type { Cursor, Origin } from "./start.ts";
 import { hasRules } from "./versions.ts";
 
 const [pollMsMin, pollMsMax] = [20, 1_000];
-/** If records wait this long, the other replicas are taken for gone; or that long, if one has said that it waits for an exchange. */
+/**
+ * If records have waited for `takeoverMs` without progress, the other replicas are presumed dead. `blockedTakeoverMs`
+ * applies instead if one has reported that it waits for an exchange.
+ */
 const [takeoverMs, blockedTakeoverMs] = [3_000, 30_000];
-/** A replica that disagrees waits this much longer for a snapshot. */
+/** A replica that has diverged waits this much longer for a snapshot before it stops. */
 const disagreementMs = 10_000;
 const [askEveryMsMin, askEveryMsMax] = [1_000, 60_000];
-/** Old replicas that make progress get this long to reach a request. Those of 0.3.0 pass it without a snapshot. */
+/**
+ * How long old replicas that still make progress get to act on a handover request, before the wait is reported.
+ * Replicas of 0.3.0 ignore the request.
+ */
 const handoverMsMax = 30_000;
 const reportEveryMs = 60_000;
 
 /** The ends of a partition's logs. */
 interface View {
   readonly latest: Latest;
-  /** The first record without a result. */
+  /** The offset of the first record without a result. */
   readonly open: number;
   readonly hasBacklog: boolean;
-  /** How long the other replicas may be silent. */
+  /** How long the other replicas may show no progress before they are presumed dead. */
   readonly waitMs: number;
 }
 
@@ -40,14 +47,17 @@ export class Standby {
   /** The last completed command before `#scanned`. */
   #last: Completed | null = null;
   #scanned = 0;
-  /** When another replica has last shown any sign of life, and when one has last written to a snapshot. */
+  /** When another replica last showed any activity, and when one last appended to the snapshot log. */
   #activeAtMs: number;
   #writtenAtMs: number;
   #seen = { snapshots: -1, notices: -1, hasBacklog: false };
   #asked = { offset: -1, nextAtMs: 0, everyMs: askEveryMsMin };
   #reportAtMs = 0;
 
-  /** `own`: the cursor of the machine's state, if that is whole and confirmed. */
+  /**
+   * `own` is the cursor of the machine's state, if no command is half applied and the state agrees with the recorded
+   * results.
+   */
   constructor(context: Context, obstacle: Obstacle, own: Cursor | null) {
     this.#context = context;
     this.#obstacle = obstacle;
@@ -55,7 +65,10 @@ export class Standby {
     this.#activeAtMs = this.#writtenAtMs = context.platform.clock.mono();
   }
 
-  /** Throws the obstacle's error if no other replica resolves it. */
+  /**
+   * Resolves to where the replica should load its state from. Throws the obstacle's error if no other replica resolves
+   * it in time.
+   */
   async wait(): Promise<Origin> {
     const { platform: { clock }, signal } = this.#context;
     for (let pollMs = pollMsMin;; pollMs = Math.min(1.5 * pollMs, pollMsMax)) {
@@ -74,7 +87,8 @@ export class Standby {
       persistently(context, (options) => logs.commands.info(options)),
       persistently(context, (options) => logs.notices.read({ ...options, from: "tail-5" })),
     ]);
-    // A rollback of the log has removed the obstacle, and perhaps commands of this state. The next start checks that.
+    // The result log is shorter than before, so it was rolled back. That removes the obstacle. It may also have lost
+    // commands that this state includes, which the next `start` checks.
     if (open < Math.max(this.#scanned, this.#obstacle.at)) {
       [this.#obstacle, this.#last, this.#scanned] = [{ at: -1, version }, null, 0];
     }
@@ -93,7 +107,8 @@ export class Standby {
     this.#seen = { snapshots: latest.next, notices: notices.next, hasBacklog };
     this.#last = await lastCompleted(context, this.#scanned, open) ?? this.#last;
     this.#scanned = open;
-    // The command whose exchanges it could not repeat has a result now, from which a replay learns its rules.
+    // The command whose exchanges this replica could not repeat now has a result, which tells a replay the version to
+    // use.
     if (this.#obstacle.isOpen && open > this.#obstacle.at) this.#obstacle = { at: -1, version };
     const isBlocked =
       signs.findLast(({ reason, offset }) => offset === open && reason !== "version")?.reason === "exchange";
@@ -142,7 +157,10 @@ export class Standby {
     return null;
   }
 
-  /** Asks again only if a replica has passed the last request, so the log of a stopped partition does not grow. */
+  /**
+   * Requests a handover or a snapshot. It asks again only after a replica has passed the last request, so that the log
+   * of a stopped partition does not grow.
+   */
   async #ask({ open }: View, current: number): Promise<void> {
     const { version, platform: { clock } } = this.#context;
     const { offset, nextAtMs, everyMs } = this.#asked;
@@ -163,7 +181,8 @@ export class Standby {
     if (now < this.#reportAtMs) return;
     this.#reportAtMs = now + reportEveryMs;
     const { version: writer = 0, progress } = latest.complete ?? {};
-    // Only then does an operator's decision replay nothing.
+    // The snapshot has every completed command, and only its `readableFrom` excludes this version. Accepting it would
+    // replay nothing, so the error gives different advice.
     const lacksOnlyConsent = (progress?.readableFrom ?? 0) > context.version &&
       progress!.next > (this.#last?.offset ?? -1);
     const needs = lacksOnlyConsent ? writer : hasRules(context, current) ? this.#obstacle.version : current;

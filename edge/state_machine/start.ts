@@ -24,18 +24,18 @@ import { type Acceptance, type Latest, type Manifest, readChunks, readLatest } f
 
 /** A state, and the history that it belongs to. */
 export interface Cursor extends Progress, History {
-  /** That of the machine which has saved the state. Absent means 0. */
+  /** The version of the code that saved the state. Absent means 0. */
   readonly version?: number;
 }
 
 export interface Origin {
-  /** The cursor of the machine's state, unless it has none that can be continued. */
+  /** The cursor of the machine's current state. Null if the replica cannot continue from that state. */
   readonly own: Cursor | null;
-  /** The machine has the state that its program has given it. */
+  /** The machine still has the initial state that the program gave it. */
   readonly isFresh?: boolean;
-  /** The replica has stood by, and may now restore the snapshot of a higher version. */
+  /** The replica has already waited as a standby, so it may restore the snapshot of a higher version. */
   readonly hasWaited?: boolean;
-  /** The replicas of a higher version seem to be gone. */
+  /** The replicas of a higher version are presumed dead, so this one takes over. */
   readonly takesOver?: boolean;
   /** Called before the snapshot with this progress replaces the machine's state. */
   readonly beforeRestore?: (progress: Progress) => Promise<void>;
@@ -49,7 +49,7 @@ export interface Start {
   readonly tail: number;
   /** An operator's decision for this replica's version. */
   readonly accepted: Acceptance | undefined;
-  /** The state is that of a snapshot, which a durable machine has yet to commit. */
+  /** The state was restored from a snapshot, and a durable machine has yet to commit it. */
   readonly isRestored: boolean;
 }
 
@@ -73,12 +73,13 @@ export function parseCursor(partition: string, text: string): Cursor {
   );
 }
 
-/** Throws an `Interruption` if the replica must stand by first. */
+/** Loads a state into the machine. Throws an `Interruption` if the replica must first wait as a standby. */
 export async function start(context: Context, machine: Machine, origin: Origin): Promise<Start> {
   const { logs, partition, version } = context;
   const { own } = origin;
   const known = await readLatest(context);
-  // Nothing could check that this code understands the store of a higher version.
+  // Never resume from a store that a higher version has written, because nothing could verify that this code
+  // understands it.
   const isResumed = own !== null && await isContinued(context, own) && (own.version ?? 0) <= version &&
     !isOvertaken(context, own, known);
   const [cursor, latest] = isResumed ? [own, known] : await load(context, machine, origin, known);
@@ -97,7 +98,10 @@ export async function start(context: Context, machine: Machine, origin: Origin):
   return { cursor, snapshot, results, tail, accepted, isRestored: !isResumed && snapshot !== null };
 }
 
-/** Throws `trimmed` if the log no longer reaches back to the state, and another error if it is not that state's log. */
+/**
+ * Checks that the command log has the last command that a state includes. Throws `trimmed` if that record is trimmed,
+ * and a `rolled-back` error if the log has a different history.
+ */
 export async function verify(
   context: Context,
   { next, last }: Progress,
@@ -124,14 +128,18 @@ async function isContinued(context: Context, own: Cursor): Promise<boolean> {
     if (!hasCode(error, "trimmed")) throw error;
   }
   MARK: mark?.("state machine: a cursor is older than the log");
-  // A snapshot must not silently replace a state that has lost commands.
+  // Check for a rollback by position instead. A state with commands that the log has lost must not be silently replaced
+  // by a snapshot.
   const terms = { from: "tail-1", limit: 1, consistency: "session", after: own.position } as const;
   await persistently(context, (options) => context.logs.commands.read({ ...options, ...terms }))
     .catch((error: unknown) => Promise.reject(explainLoss(context.partition, error)));
   return false;
 }
 
-/** An accepted replay can change effects, so it must not reach back to commands that a snapshot has. */
+/**
+ * Whether the replica must restore the newest snapshot rather than resume from its older store. An accepted replay can
+ * change effects, so it must not cover commands that the snapshot already includes.
+ */
 function isOvertaken(context: Context, own: Cursor, { accepted, complete }: Latest): boolean {
   return accepted?.version === context.version && own.next < (complete?.progress.next ?? 0);
 }
@@ -165,7 +173,8 @@ async function load(
         return [{ ...progress, ...history }, latest];
       }
       if (!isFresh) throw new Interruption({ at: -1, version });
-      // Code without a version has begun this partition, and its replicas must be able to continue until the switch.
+      // Code without a version has completed commands here, and left no snapshot. Replay them without saving an initial
+      // state, because its replicas could not read that snapshot, and must be able to continue until the switch.
       if (version > 0 && (await persistently(context, (options) => logs.results.info(options))).next > 0) {
         latest = await readLatest(context);
         if (latest.complete === null) return [{ ...beginning, ...history }, latest];
@@ -187,7 +196,7 @@ async function load(
   }
 }
 
-/** Gives the machine the state of a snapshot, and checks that it has that state. */
+/** Restores a snapshot, and checks that the machine then serializes to the same items. */
 async function adopt(
   context: Context,
   machine: Machine,
@@ -198,7 +207,8 @@ async function adopt(
   const { version: writer = 0, digest } = manifest;
   const isReproduced = async (): Promise<boolean> => await digestOfItems(await listItems(machine)) === digest;
   if (version === 0 && writer === 0) {
-    // Such a program may never have needed a correct `restore`, and its items may differ for equal states.
+    // For compatibility, code without a version only gets a warning: its `restore` may be faulty but unused, and its
+    // items may differ for equal states.
     const isInitial = isFresh && digest !== undefined;
     if (isInitial && await isReproduced().catch(() => false)) return;
     await restore(context, machine, manifest);
@@ -234,7 +244,8 @@ async function restore(
   let isIterated = false;
   const iterate = (): AsyncIterator<unknown> => {
     isIterated = true;
-    // Without `return`, a loop that ends after the last item leaves the rest to be checked here.
+    // The iterator has no `return`, so a loop that breaks early does not close it, and the check below can see whether
+    // items remain.
     return { next: () => items.next() };
   };
   try {
@@ -245,7 +256,7 @@ async function restore(
     const what = isMisused ? "`restore`, which must read its items with `for await`," : "`restore`";
     if (reading.failure === undefined) throw machineFailed(context.partition, what, error);
   }
-  // The machine may have caught this.
+  // Throw a failed read even if the machine's `restore` has caught it.
   if (reading.failure !== undefined) throw reading.failure.error;
   MARK: mark?.("state machine: a snapshot is restored");
 }

@@ -1,4 +1,7 @@
-/** Replicated state machines, on logs and transactions alone (docs/design/state-machines.md). This file checks the arguments. */
+/**
+ * Replicated state machines, built only on logs and transactions (docs/design/state-machines.md). This file is the
+ * entry point, and validates the arguments.
+ */
 import { CarillonError } from "../../core/errors.ts";
 import { checkDuration } from "../../services/call/arguments/duration.ts";
 import { parseIdempotencyKey } from "../../services/call/idempotency/idempotency.ts";
@@ -29,7 +32,10 @@ const serveOptions = { signal: true, snapshotEvery: true, onError: true } as con
 const withoutVersion =
   "a state machine has no `rulesVersion`, so changed code would replay old commands under new rules. " +
   "Add `rulesVersion: 1, earlierVersions: [0], readableFrom: 0` before you change it; see docs/building/state-machines.md";
-/** A second replica would apply commands to a state that has them already, or mix the states of two partitions. */
+/**
+ * The machines that were passed to `serve`. Serving one again would apply commands to a state that already has them, or
+ * mix the states of two partitions.
+ */
 const served = new WeakSet<object>();
 
 interface Partition {
@@ -42,7 +48,7 @@ export class LoggedStateMachine<Command, Result> implements api.StateMachine<Com
   readonly #platform: Platform;
   readonly #partitions = new Map<string, Partition>();
   readonly #sender: Sender;
-  /** With a counter, this gives each call an id. */
+  /** A random prefix, which a counter extends to the id of each call that has no idempotency key. */
   readonly #caller: string;
   #calls = 0;
 
@@ -136,7 +142,7 @@ export class LoggedStateMachine<Command, Result> implements api.StateMachine<Com
     return byPartition(partitions, await this.#call(partitions, jsonOf, options)) as Record<Name, Result>;
   }
 
-  /** Sorts `partitions`, so that a retry is the same request in whatever order it names them. */
+  /** Sorts `partitions` in place, so that a retry is the same request even if it names them in another order. */
   #call(
     partitions: string[],
     jsonOf: (partition: string) => string,
@@ -170,7 +176,10 @@ export class LoggedStateMachine<Command, Result> implements api.StateMachine<Com
   }
 }
 
-/** An aborted start usually ends by itself, and has then left the machine alone. This ends one in which the machine hangs. */
+/**
+ * Rejects shortly after `signal` aborts, in case a method of the machine hangs. Until then it waits for the aborted
+ * start to end normally, which guarantees that the machine is no longer in use.
+ */
 function unlessAbandoned(
   starting: Promise<api.Replica>,
   signal: AbortSignal,
@@ -243,7 +252,7 @@ function checkMachine(machine: api.Machine, what: string): void {
   }
 }
 
-/** A missing command would be stored for good, and most likely make `apply` throw at every replica. */
+/** Refuses `undefined`, which would be stored permanently, and most likely make `apply` throw at every replica. */
 function commandJson(command: unknown, what: string): string {
   return toLimitedJson(command, what) ?? refuse(`${what}: it is undefined; pass a JSON value, such as null`);
 }

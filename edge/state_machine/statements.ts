@@ -1,11 +1,17 @@
-/** Lets the replicas of a partition agree on a statement: each may append its own, and the first in the log applies. */
+/**
+ * Lets the replicas of a partition agree on a digest. Each may append its own statement, and the first in the log is
+ * binding.
+ */
 import { appendTexts, batchLength } from "./batches.ts";
 import type { CommandReader } from "./commands.ts";
 import { type Context, persistently } from "./context.ts";
 import { explainLoss } from "./failures.ts";
 import { noteRecord, type Statement } from "./notes.ts";
 
-/** Resolves when `reader.firstOf` knows all of them. `deferMs`: how long to leave the append to another replica. */
+/**
+ * Appends those statements of `own` for which the log has none yet, and resolves when the reader has found a binding
+ * statement for each. It first waits up to `deferMs` for another replica to append them.
+ */
 export async function agree(
   context: Context,
   reader: CommandReader,
@@ -22,13 +28,14 @@ export async function agree(
     await persistently(context, (options) => appendTexts(commands, batch, { ...options, generation }))
       .catch((error: unknown) => Promise.reject(explainLoss(partition, error)));
   }
-  // A rollback can lose these notes before the reader has seen them, and so without stopping it.
+  // Repeat if the notes do not arrive: a rollback of the log may lose them before the reader has read them, which does
+  // not stop the reader.
   if (own.some(isMissing)) await agree(context, reader, own, repeatMs);
 }
 
 const repeatMs = 5_000;
 
-/** Resolves when `reader.firstOf` knows all of them, or after `waitMs`. */
+/** Resolves when the reader has found a binding statement for each of `own`, or after `waitMs`. */
 export async function untilStated(
   { platform: { clock }, signal }: Context,
   reader: CommandReader,

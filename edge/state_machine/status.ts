@@ -1,4 +1,7 @@
-/** Reads the health of a partition from its logs alone, for nodes, commands and programs. Any client may have written them. */
+/**
+ * Derives the health of a partition from its logs alone, for nodes, the command line and programs. Any client may have
+ * appended to those logs, so every field is validated.
+ */
 import { CarillonError } from "../../core/errors.ts";
 import type { CallOptions, Log, LogRecord, ReadOptions } from "../../services/api.ts";
 import { errorFrom } from "../../core/reasons.ts";
@@ -14,19 +17,22 @@ export interface PartitionStatus {
   readonly partition: string;
   /** `idle`: no command waits, whether or not a replica runs. `stalled`: one has waited for two seconds without any progress. */
   readonly state: "idle" | "running" | "stalled";
-  /** That of the last completed command, or else of the snapshot. 0 for code without a version, and null if there is neither. */
+  /**
+   * The version of the last completed command, or else of the snapshot. 0 for code without a version, and null if there
+   * is neither.
+   */
   readonly version: number | null;
   /** The offset of the oldest record in the log of commands. */
   readonly first: number;
   /** The offset of the first record without a result. */
   readonly offset: number;
-  /** The number of records from there on. Besides commands, replicas append records for each other. */
+  /** The number of records from `offset` on. It includes the replicas' control records as well as commands. */
   readonly backlog: number;
-  /** Set if it is stalled, from what its replicas have last reported. */
+  /** Set if the partition is stalled, from what its replicas have last reported. */
   readonly cause?: StallCause;
   /** With the cause `exchange`: the partitions that it waits for. */
   readonly awaits?: readonly string[];
-  /** With the cause `version`: the version whose rules are needed. */
+  /** With the cause `version`: the version of the code that is needed. */
   readonly needs?: number;
   /** With the cause `machine-failed`: the offset at which `apply` has thrown. Absent if another method has. */
   readonly threwAt?: number;
@@ -58,7 +64,7 @@ export interface PartitionNotice {
   readonly reason: string;
   /** For people. It may quote results, and the errors of your code. */
   readonly message: string;
-  /** That of the replica, or the one that an operator has accepted. */
+  /** The version of the replica, or the version that an operator has accepted. */
   readonly version?: number;
   /** In Unix milliseconds. Absent with `cluster.merge = "rr"`. */
   readonly atMs?: number;
@@ -102,7 +108,10 @@ export async function partitionStatus(
   });
 }
 
-/** Null unless these are the logs of a partition. With `waitMs` 0, any waiting command counts as a stall, and the caller measures its time. */
+/**
+ * Null if the logs are missing or are not a partition's. With `waitMs` 0, any waiting command is reported as a stall,
+ * and the caller must measure how long it lasts.
+ */
 export async function readStatus(
   carillon: Logs,
   partition: string,
@@ -111,7 +120,7 @@ export async function readStatus(
 ): Promise<PartitionStatus | null> {
   const logs = logsOf(carillon, partition);
   try {
-    // The commands come first, so that those which are completed meanwhile are no backlog.
+    // Read the end of the command log first, so that commands that are completed meanwhile do not count as backlog.
     const { first, next } = await logs.commands.info(options);
     const [{ next: offset }, { retention }, snapshots] = await Promise.all([
       logs.results.info(options),
@@ -131,7 +140,7 @@ export async function readStatus(
     const hasFailed = ({ reason, offset }: PartitionNotice): boolean =>
       reason === "snapshot-failed" && offset > (snapshots.offset ?? -1);
     const snapshotsFail = snapshots.attempts > 1 || notices.some(hasFailed);
-    // A replica that restores names the offset of its snapshot.
+    // A `restoring` notice has the offset of the snapshot, so its time decides whether it is current.
     const isCurrent = (notice: PartitionNotice): boolean =>
       notice.offset === offset ||
       notice.reason === "restoring" && (notice.atMs ?? 0) > (waiting?.appendedAtMs ?? 0);
@@ -155,7 +164,7 @@ export async function readStatus(
   }
 }
 
-/** The partition whose commands a log of this name would have. */
+/** The name of the partition, if `log` is named like a command log. */
 export function partitionOf(log: string): string | null {
   const name = log.endsWith("/commands") ? log.slice(0, -"/commands".length) : null;
   return isPartitionName(name) ? name : null;
@@ -168,7 +177,10 @@ export function partitionsAmong(logs: readonly string[]): string[] {
     .filter((name) => ["results", "snapshots", "notices"].every((log) => all.has(`${name}/${log}`)));
 }
 
-/** After a clean stop, some of the replicas' own records may lack results. No caller waits for those. */
+/**
+ * The first waiting command. Other records are ignored: some may lack results after a clean stop, and no caller waits
+ * for them.
+ */
 async function firstCommand(
   commands: Log,
   from: number,
@@ -194,7 +206,10 @@ interface Snapshots {
   readonly isValid: boolean;
   readonly offset: number | null;
   readonly version: number | null;
-  /** How many writers have begun since the complete one, up to 2. Replicas of 0.3.0 leave no other trace of a failure. */
+  /**
+   * How many writers have begun a snapshot since the last complete one, counted up to 2. Replicas of 0.3.0 leave no
+   * other trace of a failed snapshot.
+   */
   readonly attempts: number;
 }
 
@@ -245,7 +260,8 @@ function noticeOf(record: LogRecord): PartitionNotice[] {
 function causeIn(
   notices: readonly PartitionNotice[],
 ): Pick<PartitionStatus, "cause" | "awaits" | "needs" | "threwAt"> | null {
-  // An accepted replay helps only the replicas of its version.
+  // Ignore the notices that a later one makes obsolete. An accepted replay does so only for the replicas of its
+  // version.
   const open = notices.filter(({ version = 0 }, at) =>
     !notices.slice(at + 1).some((later) =>
       later.reason === "stopped" || later.reason === "decision" && later.version === version
@@ -255,7 +271,8 @@ function causeIn(
     open.findLast(({ reason }) => causes.includes(reason));
   const last = lastOf([...failures, ...waits]);
   if (last === undefined) return null;
-  // Replicas of other versions keep reporting that they stand by, which would hide why the one with the rules has stopped.
+  // Standbys of other versions keep posting `version` notices, which would hide why the replica of the needed version
+  // has stopped.
   const { reason, awaits, needs, threwAt } = last.reason === "version"
     ? lastOf(["machine-failed", "exchange"]) ?? last
     : last;

@@ -1,27 +1,36 @@
 /**
- * Tells apart commands with one `exchangeId`, which two credentials can create with one idempotency key. Their positions do that.
- * Where commands have no times, the sender makes their ids unique instead.
+ * Distinguishes "twins": different commands with the same `exchangeId`. They arise when two credentials send the same
+ * command with the same idempotency key at the same time. Normally the timestamp of a command's transaction (its stamp)
+ * identifies it. If records have no timestamps, the sender makes the ids unique instead.
  *
- * Libraries before 0.5.0 only number twins, and a restored command has lost its position. Two partitions have their common commands
- * in the same order, so both give each twin the same number.
+ * Releases before 0.5.0 send no stamp, and a command that was restored from a backup has none. For those cases, twins
+ * are also numbered. Two partitions have their common commands in the same order, so both give each twin the same
+ * number. Only recent commands are counted: a counter of all common commands would need no bound, but two partitions
+ * that once counted differently could never exchange again.
  */
 import { parsePosition } from "../../core/position.ts";
 import type { LogRecord, Version } from "../../services/api.ts";
 import { timeOfMajor } from "../../services/machines/log/time.ts";
 
-/** For each other partition, the time of the last common command that may get a twin, and short hashes of those with that time. */
+/**
+ * For each other partition: the time of the last common command that can have a twin, and the shortened ids of such
+ * commands with that time.
+ */
 export type Twins = readonly (readonly [partition: string, timeMs: number, ids: string])[];
 
-/** Bounds a cursor. Libraries before 0.5.0 count with the same bound. */
+/** Limits the size of a cursor. Releases before 0.5.0 use the same limit, and all replicas must count alike. */
 const rememberedMax = 100;
-/** Smaller majors are counted from 0. */
+/** A position's major part below this value is a counter that started at 0, not a timestamp. */
 const timestampMin = 30 * 86_400_000_000;
 
 export function isTimestamp(position: Version): boolean {
   return parsePosition(position)!.major >= timestampMin;
 }
 
-/** The timestamp of the record's transaction, which is the same in all its logs. A copy has none, since it has kept only its time. */
+/**
+ * The timestamp of the record's transaction, which is the same in all logs that it appended to. Undefined for a copied
+ * record, such as a restored one: it keeps its time but gets a new position, so the two do not match.
+ */
 export function stampOf({ position, appendedAtMs }: LogRecord): number | undefined {
   const major = parsePosition(position)?.major;
   return major !== undefined && timeOfMajor(major) === appendedAtMs ? major : undefined;
@@ -43,7 +52,7 @@ export function withCommand(twins: Twins, id: string, timeMs: number, others: re
   ];
 }
 
-/** The number of the command that was added last. */
+/** The number of the command that was added last among its twins, from 0. Undefined if its id cannot recur. */
 export function twinOf(twins: Twins, id: string, other: string): number | undefined {
   return mayHaveTwins(id) ? idsOf(twins, other).filter((one) => one === short(id)).length - 1 : undefined;
 }
@@ -58,7 +67,7 @@ function idsOf(twins: Twins, other: string): string[] {
   return twins.find(([name]) => name === other)?.[2].split(" ") ?? [];
 }
 
-/** Both partitions count a collision alike, so it is harmless. */
+/** A collision of shortened ids is harmless, because both partitions count it in the same way. */
 function short(id: string): string {
   return id.slice(0, 6);
 }

@@ -1,6 +1,7 @@
 /**
- * Decides under which version of the rules a replica applies each command (docs/design/state-machines.md). A recorded result
- * is final. For the other commands, the notes in the log only predict the version, so that replicas rarely compete.
+ * Decides under which version of the code a replica applies each command (docs/design/state-machines.md). For a
+ * completed command, the version in its result is final. For the others, the notes in the log only predict the version,
+ * so that replicas of different versions rarely race for a result.
  */
 import { mark } from "../../core/mark.ts";
 import { appendNote, type Context, postNotice } from "./context.ts";
@@ -8,6 +9,7 @@ import { Interruption } from "./failures.ts";
 import type { Note } from "./notes.ts";
 import type { Progress } from "./records.ts";
 
+/** Whether this replica's code implements `version`. */
 export function hasRules(context: Context, version: number): boolean {
   return version === context.version || context.earlierVersions.includes(version);
 }
@@ -18,11 +20,16 @@ export class Versions {
   #rules: number;
   #wanted: number;
   #unpredicted: number;
-  /** The offset of this replica's own `switch`. It does not yield to earlier notes. */
+  /**
+   * The offset of this replica's own `switch` note. Notes before it cannot make the replica yield to another version.
+   */
   #switchAt = -1;
-  /** It applies the commands before that `switch` under its own version, although it has the previous rules. */
+  /**
+   * The replica applies the commands before its `switch` under its own version, although it also implements the
+   * previous one.
+   */
   #hasClaimed = false;
-  /** The replicas of a higher version seem to be gone. */
+  /** The replicas of a higher version are presumed dead, so this one does not yield to them. */
   #takesOver: boolean;
 
   constructor(context: Context, progress: Progress, takesOver: boolean) {
@@ -37,7 +44,9 @@ export class Versions {
     return { rules: this.#rules, wanted: this.#wanted, unpredicted: this.#unpredicted };
   }
 
-  /** Whether `negotiate` must precede this record, which has no known result. */
+  /**
+   * Whether the replica must call `negotiate` before it applies the record at this offset, which has no known result.
+   */
   isContested(offset: number): boolean {
     const { version } = this.#context;
     if (offset <= this.#switchAt) return false;
@@ -46,7 +55,10 @@ export class Versions {
     return false;
   }
 
-  /** Yields to a higher version, or switches to this replica's. See `Notice` for `graceMs`. */
+  /**
+   * Yields to a higher version by throwing an `Interruption`, or appends a `switch` to this replica's version. See
+   * `Notice` for `graceMs`.
+   */
   async negotiate(offset: number, graceMs: number): Promise<void> {
     const { version } = this.#context;
     const highest = Math.max(this.#rules, this.#wanted);
@@ -67,12 +79,15 @@ export class Versions {
     await postNotice(this.#context, { offset: this.#switchAt, message, reason: "restoring", graceMs });
   }
 
-  /** Whether a command at this offset would get earlier rules only because it precedes this replica's `switch`. */
+  /** Whether a command at this offset would get an earlier version only because it precedes this replica's `switch`. */
   precedesSwitch(offset: number): boolean {
     return offset < this.#switchAt && !this.#hasClaimed && this.ofOpen(undefined) !== this.#context.version;
   }
 
-  /** Competes for the commands from this offset on, like a replica that lacks the previous rules. */
+  /**
+   * Appends a `switch` with `at`, and applies the commands from this offset on under this replica's version, as a
+   * replica does that does not implement the previous version.
+   */
   async claim(offset: number): Promise<void> {
     MARK: mark?.("state machine: a new version takes the commands before its switch");
     this.#switchAt = await appendNote(this.#context, {
@@ -88,13 +103,18 @@ export class Versions {
     else [this.#rules, this.#wanted] = [note.version, note.at === undefined ? 0 : note.version];
   }
 
-  /** The version for a command without a result. `begun`: that of a replica which has begun its exchanges. */
+  /**
+   * The version for a command without a result. `begun` is the version under which another replica has begun the
+   * command's exchanges, if any.
+   */
   ofOpen(begun: number | undefined): number {
     if (begun !== undefined && hasRules(this.#context, begun)) return begun;
     return hasRules(this.#context, this.#rules) && !this.#hasClaimed ? this.#rules : this.#context.version;
   }
 
-  /** The version for a completed command. `recorded` is absent if its result is lost. */
+  /**
+   * The version for a completed command. `recorded` is the version in its result, or undefined if that result is lost.
+   */
   ofCompleted(offset: number, recorded: number | undefined, isAccepted: boolean): number {
     const version = recorded ?? this.#rules;
     if (hasRules(this.#context, version)) return version;
@@ -103,7 +123,10 @@ export class Versions {
     throw new Interruption({ at: offset, version });
   }
 
-  /** Returns whether only the result tells what became of this command. `version` is null if it was skipped. */
+  /**
+   * Notes a command's version, which is null if it was skipped. Returns true if the notes did not predict this. A
+   * snapshot must then follow, because only the result shows it, and retention deletes results.
+   */
   finish(offset: number, version: number | null): boolean {
     this.#wanted = 0;
     if (version === this.#rules) return false;
