@@ -1,6 +1,12 @@
 /**
- * The digest of what a command has changed (docs/design/sqlite.md#effects). Temporary triggers log the keys of the written rows,
- * and the rows are read after the command. If a trigger could change what a statement does, the command has no digest.
+ * Computes the digest of what a command has changed (docs/design/state-machines.md#checks-on-sqlite). Temporary
+ * triggers log the keys of the written rows in a temporary table, which savepoints roll back like any other. After the
+ * command, those rows are read and hashed as a set, with the deleted keys and the changes of the schema. A row that
+ * `REPLACE` removes fires no trigger, but follows from the row that replaced it.
+ *
+ * The triggers must not change what a command does. In these cases they would, so they are dropped, and the command has
+ * no digest: `total_changes()` would count the log's rows; a copy of a whole table would renumber its rows; a column
+ * that a trigger names could not be dropped; an `UPDATE` would visit its rows in another order.
  */
 import { digestOf } from "../state_machine/records.ts";
 import { warnOnce } from "../util/warnings.ts";
@@ -15,7 +21,7 @@ import { orderTest } from "./update_order.ts";
 const method = "a";
 const pageRows = 1_000;
 const loggedRowsMax = 1_000_000;
-/** Each costs the creation of all triggers. */
+/** Limits how often the triggers are dropped, since all of them must be created again each time. */
 const suspensionsPerTransactionMax = 3;
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 
@@ -60,7 +66,10 @@ export class Effects {
     this.#slot = observe(sql.db);
   }
 
-  /** Within a transaction, new triggers would make each later `ROLLBACK TO` abort the running queries. */
+  /**
+   * Creates the triggers before the transaction begins. If they were created within it, each later `ROLLBACK TO` would
+   * abort the running queries.
+   */
   beforeTransaction(): void {
     try {
       this.onTransaction();
@@ -130,7 +139,10 @@ export class Effects {
     this.suspend();
   }
 
-  /** Runs a migration, without triggers, and makes `exec` throw at the first statement that fails. */
+  /**
+   * Runs a migration without triggers. Some drivers' `exec` continues after a failed statement, so a script is run
+   * statement by statement. In a command, that case only causes a warning, because a replay must not change.
+   */
   strictly<T>(steps: () => T): T {
     this.suspend();
     if (!this.#sql.driver.hidesFailures) return steps();
@@ -152,7 +164,10 @@ export class Effects {
     const before = this.#plan!;
     const { plan, created } = this.#install(schemaVersion);
     if (!plan.isTrackable) return undefined;
-    /** By what identifies each row or object. The order of writes depends on the query plan. */
+    /**
+     * The digests, keyed by row or schema object. They are hashed as a set, since the order of writes depends on the
+     * query plan.
+     */
     const changes = new Map<string, string>();
     const add = (table: string, rows: readonly Row[]): void => {
       for (const row of rows) {
@@ -204,7 +219,10 @@ export class Effects {
     return result;
   };
 
-  /** For a driver that counts the writes of triggers. They log only here, where the count can be corrected. */
+  /**
+   * Runs a statement with a driver whose `changes` includes the writes of triggers. With such a driver, the triggers
+   * log only during this call, which then corrects the count.
+   */
   #armed(execute: () => unknown): unknown {
     const sql = this.#sql;
     // A user-defined function may run a statement within another.
@@ -242,7 +260,10 @@ export class Effects {
     return [Number(total), Number(logged)];
   }
 
-  /** Dropping a trigger can abort a running query, which is more likely than a statement whose result depends on it. */
+  /**
+   * Drops the triggers, unless a query is running. Dropping them could abort that query, which is a greater risk than
+   * that they change the statement's result.
+   */
   #suspendUnlessReading(): void {
     const wasComplete = this.#isComplete;
     this.#isComplete = false;

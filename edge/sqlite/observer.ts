@@ -1,6 +1,7 @@
 /**
- * Lets the adapter see the SQL that a command or a migration runs (docs/design/sqlite.md#observing-the-handle). It wraps the
- * methods of the user's handle, once. While there is no observer, they behave as the driver's do.
+ * Lets the adapter see the SQL that a command or a migration runs, so that it can drop its triggers before a statement
+ * whose result they would change (effects.ts). It wraps the methods of the user's handle, once. While there is no
+ * observer, they behave as the driver's do.
  */
 import type { SqliteDatabase } from "./api.ts";
 

@@ -1,11 +1,17 @@
-/** Checks a schema by creating it in an empty database in memory, which the user's driver opens. */
+/**
+ * Checks that a restore could create a schema, by running its steps on an empty database in memory, which the user's
+ * driver opens. The migrations are run there too, to detect one that was edited after a rollback.
+ */
 import { warnOnce } from "../util/warnings.ts";
 import { type Connection, quoted } from "./connection.ts";
 import { hasExternalContent, moduleOf, readSchema, type SchemaObject } from "./schema.ts";
 import { createTables, finishLoad, headerOf, itemsOf } from "./snapshot.ts";
 import { splitStatements } from "./statements.ts";
 
-/** The empty database lacks what the program has added to its handle, so these prove nothing. */
+/**
+ * The empty database lacks the functions and modules that the program has added to its handle. Errors about those prove
+ * nothing, so the schema is not refused.
+ */
 const needsHandle = /no such (function|collation|module)|unknown function|tokenizer|string literal|is locked/;
 
 /** Why a restore would fail or lose something. Undefined if it would not, or if that is unknown. */

@@ -1,4 +1,9 @@
-/** The SQL that records which rows of a table are written, and reads them (docs/design/sqlite.md#effects). */
+/**
+ * The SQL that records which rows of a table are written, and reads them (effects.ts). The triggers log only keys. With
+ * whole rows, every `prepare` would compile larger triggers, and SQLite would refuse to drop any column, since a
+ * trigger names it. Virtual tables get no triggers, and SQLite's defensive mode refuses them on their shadow tables
+ * too.
+ */
 import { warnOnce } from "../util/warnings.ts";
 import { type Connection, literal, quoted } from "./connection.ts";
 import { volatile } from "./observer.ts";
