@@ -233,7 +233,9 @@ export class Comparison {
 
   /**
    * Compares the state with the newest snapshot's digest. Call it when the replay reaches that snapshot's offset, which
-   * happens if a durable replica resumes from an older cursor.
+   * happens if a durable replica resumes from an older cursor. A replica that has restored the snapshot does not replay
+   * the earlier commands as a further test: the older snapshot is trimmed, and those commands keep their effects
+   * anyway.
    */
   async withNewestSnapshot(): Promise<void> {
     const { snapshot, accepted } = this.#replica.start;

@@ -129,7 +129,8 @@ export class Exchanger {
    * Handles a value or a request from another partition, for a command that this partition has finished. All commands
    * before `offset` must be finished too. If the sender still waits, this partition has omitted the exchange, and
    * responds with an empty value. That is always safe: a real value would have been stored before the command finished,
-   * and the first value applies.
+   * and the first value applies. Sending an empty value after every command instead would double the traffic between
+   * regions.
    */
   pass({ kind, of, round, from, twin, stamp }: ExchangeRecord, offset: number): void {
     const isLeftOut = kind === "ask" || round >= (this.#finished.get(of) ?? Infinity);

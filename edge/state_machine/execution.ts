@@ -275,7 +275,8 @@ export class Execution {
 
   /**
    * Chooses the version for a call that was made after this replica started, but precedes its `switch` note. The call
-   * gets this replica's version, unless an older replica completes it in time.
+   * gets this replica's version, unless an older replica completes it in time. Such calls exist because `serve`
+   * resolves before the replay and the switch; if it awaited them, `apply` would run before the program's next line.
    */
   async #chooseRules(offset: number): Promise<void> {
     if (this.#results.outcomeAt(offset) !== undefined) return;
