@@ -60,6 +60,6 @@ test("reads do not use the wall clock, which would keep Next.js from prerenderin
   await client.kv.get("price");
   const entries = await Promise.all(Array.from({ length: 50 }, () => client.kv.get("price")));
   expect(entries.map((entry) => entry?.text())).toEqual(Array(50).fill("10"));
-  expect(readers.filter((stack) => /edge\/client\//.test(stack) && !/edge\/(protocols|access)\//.test(stack)))
-    .toEqual([]);
+  // The node in this process has its own clock.
+  expect(readers.filter((stack) => !stack.includes("edge/runtime/clock.ts"))).toEqual([]);
 });
