@@ -251,6 +251,7 @@ const valued = [
   "--tmpfs",
   "--cap-drop",
   "--security-opt",
+  "--ulimit",
   "--stop-timeout",
 ];
 mkdirSync(home, { recursive: true });
