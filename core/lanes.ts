@@ -2,6 +2,9 @@
  * Two multi-group batches whose timestamps overlap cannot both be kept, so time is divided into short **lanes** that the
  * nodes own in turn. This only avoids misses: safety does not depend on it, and nodes may disagree about the lanes while the
  * cluster changes.
+ *
+ * One lane for each node and tick would delay a lone command by 2.5 ms on average, which is more than its ordering takes in
+ * a LAN.
  */
 import type { Micros, NodeId } from "./ids.ts";
 import { tickMicros } from "./multi_group.ts";

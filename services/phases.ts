@@ -1,6 +1,9 @@
 /**
  * Measures what a request waits for. An adapter passes a `PhaseTimer` in the options of the request's calls, and every wait
  * in `Requests` reports to it. Calls without one, such as those of the library, read no clock.
+ *
+ * Times from other nodes arrive as durations, so no two clocks are compared. A tracing library would allocate spans for
+ * every request, and need a collector before it explained anything.
  */
 import type { GroupId, Millis } from "../core/ids.ts";
 import { metaId } from "../core/topology.ts";

@@ -1,6 +1,9 @@
 /**
  * Writes the interfaces of edge/admin/types from the schemas of the same names, with their descriptions as comments.
  * `deno doc` shows no fields of an inferred type, editors show no comments, and its declaration would need valibot.
+ *
+ * The schemas still break JSR's rule `no-slow-types`. So the linter omits it, and publishing there may need
+ * `--allow-slow-types`.
  */
 import { posix } from "node:path";
 import * as admin from "../edge/admin/arguments.ts";

@@ -2,6 +2,10 @@
  * Keeps a group's history at one of its replicas, if its acceptors can form a quorum without any. Under `async`, they can lose
  * entries that replicas have applied. A replica rolls back only to another's checkpoint, so a history that no replica has can
  * never be served (docs/design/journal.md#acceptors-without-a-replica).
+ *
+ * Delaying checkpoints until a quorum has synced would not suffice, because a running replica cannot return to an older one.
+ * Nor would a replica's promise to learn nothing from older ballots: the acceptors could still learn the lost entries from
+ * each other, and leave that replica alone with the new history.
  */
 import type { Ballot, Instance, NodeId } from "../ids.ts";
 import type { Beat } from "../message.ts";

@@ -1,6 +1,9 @@
 /**
  * A browser opens at most six HTTP/1.1 connections to a host, and each stream occupies one. Further requests wait without a sign.
  * So the streams of a page leave one for calls, and watches take turns if they are too many (docs/design/calls.md).
+ *
+ * That delays changes, and opens up to ten connections a second. One stream for all watches would need a protocol to add and
+ * remove ranges, with flow control for each. One watch of a covering range would need the right to read all of it.
  */
 import { inBrowser } from "../requests/platform.ts";
 import type { Timers } from "../util/timer.ts";

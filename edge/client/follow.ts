@@ -2,6 +2,8 @@
  * A resumable stream: when its connection breaks, a new one to any node starts after the last event. The stream fails
  * only on a permanent error, or if no node responds for a long time. A silent one leaves a node that is cut off.
  * It is read a chunk at a time, as CBOR or as server-sent events (docs/design/calls.md).
+ *
+ * Callers copy each value out of its chunk: a view would keep the whole chunk in memory, and expose its neighbours.
  */
 import { CarillonError } from "../../core/errors.ts";
 import { Backoff, isTemporary, policies } from "../../services/call/retry.ts";

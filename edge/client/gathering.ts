@@ -1,6 +1,9 @@
 /**
  * Keeps batches large when a client's calls divide among several busy nodes (docs/design/calls.md). As in Nagle's
  * algorithm, calls wait for the response to an earlier batch, but only while responses show a queue in the cluster.
+ *
+ * A fixed delay would slow an idle cluster, and be too short for a saturated one. Always waiting for the response would add
+ * half a round trip for distant clients. The drawback is that a lasting rise in latency looks like a queue.
  */
 import type { Timers } from "../util/timer.ts";
 import type { Lane } from "./lanes.ts";

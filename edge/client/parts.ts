@@ -1,6 +1,10 @@
 /**
  * What a page downloads on first use. A call belongs here only if a later start changes nothing: it runs none of the
  * program's code synchronously, and the order of a client's writes does not depend on it.
+ *
+ * For example, `transact` calls its function before it returns, and the steps of `txn()` throw synchronously. cbor-x (11 kB)
+ * is not deferred either, because `entry.cbor()` is synchronous. Only the browser's entry point defers parts: a dynamic
+ * import fails in service workers, and stops the build of a web worker under Vite 6 and 7.
  */
 import { LazyPart, type Part } from "./part.ts";
 

@@ -1,6 +1,8 @@
 /**
  * Keeps a write from overtaking an earlier one to the same key or log when their route changes. A program need not await
  * each write, and the new route is the shorter one.
+ *
+ * Keeping the old route until no write is in flight would be simpler, but the route of a busy log would then never change.
  */
 import type { Node } from "./nodes.ts";
 

@@ -1,6 +1,10 @@
 /**
  * Receives a response from undici's `dispatch`. Its `request` would add a stream, and decode every header, which together
  * cost as much as the rest of a small request (docs/design/calls.md).
+ *
+ * An HTTP client of our own on a socket would be faster still. But it would have to parse whatever proxies send, and tracing
+ * libraries, which observe undici, would not see its requests. The entry point `/client` uses `fetch` instead: it imports no
+ * runtime module, and the global symbol that leads to the dispatcher has an interface that depends on Node's version.
  */
 import type { Dispatcher } from "undici";
 import { joined } from "../util/text.ts";

@@ -2,6 +2,8 @@
  * Keeps `fetch` from resending a write. It retries automatically when a reused connection turns out to be closed: Bun
  * resends PUT and DELETE, Deno also POST. If the node applied the first request, a resent append adds a second
  * record, and a resent compare-and-set fails. A stream body cannot be resent, and a new connection is never stale.
+ *
+ * On Bun, a stream body takes a second packet. Bun's `node:http` and `node:http2` cost no less than that.
  */
 
 /** States the length of a stream body, for which `fetch` sends no `Content-Length`. See whole_body.ts. */

@@ -2,6 +2,10 @@
  * Connected UDP sockets for busy peers, each bound to the main socket's port. They spare the kernel a route
  * lookup per datagram, which halves the cost of a send when caches are cold (docs/design/links.md). Everything
  * else, including what a connected socket rejects, uses the main socket, so losing one is harmless.
+ *
+ * Only Bun on Linux uses them: `node:dgram` gains nothing, and other systems distribute datagrams differently. The port then
+ * needs `SO_REUSEPORT`, which lets another process of the same user bind it. A node detects that by first binding the port
+ * exclusively, but two simultaneous starts can both pass. Unless the driver is `udp`, the TCP port then refuses one of them.
  */
 import type { Datagram } from "../runtime.ts";
 

@@ -1,6 +1,8 @@
 /**
  * Runs Deno's HTTP server once for each connection, so that one can be closed. `Deno.serve` keeps a connection and its
  * buffers for as long as the client stalls, even if the response's stream has failed (docs/design/links.md).
+ *
+ * Deno's `node:http` can close a connection too, but takes five times the CPU time for a request.
  */
 import process from "node:process";
 import { finished } from "node:stream";

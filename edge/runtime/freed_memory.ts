@@ -3,6 +3,8 @@
  * then faults it in again page by page. On a virtual machine that can take a quarter of a node's CPU time.
  * It also makes the collector run sooner, since the heap's peak is what the allocator then retains.
  * Both read their settings only at startup, so the program re-executes itself.
+ *
+ * The minimum heap size costs a busy node with little data up to 24 MiB, and a node with a larger heap nothing.
  */
 import process from "node:process";
 import { commandArguments, ownCommand } from "./system.ts";

@@ -1,6 +1,10 @@
 /**
  * Finds out on Deno whether a body has ended because its HTTP/2 stream was reset (docs/design/calls.md#cancelled-uploads-on-deno).
  * This rests on how Deno 2.9 works inside, so it only ever adds a refusal. tests/contract/resets.ts checks it.
+ *
+ * It takes about 0.1 ms of CPU time, and 0.3 ms in an application's server. Waiting for a fixed number of ticks fails under
+ * load, `info.completed` settles only after the response, and trailers are not exposed. A relay that parsed the frames would
+ * copy every byte, and would not help a mounted handler.
  */
 
 /** "unknown": Deno has postponed events, among which a reset might be. */

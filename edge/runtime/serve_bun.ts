@@ -9,7 +9,10 @@ export const serveHttp: Runtime["serveHttp"] = serveWith(replacing(listen));
 /** Bun checks every four seconds, so a lower value would also drop clients that are reading. */
 const stalledSeconds = 8;
 
-/** Of one HTTP/2 connection. Bun has no option for it. */
+/**
+ * Of one HTTP/2 connection. Bun has no option for it, and `node:http2` would cost every request much more CPU time. Bun can
+ * send GOAWAY only to all connections, by replacing the server, which may reset those of other clients.
+ */
 const bunStreamsMax = 256;
 
 const servers = new Set<Bun.Server<undefined>>();

@@ -1,6 +1,8 @@
 /**
  * The vocabulary of the schemas of administration, credentials and settings, on Valibot. A schema gives a type,
  * validation and a part of /openapi.json. Its descriptions become the comments of the published types (docs/design/calls.md).
+ *
+ * The error messages are our own, because Valibot's would show values that may be secrets.
  */
 import { toJsonSchemaDefs } from "@valibot/to-json-schema";
 import * as v from "valibot";

@@ -1,6 +1,9 @@
 /**
  * How often a busy route sends. A batch for a distant group costs about twenty packets of parts, votes and acknowledgements,
  * whatever its size. With a batch in every tick of every route, these would fill the node's core (docs/design/transactions.md).
+ *
+ * A period that depended only on the distance would also delay a cluster of two regions, which has few packets to save.
+ * Sending votes only to coordinators would make the other replicas wait for the log, and for a query after a fail-over.
  */
 import type { Micros, Millis, Stamp } from "../../core/ids.ts";
 import { tickMicros } from "../../core/multi_group.ts";

@@ -1,6 +1,9 @@
 /**
  * Orders nodes by their distance from this one: its own region first, then by the round-trip time to each region. Within
  * the nearest region, different callers begin with different nodes, so that they spread over a group's replicas.
+ *
+ * A caller chooses by its rank among the nodes without a replica. A random choice would spread three callers evenly over
+ * three replicas in only two cases of nine.
  */
 import type { Millis, NodeId } from "../../../core/ids.ts";
 import type { Topology } from "../../../core/topology.ts";

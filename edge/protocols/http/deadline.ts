@@ -1,6 +1,9 @@
 /**
  * The remainder of a request's timeout. One that the client has set includes the upload, and the default follows it.
  * Once it has expired, no work is started, because the client no longer waits.
+ *
+ * Deno KV cannot send a timeout, so the default one restarts whenever a body advances. A minimum upload rate would not work:
+ * any figure is too high once enough uploads share a connection. Admission control bounds their memory instead.
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { CallOptions } from "../../../services/api.ts";

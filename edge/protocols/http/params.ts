@@ -346,6 +346,8 @@ export function refuseUnsupportedHeaders(headers: Headers, supported: readonly s
       { header: "content-range" },
     );
   }
+  // Ignoring the coding would store compressed bytes under the uncompressed type. Storing it would need new formats, and
+  // decompressing needs its own size limits and codings that all runtimes have.
   const coding = headers.get("content-encoding");
   if (coding !== null && !/^(identity)?$/i.test(coding)) {
     throw new CarillonError(

@@ -1,6 +1,8 @@
 /**
  * Keeps a starting node from building a large index twice (docs/design/store.md). The core runs while checkpoints are loaded, so
  * it may trim the log that follows them, or learn that the peers have.
+ *
+ * Asking the peers before loading would delay every start in which one of them is down.
  */
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { comparePositions } from "../../../core/position.ts";

@@ -2,6 +2,10 @@
  * Spreads the store's writes over time, and staggers them between nodes (docs/design/store.md). All replicas write the same
  * files at the same moment, and a large write delays the journal's syncs. So while clients write, a file is written in
  * small synced pieces, each in this node's turn.
+ *
+ * This costs more syncs, keeps a full file in memory for up to two seconds, and limits compaction to about 8 MiB/s under a
+ * trickle of writes. Delaying whole files instead would need memory for the wait, and would not help nodes that share a
+ * disk.
  */
 import type { Millis, NodeId } from "../../../core/ids.ts";
 import type { Topology } from "../../../core/topology.ts";

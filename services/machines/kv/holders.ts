@@ -1,4 +1,8 @@
-/** Finds the tenants that fill a history, and evicts their old values before other changes (docs/design/store.md#tenants). */
+/**
+ * Finds the tenants that fill a history, and evicts their old values before other changes (docs/design/store.md#tenants).
+ *
+ * One pass over the history's reserve adds up their values. A running count for each tenant would cost every put a lookup.
+ */
 import { comparePositions, latest, type Position, start } from "../../../core/position.ts";
 import { type KeyRange, prefixEnd } from "../keys.ts";
 import type { Changes } from "./changes.ts";

@@ -2,6 +2,9 @@
  * Which numbers `sum`, `min` and `max` accept, and their arithmetic. Numbers are stored as decimal text and computed as
  * doubles, so this file finds the cases in which that would change a digit. Replicas depend on `combine`: its results
  * must never change.
+ *
+ * Arbitrary precision would need another result type and checkpoint format. Refusing every rounded fraction too would make
+ * sums of measurements fail unpredictably.
  */
 import { CarillonError } from "../../../core/errors.ts";
 import { errorFrom } from "../../../core/reasons.ts";

@@ -1,6 +1,8 @@
 /**
  * Lets a read of many ranges finish while their keys keep moving (docs/design/reads.md#many-ranges). The reader asks the
  * replicas to begin no hand-over for a moment. This only delays moves, so no result depends on it.
+ *
+ * Reading across a hand-over instead would need the copies of both groups, and a rule for each stage of a move.
  */
 import type { GroupId, Millis, NodeId } from "../../../core/ids.ts";
 import { firstIndex } from "../../../core/key_ranges.ts";
