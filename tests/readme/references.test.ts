@@ -4,8 +4,10 @@ import { readdirSync, readFileSync } from "node:fs";
 import { basename, join } from "node:path";
 import { commands } from "../../edge/cli/commands.ts";
 import { alertsFile } from "../../edge/cli/deploy/alerts.ts";
+import { operations } from "../../edge/protocols/http/routes.ts";
 import { cliReference, referencePath } from "../../tools/cli_reference.ts";
 import { entryFiles } from "../../tools/entries.ts";
+import { httpReference, routesPath } from "../../tools/http_reference.ts";
 import { libraryReference } from "../../tools/library_reference.ts";
 import { schemaTypes } from "../../tools/schema_types.ts";
 import { slow } from "../harness/slow.ts";
@@ -17,6 +19,13 @@ test("docs/reference/cli.md is what `npm run reference` writes, and has every co
   expect(page).toBe(cliReference());
   const headings = Array.from(page.matchAll(/^### carillon (.+)$/gm), ([, words]) => words);
   expect(headings.sort()).toEqual(commands.map(({ words }) => words.join(" ")).sort());
+});
+
+test("docs/reference/routes.md is what `npm run reference` writes, and has every route", () => {
+  const page = readFileSync(routesPath, "utf8");
+  expect(page).toBe(httpReference());
+  expect(Array.from(page.matchAll(/^### ([A-Z]+ \/.*)$/gm), ([, route]) => route))
+    .toEqual(Object.keys(operations));
 });
 
 test("docs/reference/metrics.md names every metric in full, and no others", () => {

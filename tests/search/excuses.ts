@@ -283,7 +283,7 @@ export const excuses = {
   },
   "damaged-history": {
     covers: "`compacted` in the groups of a node, after a bit has flipped on its disk.",
-    page: "reference/http.md",
+    page: "reference/routes.md",
     sentence: "is shorter than its settings ask for, `by` memory, disk or damage",
   },
   "before-first-write": {

@@ -1,6 +1,6 @@
 /**
  * The HTTP adapter: a Hono app over `Access`. The server, the embedded node and the tests all use it, on any runtime that
- * has the types of `fetch`. docs/reference/http.md describes the API.
+ * has the types of `fetch`. docs/reference/http.md and routes.md describe the API.
  */
 import type { Context, Hono, MiddlewareHandler } from "hono";
 import { matchedRoutes } from "hono/route";

@@ -37,10 +37,11 @@ export const families: readonly Family[] = [
   },
   { name: "Usage", description: "What prefixes store.", routes: usageRoutes },
   { name: "Placement", description: "The home region of a prefix.", routes: placementRoutes },
-  { name: "Erasure", description: "Removing data for good.", routes: eraseRoutes },
+  { name: "Erasure", description: "Permanent removal of data.", routes: eraseRoutes },
   {
     name: "Cluster",
-    description: "Membership, regions, groups and key ranges.",
+    description:
+      "Membership, regions, groups and key ranges. Changes are idempotent, and `/v1/config` shows their progress.",
     routes: adminRoutes(clusterOperations),
   },
   {

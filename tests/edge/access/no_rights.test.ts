@@ -7,6 +7,7 @@ import type { Session } from "../../../edge/access/session.ts";
 import { Tokens } from "../../../edge/access/tokens.ts";
 import { localAdmin } from "../../../edge/admin/local.ts";
 import { createApp } from "../../../edge/protocols/http/app.ts";
+import { rightOf } from "../../../tools/http_reference.ts";
 import { unbatched } from "../protocols/http/batches.ts";
 import { startNodes, type TestCluster, type TestNode } from "../protocols/http/nodes.ts";
 import { described, requestFor } from "../protocols/http/requests.ts";
@@ -83,6 +84,26 @@ test.each([null, "wrong", "powerless"])(
     expect(await state()).toEqual(before);
   },
 );
+
+test("docs/reference/routes.md names the right that each route demands", async () => {
+  const differences: string[] = [];
+  for (const one of described) {
+    const route = `${one.method} ${one.path}`;
+    const [url, init] = requestFor(one);
+    const headers = { ...init.headers, authorization: "Bearer powerless" };
+    const response = await node.unchecked(new Request(`http://localhost${url}`, { ...init, headers }));
+    const text = await (await unbatched(url, response)).text();
+    const demanded = /"right":"(\w+)"/.exec(text)?.[1];
+    const written = rightOf(route);
+    const isNamed = demanded === undefined
+      ? written.startsWith("no ")
+      : written.includes(`\`${demanded}\``) || written.startsWith("the right of each") ||
+        // A refusal names `read` as an example of a right that would do.
+        demanded === "read" && written.startsWith("any right");
+    if (!isNamed) differences.push(`${route} demands ${demanded}, not ${written}`);
+  }
+  expect(differences).toEqual([]);
+});
 
 test("a new route is guarded, wherever its path is", async () => {
   const { hono, fetch } = createApp(node.access);

@@ -16,6 +16,9 @@ const duration = (description: string): Schema => ({
 const names = (listed: readonly Verb[]): string =>
   listed.map(({ name }) => `\`${name}\``).join(", ").replace(/, (?!.*,)/, " and ");
 const having = (field: string): string => names(verbs.filter(({ fields }) => fields.has(field)));
+const furtherFields = ({ name: verb, fields }: Verb): string =>
+  [...fields.keys()].filter((name) => ![verb, `${verb}64`, "timeout", "strict", "bytes"].includes(name))
+    .map((name) => `\`${name}\``).join(", ") || "none";
 const unkeyed = verbs.filter(({ operation, fields }) =>
   operation.effect !== "read" && !fields.has("idempotencyKey")
 );
@@ -91,9 +94,13 @@ export const batchDescription: Operation = {
   summary: "Run independent calls in one request",
   details:
     "The calls run concurrently. They are neither atomic nor ordered, and each is authorized, admitted and " +
-    `routed separately. Each has one of the fields ${names(verbs)}. ` +
+    "routed separately. A result has the `index` of its call, and the fields of the library's result or an `error`.\n\n" +
+    "A call has one of the following fields, with a key, a prefix, a log, a list of logs or groups, or a transaction. " +
+    "Each is listed with its further fields. All calls also take `timeout` and `strict`.\n\n" +
+    verbs.map((verb) => `- \`${verb.name}\`: ${furtherFields(verb)}.\n\n`).join("") +
+    "Values are written as in a transaction. A transaction that both reads and writes needs a request of its own.\n\n" +
     "A batch has at most 1 000 calls, and its results hold at most 1 MiB of values; beyond that, a call gets " +
-    "`too-large` and can be sent as a request of its own. A `take` does not wait for records. If the response breaks off, writes without a result may have been applied. " +
+    "`too-large` and can be sent as a request of its own. A `take` does not wait for records, and releases them if they are too large. If the response breaks off, writes without a result may have been applied. " +
     "The same in CBOR has `bytes` in place of `json`.",
   query: parameter.writing,
   headers: { ...headers, ...parameter.orderHeaders },

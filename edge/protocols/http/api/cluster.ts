@@ -18,6 +18,10 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
   "GET /v1/config": {
     id: "getConfig",
     summary: "Get the cluster configuration",
+    details: "`pending` lists all unfinished changes, also those of other callers. A cancelled move leaves " +
+      "this list too, so check where the data is. `moves` and `logMoves` have each move's `state`, " +
+      "`cancellable` and `blockedBy`. `moveJobs` has the number of `ranges` of each move job, and how " +
+      "many have `moved`.",
     answers: { 200: { description: "Nodes, groups and pending changes.", body: { json: "Config" } } },
     errors: guarded,
     curl: "curl localhost:4100/v1/config",
@@ -26,7 +30,7 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     id: "inviteNode",
     summary: "Invite a node to the cluster",
     details:
-      "The response contains an invitation for `carillon start --join`. It is a secret, valid for one hour.",
+      "The response contains an invitation for `carillon start --join`. It is a secret, and can be used once, within one hour.",
     answers: { 201: { description: "The node is invited.", body: { json: "Invitation" } } },
     errors,
     curl: 'curl -X POST "localhost:4100/v1/nodes?name=iad-4&dry-run"',
@@ -82,7 +86,7 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     id: "recover",
     summary: "Force recovery without permanently lost nodes",
     details:
-      "This node becomes the only acceptor of the groups in which it is the most up-to-date survivor. Writes that only the lost nodes had are lost. `carillon recover` performs all steps.",
+      "This node becomes the only acceptor of the groups in which it is the most up-to-date survivor. Writes that only the lost nodes had are lost. The request is refused while they are still connected. `carillon recover` performs all steps.",
     answers: { 200: { description: "The recovered groups.", body: { json: "Recovered" } } },
     errors: mutating,
     curl: 'curl -X POST "localhost:4100/v1/recovery?lost=gone-1,gone-2"',
@@ -157,7 +161,7 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     id: "addRegion",
     summary: "Give a region a group and a key prefix",
     details:
-      "Its nodes must have joined. The cluster chooses the group's acceptors and learners from then on. The defaults are `node`, `home` and `none`.",
+      "Its nodes must have joined. The cluster chooses the group's acceptors and learners from then on. By default, `survive` is `node`, `replicas` is `home`, and `local-reads` is `none`.",
     ...creates,
     curl: 'curl -X POST "localhost:4100/v1/regions?name=local&survive=node&replicas=home"',
   },
@@ -199,9 +203,11 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
   },
   "GET /v1/backup/check": {
     id: "checkBackups",
-    summary: "Try this node's destination of scheduled backups",
+    summary: "Test this node's destination of scheduled backups",
     details: "The node writes, lists, reads and deletes a small file there. Ask every node with `node`.",
-    answers: { 200: { description: "The result, also of a failed try.", body: { json: "BackupCheck" } } },
+    answers: {
+      200: { description: "The result, also if the test has failed.", body: { json: "BackupCheck" } },
+    },
     errors: guarded,
     curl: "curl localhost:4100/v1/backup/check",
   },
@@ -222,7 +228,7 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
   },
   "GET /v1/unmet": {
     id: "listUnmet",
-    summary: "List what is wanted and not yet true",
+    summary: "List the cluster's unmet goals",
     details: "The node asks all its peers, so poll `pending` of the configuration to wait for a change.",
     answers: { 200: { description: "The unmet goals of the whole cluster.", body: { json: "Unmet" } } },
     errors: guarded,

@@ -32,7 +32,9 @@ export const credentialOperations: Readonly<Record<string, Operation>> = {
     id: "createToken",
     summary: "Create a token",
     details:
-      "Only this response contains the token. Unless it is a dry run, the node must have a root token.",
+      "Only this response contains the token. Unless it is a dry run, the node must have a root token." +
+      ' A grant is `{"kind":"keys","prefix":"shop/","rights":["write"]}`, or has a `name` instead of the ' +
+      "`prefix`.",
     query: { timeout },
     refuses: { "idempotency-key": "the token is not stored, so a retry could not return it" },
     needsBody: true,

@@ -139,7 +139,8 @@ const parseBase64: Parse<Key> = (text, name, { query }) => {
 
 export const paths: Parameters = {
   key: plain(
-    `1 to ${limits.keyBytesMax} bytes of UTF-8. It may contain slashes, encoded or not: \`a/b\` and \`a%2Fb\` are the same key.`,
+    `1 to ${limits.keyBytesMax} bytes of UTF-8. It may contain slashes, encoded or not: \`a/b\` and \`a%2Fb\` are the same key. ` +
+      "Write a backslash as `%5C`. Send binary keys, and keys with a segment `.` or `..`, as `key64` to `/v1/kv`.",
     "user/ada",
   ),
   log: plain(
@@ -206,7 +207,7 @@ export function moment(description: string): Parsed<string> {
 }
 
 export const at = moment(
-  "Read the snapshot at this time or position, such as the `position` of a page. Cannot be combined with `consistency`.",
+  "Read the snapshot at this time or position, such as the `position` of a page. The node waits for a position that it has not reached. Cannot be combined with `consistency` or `wait`.",
 );
 
 export const wait = filling(
@@ -214,12 +215,12 @@ export const wait = filling(
   duration("Long poll: how long to wait for new data.", "50ms", 0, "60s"),
 );
 
-export const key = { key: keyText("Only this key."), key64: base64Of("key") };
+export const key = { key: keyText("A single key."), key64: base64Of("key") };
 export const key64 = filling(
   "key",
   parsed({ ...key.key64, description: "The key in base64url." }, parseBase64),
 );
-export const prefix = { prefix: keyText("Only keys with this prefix."), prefix64: base64Of("prefix") };
+export const prefix = { prefix: keyText("The prefix of the keys."), prefix64: base64Of("prefix") };
 export const range = {
   ...prefix,
   start: keyText("The start of the key range (inclusive)."),
@@ -271,7 +272,8 @@ export const timeoutHeader = {
 
 export const rangesHeader = {
   "carillon-ranges-max": number(
-    "Lists at most this many key ranges for each group or region, and adds `rangeCount` to a shortened list.",
+    "Lists at most this many key ranges for each group or region, and adds `rangeCount` to a shortened list. " +
+      "Send it when you poll a cluster with many tenants. With 0, a configuration also omits its moves.",
     200,
     0,
   ),

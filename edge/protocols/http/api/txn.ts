@@ -16,13 +16,31 @@ const number: Schema = { type: "number" };
 export const txnDescription: Operation = {
   id: "commitTransaction",
   summary: "Commit a transaction over keys and logs",
-  details: "If all `checks` pass, all `ops` are applied atomically at one position; otherwise none is. " +
-    "A check specifies the entry's expected version (null: it must not exist) or value, " +
-    "or a `range` that must be unchanged `since` a position. One with `done` acknowledges a job, whose lease must still run. " +
-    "Each operation has one of the fields `put`, `add`, `delete`, `deleteRange`, `sum`, `min`, `max`, `append`, `cancel`, `get` and `list`, " +
-    "with a key, a prefix, a range or a log. Binary keys go into `key64`, `put64` and so on, as base64url. " +
-    "All reads together may return 16 MiB and 100 000 entries; beyond that, nothing is written. " +
-    "A transaction that reads takes no idempotency key. The same in CBOR has `bytes` in place of `json` and `base64`.",
+  details: "If all `checks` pass, all `ops` are applied atomically at one position. Otherwise the response " +
+    "is 412, and `failed` lists the index (`check`) and the current `version`, or the `job`, of each " +
+    "failed check. A check is one of these:\n\n" +
+    '- `{"key":K,"version":V}`: the entry has this version, or with null does not exist. A value may ' +
+    "replace the version.\n\n" +
+    '- `{"range":{"prefix":P},"since":POSITION}`: the range is unchanged. A range has `prefix`, ' +
+    "`start` or `end`.\n\n" +
+    '- `{"done":ID,"log":LOG,"consumer":NAME}`: the lease of this job has not expired. The commit ' +
+    "acknowledges the job.\n\n" +
+    "A value is `json`, `text` or `base64`, with an optional `type`. The operations and their results " +
+    "are:\n\n" +
+    '- `{"put":K,"json":…}`, optionally with `ttl` and `keepTtl`.\n\n' +
+    '- `{"add":PREFIX,"json":…}`, optionally with `suffix` and `ttl`, returns `key`.\n\n' +
+    '- `{"delete":K}` returns `existed`.\n\n' +
+    '- `{"deleteRange":RANGE}` returns `deleted`. The range of all keys is `{"everything":true}`.\n\n' +
+    '- `{"sum":K,"by":1}` (optionally with `ttl`), `{"min":K,"value":3}` and `{"max":K,"value":3}` ' +
+    "return `value` and `expiresAtMs`.\n\n" +
+    '- `{"append":LOG,"json":…}`, optionally with `delay` or `dueAt`, and `id`, returns `offset`.\n\n' +
+    '- `{"cancel":LOG,"id":ID}` returns `existed`.\n\n' +
+    '- `{"get":K}` returns `entry`, which is null if it is missing. `{"list":PREFIX,"limit":10}` ' +
+    "returns `entries`.\n\n" +
+    "Binary keys go into `key64`, `put64` and so on, as base64url. A CBOR body has `bytes` in place " +
+    "of `json` and `base64`, and may have byte strings as keys. All reads together may return 16 MiB " +
+    "and 100 000 entries; beyond that, nothing is written. A transaction that reads takes no " +
+    "idempotency key.",
   refuses: parameter.noConditions(noVersions),
   needsBody: true,
   body: {
@@ -112,7 +130,9 @@ export const snapshotDescription: Operation = {
   summary: "Get a position at which several key ranges can be read together",
   details:
     "Gets, scans and counts `at` this position, within these ranges, are together one linearizable read. " +
-    "`optional` ranges are included only as far as they are in the groups of `ranges`. Each list has at most 1 000 ranges.",
+    "`optional` ranges are included only as far as they are in the groups of `ranges`. Each list has at most 1 000 ranges." +
+    " `included` lists the optional parts that are covered. The request costs as much as a scan of " +
+    "these groups.",
   query: parameter.writing,
   headers: { ...parameter.timeoutHeader, ...parameter.strictHeader },
   needsBody: true,

@@ -30,7 +30,10 @@ export const statusRoutes: Routes = {
   ...status("/v1/links", ({ admin }) => admin.links(), {
     id: "listLinks",
     summary: "List this node's links to its peers",
-    answer: ["Links", "The link to each other node."],
+    answer: [
+      "Links",
+      "The link to each other node. The node first measures the round trip to each region for which it knows none.",
+    ],
   }),
 };
 

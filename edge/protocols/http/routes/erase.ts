@@ -28,7 +28,9 @@ export const eraseRoutes: Routes = {
       ),
     },
     headers: { "idempotency-key": parameter.writeHeaders["idempotency-key"] },
-    answers: { 200: { description: "What it had, and the id of its erasure.", body: { json: "Erased" } } },
+    answers: {
+      200: { description: "What the prefix held, and the id of its erasure.", body: { json: "Erased" } },
+    },
     errors: [...writing, "too-large"],
     curl: 'curl -X POST "localhost:4100/v1/erase?prefix=tenant/42/&dry-run"',
     async serve(call) {

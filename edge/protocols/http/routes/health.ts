@@ -18,6 +18,7 @@ export const healthRoutes: Routes = {
   "GET /livez": route({
     id: "isLive",
     summary: "Liveness probe",
+    details: "Checks only this process, so that a network partition does not get healthy nodes killed.",
     query: { verbose: parameter.flag("List the checks.") },
     answers: {
       200: { description: "The process is live.", body: { json: "Live" } },
@@ -30,6 +31,19 @@ export const healthRoutes: Routes = {
   "GET /readyz": route({
     id: "isReady",
     summary: "Readiness probe",
+    details: "The status is 503 if one of these checks fails:\n\n" +
+      "- `joined`: the node has not joined its groups. `reason` says whether an operator must act.\n\n" +
+      "- `quorum`: it knows no coordinator of an own group in which it votes, or none at all.\n\n" +
+      "- `lag`: it is too far behind the other replicas of an own group.\n\n" +
+      "- `journal`, `disk`: it cannot write its journal, or its disk is full.\n\n" +
+      "- `draining`: it is stopping, or is drained.\n\n" +
+      "A node's own groups are those of its region, or all that it hosts if the region has none. So " +
+      "another region's outage does not make it unready, although a starting node waits up to 10 s for " +
+      "that region's election. A wiped node also waits to regain its vote in another region's group, if " +
+      "all acceptors of that group are up.\n\n" +
+      "`blocked` names keys and logs only to authenticated requests. The exact query " +
+      "`exclude=lag%2Cdisk%2Cdraining%2C` is the probe of a Kubernetes pod. It also fails at a voter " +
+      "without a coordinator, and passes at any running node that some group cannot spare.",
     query: {
       verbose: parameter.flag("List the checks, and what the node is waiting for."),
       exclude: parameter.list("Checks to skip, separated by commas.", "lag"),

@@ -37,7 +37,8 @@ export const importRoutes: Routes = {
     details: "The body has the format of a streamed scan. Versions are ignored, " +
       "and entries whose `expiresAtMs` has passed are skipped. " +
       "The import is not atomic: after a failure, `written` in the error is the number of entries written. " +
-      "If a key occurs more than once, the last entry wins.",
+      "If a key occurs more than once, the last entry wins." +
+      " If a line is invalid, nothing is written. `If-None-Match: *` skips existing keys.",
     headers: parameter.createHeaders,
     refuses: {
       "if-match":

@@ -38,7 +38,8 @@ export const usageRoutes: Routes = {
     ...common,
     id: "listLargestPrefixes",
     summary: "List the largest matches of a pattern",
-    details: "It needs the right `read` on the keys before the first `*`. The figures may be stale.",
+    details: "It needs the right `read` on the keys before the first `*`. The figures may be stale." +
+      " Groups that do not respond within half of `timeout` are named in `unavailable`.",
     query: {
       pattern: {
         ...parameter.text("A prefix in which `*` stands for one segment.", "user/*/"),
@@ -73,12 +74,14 @@ export const queueListRoutes: Routes = {
     id: "listQueues",
     summary: "List the consumers of all logs",
     details:
-      "It shows the logs that the caller may read. A page may be empty, so continue until `cursor` is null.",
+      "It shows the logs that the caller may read. A page may be empty, so continue until `cursor` is null." +
+      " Groups that do not respond within half of `timeout` are named in `unavailable`. `unconfirmed` " +
+      "means that recently created logs may be missing.",
     query: {
       prefix: parameter.text("Only the logs whose names begin with this.", "audit"),
       schedules: parameter.flag("Also lists the `schedules` of these logs. They count towards `limit`."),
       limit: parameter.number(
-        "A page ends with the log with which it has this many consumers; 1000 by default.",
+        "A page ends after the log that brings it to this many consumers; 1000 by default.",
         100,
         1,
         10_000,

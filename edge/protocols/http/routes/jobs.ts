@@ -44,7 +44,7 @@ export const jobRoutes: Routes = {
   }),
   "POST /v1/logs/{log}/jobs/{job}/run": changing(
     "runJob",
-    "Make a job due now that is delayed or backing off",
+    "Run a delayed or backing-off job now",
     "POST",
     "/run",
   ),

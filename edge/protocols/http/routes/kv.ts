@@ -19,7 +19,7 @@ import { valueHeaders } from "./value_headers.ts";
 import { changed } from "./watch.ts";
 
 const ttl = parameter.ttl(
-  "TTL: the entry expires this many seconds after the write, or after a duration such as `10m`. Without it, the entry does not expire.",
+  "The entry expires this many seconds after the write, or after a duration such as `10m`. Without it, the entry does not expire.",
 );
 const prefer = parameter.plain(
   "`return=representation`: if the condition fails, the error includes the current value.",
@@ -49,7 +49,12 @@ const getting = {
 const putting = {
   runs: kvOperations.put,
   details: "The body is stored whole and unchanged, with its `Content-Type`. " +
-    "With `If-Match` or `If-None-Match: *` this is a compare-and-set.",
+    "With `If-Match` or `If-None-Match: *` this is a compare-and-set. " +
+    "A failed condition returns 412 with the current `ETag`.\n\n" +
+    "curl's default type, `application/x-www-form-urlencoded`, is not stored. `Content-Range` and " +
+    "`Content-Encoding` are refused: store compressed data as `application/gzip`.\n\n" +
+    "Expiry is an ordered deletion that watches see, normally within 250 ms. Entries written just " +
+    "after a node has restarted can expire up to 4 s late.",
   headers: { ...parameter.matchHeaders, ...parameter.createHeaders, "carillon-ttl": ttl, prefer },
   body: rawBody("hello"),
   answers: {
@@ -106,7 +111,9 @@ export const kvRoutes: Routes = {
     summary: "List entries in key order",
     runs: kvOperations.scan,
     details: "Returns a page as JSON or CBOR, or all entries as a stream. " +
-      "With `key64`, returns the value of that one entry, like `/v1/kv/{key}`.",
+      "With `key64`, returns the value of that one entry, like `/v1/kv/{key}`." +
+      "\n\nEach page is a snapshot of all its groups at `position`, except with `consistency=local` or " +
+      "`max-staleness`. `cursor` is null on the last page.",
     query: {
       ...parameter.range,
       limit: parameter.pageLimit("Entries"),

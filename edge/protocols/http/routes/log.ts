@@ -88,6 +88,9 @@ export const logRoutes: Routes = {
   "GET /v1/logs": route({
     id: "listLogs",
     summary: "List the logs",
+    details:
+      "Like creating and deleting a log, this needs a quorum of the configuration group. While a group " +
+      "with logs is down, add `consistency=local`, which omits the logs of which no replica responds.",
     runs: carillonOperations.logs,
     query: {
       limit: parameter.number("Logs per page. By default, all are returned.", 2, 1, "pageItemsMax"),
@@ -104,7 +107,8 @@ export const logRoutes: Routes = {
     runs: logOperations.create,
     details:
       "`group` in the body chooses the group that orders the log. Without it, a name with `/` is placed like a key, and any other near the node. " +
-      "Without retention limits, the log keeps all records.",
+      "Without retention limits, the log keeps all records." +
+      " If the log exists with other settings, the error is `exists-differently`.",
     query: {
       ...retention,
       consumers: parameter.commaSeparated(
@@ -161,7 +165,9 @@ export const logRoutes: Routes = {
     id: "deleteLog",
     summary: "Delete a log with all its records",
     runs: logOperations.delete,
-    details: "Readers get 404. A log with the same name can be created immediately, and starts at offset 0.",
+    details: "Readers get 404. A log with the same name can be created immediately, and starts at offset 0." +
+      " It has a higher `generation`. When you continue from an offset, send its generation, to get 404 " +
+      "instead of another log's records.",
     refuses: parameter.noConditions("a log has no version"),
     answers: {
       200: {
@@ -178,7 +184,9 @@ export const logRoutes: Routes = {
     summary: "Append records to a log",
     runs: logOperations.append,
     details: `The content type decides whether the body is one record or a batch. A batch has at most ` +
-      `${defaultHttpLimits.batchRecordsMax} records, and is appended atomically.`,
+      `${defaultHttpLimits.batchRecordsMax} records, and is appended atomically.` +
+      " Offsets have no gaps. JSON must be UTF-8, and is stored as sent. With `Carillon-Expect-Offset`, " +
+      "retries are safe: at another offset, the response is 412 with `Carillon-Tail`.",
     query: {
       delay: parameter.filling(
         "delayMs",
@@ -227,7 +235,12 @@ export const logRoutes: Routes = {
     summary: "Read or follow a log",
     runs: logOperations.read,
     details: "A page as JSON or CBOR, or a stream. An event stream stays open and sends new records; " +
-      "the other streams end at the tail, unless `follow` is set.",
+      "the other streams end at the tail, unless `follow` is set." +
+      "\n\nA page starts at the oldest record by default; continue from its `next`. `tail` is the offset of " +
+      "the next append. `appendedAtMs` is absent with the merge `rr`.\n\n" +
+      "An event stream starts at the tail by default, and resumes from an `id`, which is an offset or " +
+      "`OFFSET@GENERATION@POSITION`. If a stream breaks before its first record, resume from the header " +
+      "`Carillon-Next`.",
     query: {
       from: parameter.from("An offset, or `tail-N` for the last N records."),
       limit: parameter.pageLimit("Records"),
@@ -309,7 +322,9 @@ export const logRoutes: Routes = {
     id: "retainLog",
     summary: "Set a log's retention",
     details:
-      "The limits in the query replace all previous ones. Records beyond them are deleted within seconds.",
+      "The limits in the query replace all previous ones. Records beyond them are deleted within seconds." +
+      " `max-age` may keep records 10% longer, and `max-bytes` may keep 64 KiB or one record more. `GB` " +
+      "is 10⁹ bytes, and `GiB` 2³⁰.",
     ...retaining,
     query: retention,
     curl: "curl -X PUT 'localhost:4100/v1/logs/audit/retention?max-age=7d'",

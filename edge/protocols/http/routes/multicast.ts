@@ -17,7 +17,11 @@ export const messageRoutes: Routes = {
     summary: "Multicast a message to groups",
     runs: carillonOperations.multicast,
     details:
-      "The body is the message. With the merge `rr`, a message to several groups needs a group that spans them.",
+      "The body is the message. Every listener of any of its groups receives it once, and all listeners " +
+      "see the same order. A message to several groups costs as much as a transaction, unless a " +
+      "spanning group orders it. The merge `rr` requires one." +
+      "\n\nOtherwise avoid spanning groups: the logs of all spanned groups depend on the spanning group's " +
+      "quorum, and stall while an append through it waits for a lost group.",
     query: { groups: parameter.groups },
     refuses: parameter.noConditions("messages have no versions"),
     body: rawBody("hello"),
@@ -39,6 +43,12 @@ export const messageRoutes: Routes = {
   "GET /v1/deliveries": route({
     id: "followMessages",
     summary: "Follow the messages of groups in merged order",
+    details:
+      "`caught-up` follows everything that was ordered before the request. `stalled` names a group that " +
+      "the stream is waiting for. If a message after the position may have been evicted, the error is " +
+      "`compacted`.\n\n" +
+      "Resume with `Last-Event-ID`, or before the first event from the header `Carillon-Position`. With " +
+      "`after=start`, repeat the request instead; its first id is `start`.",
     runs: carillonOperations.deliveries,
     query: { groups: parameter.groups, after: parameter.afterOrStart, limit: parameter.limitOf("messages") },
     headers: parameter.lastEventId(),
@@ -64,7 +74,10 @@ export const messageRoutes: Routes = {
     id: "followOrder",
     summary: "Follow all commands in delivery order",
     details: "Each item summarizes a command, without its data. " +
-      "`every` samples the stream; all nodes choose the same commands.",
+      "`every` samples the stream; all nodes choose the same commands." +
+      " Commands whose condition failed are included. `txn` and `move-logs` list only their first 16 " +
+      "`ops` or `logs`. `begin` sets a log's first offset, `slot` appends the job of a schedule, and " +
+      "`find-log`, `delete-log` and `unlist` are the steps of deleting a log.",
     query: {
       groups: parameter.names("group", "By default, all groups that the node replicates.", "main"),
       after: parameter.afterOrStart,

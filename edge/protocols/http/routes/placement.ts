@@ -69,8 +69,13 @@ export const placementRoutes: Routes = {
     id: "place",
     summary: "Move a prefix to a region",
     details:
-      "It responds when the keys and logs are served there, and needs the right `place` on the keys. It is safe to repeat. " +
-      "After a `timeout` with `isMoving`, the move continues.",
+      "The response comes when the keys and logs are served in the region. If `wait` ends first, the " +
+      "error is `timeout`. With `isMoving`, the move continues, and the same request waits for it " +
+      "again. `blockedBy` then lists the groups without a quorum that it needs.\n\n" +
+      "To resend a request safely, first send it with `dry-run&last-job=0`, and pass the `lastJob` of " +
+      "that response as `last-job`. A resent request then fails with `exists-differently` instead of " +
+      "starting a second move, which could undo a later placement. It needs the right `place` on the " +
+      "keys.",
     query: {
       prefix,
       region: required("region", "A region, or a group.", "main"),
@@ -98,7 +103,12 @@ export const placementRoutes: Routes = {
         ),
       ),
     },
-    answers: { 200: { description: "Its home, and where it was.", body: { json: "Placed" } } },
+    answers: {
+      200: {
+        description: "The prefix's region and group, and where it was before.",
+        body: { json: "Placed" },
+      },
+    },
     errors: [
       ...guarded,
       "unsupported-type",

@@ -158,19 +158,21 @@ export const queueRoutes: Routes = {
   }),
   "POST /v1/logs/{log}/consumers/{consumer}/replay": route({
     id: "replayDeadLetters",
-    summary: "Make a consumer's dead letters its jobs again",
+    summary: "Replay a consumer's dead letters",
     runs: logOperations.replay,
     details:
       "They keep their offsets, and no other consumer gets them. Each is replayed once, so repeat the request after an error.",
     query: {
       limit: parameter.number("At most this many, the oldest first; all by default.", 100, 1),
       discard: parameter.flag(
-        "Give them up instead. They stay in their log, but are no longer counted or replayed.",
+        "Discard them instead. They stay in their log, but are no longer counted or replayed.",
       ),
       failures: parameter.text("Only those in this dead-letter log.", "audit-failed"),
     },
     refuses: refuses("each dead letter is replayed only once"),
-    answers: { 200: { description: "They are replayed or discarded.", body: { json: "Replayed" } } },
+    answers: {
+      200: { description: "The dead letters were replayed or discarded.", body: { json: "Replayed" } },
+    },
     errors: ["not-found"],
     curl: "curl -X POST localhost:4100/v1/logs/audit/consumers/mailer/replay",
     serve: async (call) =>

@@ -30,8 +30,21 @@ export const watchRoutes: Routes = {
     id: "watchEntries",
     summary: "Watch a key, a prefix or a range",
     runs: kvOperations.watch,
-    details: "Without `after`, every existing entry comes first, then `caught-up`, then every change. " +
-      "To resume, send the position of the last event as `after`.",
+    details:
+      "Streams each change exactly once, in position order. Without `after`, the existing entries come " +
+      "first, unordered, then `caught-up`, then the changes. `limit` never ends the stream within a " +
+      "position.\n\n" +
+      "`caught-up` means that all changes up to its position were sent. The first one covers every " +
+      "write completed before the request. It recurs while other keys change.\n\n" +
+      "To resume at any node, send the last event's position (a put's `version`) as `after`. Never " +
+      "resume from an entry before the first `caught-up`, or from a change with `more`: you would miss " +
+      "others. In an event stream, these have no `id`. Neither has `renew`, which does not count " +
+      "towards `limit`.\n\n" +
+      "A watch waits while one of its keys is blocked, or one of its groups is lost. `stalled` names " +
+      "the `group` that does not respond, and possibly a blocked `key`.\n\n" +
+      "`compacted` means that `after`, or a slow client, is behind the retained history, also that of a " +
+      "group from which the keys have moved. Restart without `after`; keys that no longer appear were " +
+      "deleted.",
     query: {
       ...parameter.key,
       ...parameter.range,

@@ -1,9 +1,5 @@
-/**
- * docs/reference/http.md, typed line by line into a shell, against a node on a real port; and
- * its tables against the code.
- */
-import { expect, test } from "bun:test";
-import { problems } from "../../../../edge/formats/problems.ts";
+/** The examples of docs/reference/http.md and /openapi.json, typed into a shell, against a node on a real port. */
+import { expect } from "bun:test";
 import { operations } from "../../../../edge/protocols/http/routes.ts";
 import { needs } from "../../../harness/prerequisite.ts";
 import { examplesOf, Reader, runInShell } from "../../../readme/console.ts";
@@ -20,7 +16,7 @@ needs("curl", Bun.which("curl") !== null)("every line prints what the page shows
     fetch: (request) => cluster.nodes[0]!.app.fetch(request),
   });
   const examples = examplesOf(page);
-  expect(examples.length).toBeGreaterThan(30);
+  expect(examples.length).toBeGreaterThan(10);
   // curl reports its progress when its output is no terminal, as it is not here.
   const silenced = examples.map((example) => ({
     ...example,
@@ -69,28 +65,3 @@ needs("curl", Bun.which("curl") !== null)(
     expect(examples.filter((_, index) => !/^20[014]$/.test(printed[index]!))).toEqual([]);
   },
 );
-
-test("the table of errors is the table in the code", () => {
-  const section = page.slice(page.indexOf("## Errors"));
-  const rows = [...section.matchAll(/^\| ([0-9, ]+) \| (.*) \|$/gm)];
-  const written = new Map<string, number[]>();
-  for (const [, statuses, codes] of rows) {
-    const list = statuses!.split(",").map(Number);
-    if (list[0] === 405) continue;
-    [...codes!.matchAll(/`([a-z-]+)`/g)].map(([, code]) => code!).filter((code) =>
-      Object.hasOwn(problems, code)
-    ).forEach((code) => written.set(code, list));
-  }
-  for (const [code, { status }] of Object.entries(problems)) {
-    expect([code, written.get(code)?.includes(status)]).toEqual([code, true]);
-  }
-});
-
-test("every route is in the table of routes", async () => {
-  await using cluster = await startNodes({ nodes: [{ name: "n1" }] }, undefined, { simulation: false });
-  const table = page.slice(page.indexOf("## Routes"), page.indexOf("## Keys"));
-  for (const { path } of cluster.nodes[0]!.app.routes) {
-    const written = path.replace(/:(\w+)(\{[^}]*\})?/g, "{$1}").replace(/^\/v1\/kv\/$/, "/v1/kv");
-    expect([written, table.includes(`\`${written}\``)]).toEqual([written, true]);
-  }
-});
