@@ -1,7 +1,7 @@
 /**
  * The `members` file, which records the groups and acceptors that a directory is used with. Promises and votes are
  * valid only within the acceptor set in which they were given, so a start with a different set is rejected.
- * "Members" in docs/design/journal.md lists the allowed changes. The file also records the key ranges and replicas that the directory
+ * docs/operating/cluster-changes.md lists the allowed changes. The file also records the key ranges and replicas that the directory
  * last ran with, so that an edit of them can be judged (docs/design/placement.md#edited-files).
  *
  * A rolling restart cannot change the set safely. During one, nodes use both the old configuration (n acceptors, q2)
