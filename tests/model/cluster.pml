@@ -1,6 +1,6 @@
 /*
  * One group of three acceptors and a learner, whose disks are lost and return, and whose operator forces, finishes and abandons
- * recoveries. docs/design/testing.md says what this proves, and what it leaves out.
+ * recoveries. docs/design/testing.md says what this proves, and README.md what it leaves out.
  *
  * In each step, one node acts together with any set of others. The rest are down, slow or cut off, so crashes and partitions need
  * no state and have no bound. Read on in state.pml, properties.pml, voting.pml and history.pml.

@@ -1,4 +1,4 @@
-/** Whole hosts are serviced in turn, or lose their disks, while a client writes (docs/design/testing.md#whole-hosts). */
+/** Whole hosts are serviced in turn, or lose their disks, while a client writes (tests/world/README.md). */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Millis, NodeId } from "../../../core/ids.ts";
 import { drainNode } from "../../../edge/cluster/changes/membership.ts";
