@@ -16,7 +16,7 @@ export interface ProgressOptions {
   readonly commitsKept: number;
   readonly local: LocalVotes;
   readonly ask: (nodes: readonly NodeId[], note: Note) => void;
-  /** See call/synced.ts. */
+  /** See call/ordering/synced.ts. */
   readonly readSynced?: <T>(replica: Replica, read: () => T) => Promise<T> | null;
 }
 

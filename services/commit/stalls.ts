@@ -1,6 +1,6 @@
 /**
  * Marks the parked commands that have waited too long, and finds the groups that are the cause. Requests that conflict
- * with such a command are refused (call/blocked.ts).
+ * with such a command are refused (call/reads/blocked.ts).
  */
 import type { GroupId, Millis } from "../../core/ids.ts";
 import { type CommandId, isReadLock, nameOf, type Parked } from "../machines/parking/parked.ts";

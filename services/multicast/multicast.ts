@@ -1,4 +1,4 @@
-/** The implementation of `multicast`. See call/route.ts for the groups that order a message. */
+/** The implementation of `multicast`. See call/ordering/route.ts for the groups that order a message. */
 import type { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { formatPosition } from "../../core/position.ts";

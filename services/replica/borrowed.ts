@@ -1,7 +1,7 @@
 /**
  * The positions of a replica's newest multi-group commands that are in another group's name. If that group has missed the
  * command, its own log has nothing there, although clients may have got the position from this replica. A node
- * that lacks this replica, or is behind in it, asks for it before it refuses such a position (call/history_check.ts).
+ * that lacks this replica, or is behind in it, asks for it before it refuses such a position (call/reads/history_check.ts).
  */
 import { comparePositions, type Position } from "../../core/position.ts";
 

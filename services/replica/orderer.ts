@@ -113,7 +113,7 @@ export interface Timekeeping {
   onLeap(listener: (leap: Leap) => void): void;
 }
 
-/** What call/synced.ts needs of the node's journal. */
+/** What call/ordering/synced.ts needs of the node's journal. */
 export interface SyncedJournal {
   /** It acknowledges records before they are synced. */
   readonly isAsync: boolean;
@@ -197,7 +197,7 @@ export interface Orderer {
   tell(nodes: readonly NodeId[], bytes: Uint8Array): void;
   /**
    * Adds a listener for notes from other nodes. Every listener gets every note, and the first byte identifies its
-   * kind. 1 and 2: outcome_notes.ts; 16 and 17: call/upgraded.ts; 18 to 29: services/commit.
+   * kind. 1 and 2: outcome_notes.ts; 16 and 17: call/levels/upgraded.ts; 18 to 29: services/commit.
    */
   listen(onNote: (from: NodeId, bytes: Uint8Array) => void): void;
   /**

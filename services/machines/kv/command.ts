@@ -3,7 +3,7 @@
  *
  *   op u8 · condition u8 · (condition 3: version 10 bytes) · key length u16 · key · (put: type · value)
  *
- * Ops from 8 on are gated by command level (see call/command_levels.ts). Their times are in microseconds:
+ * Ops from 8 on are gated by command level (see call/levels/command_levels.ts). Their times are in microseconds:
  *
  *   put with a time to live, and add: the same as a put · time to live u53 (add: 0 for none)
  *   add with bounds (level 4): condition 4 · prefix · from length u16 · from · to length u16 · to · the rest of an add
