@@ -1,5 +1,5 @@
 /**
- * The stores of docs/building/recipes.md, with the real packages. Keyv's suite takes the test runner as an argument, and
+ * The stores of docs/building/library.md, with the real packages. Keyv's suite takes the test runner as an argument, and
  * never loads its dependencies vitest and sqlite3, so package.json replaces them with compat/empty-package.
  */
 import keyvSuite, { keyvIteratorTests } from "@keyv/test-suite";
@@ -16,7 +16,7 @@ onVirtualTime();
 
 /** What a block of the page exports under this name. */
 function exported<T>(name: string): T {
-  const { blocks } = guides.find(({ path }) => path === "docs/building/recipes.md")!;
+  const { blocks } = guides.find(({ path }) => path === "docs/building/library.md")!;
   const { code } = blocks.find(({ code }) => code.includes(`export const ${name} `))!;
   const body = new Bun.Transpiler({ loader: "ts" }).transformSync(code)
     .replace(/^import (\{.*\}) from "unstorage";/m, "const $1 = unstorage;").replace("export const", "const");
