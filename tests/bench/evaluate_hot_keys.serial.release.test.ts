@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { unwrapped } from "../harness/markdown.ts";
 
 test("the hot-keys experiment measures puts and transfers, and the balances add up", async () => {
   const out = mkdtempSync(join(tmpdir(), "carillon-evaluation-"));
@@ -14,7 +15,7 @@ test("the hot-keys experiment measures puts and transfers, and the balances add 
     });
     const [code, stderr] = await Promise.all([child.exited, new Response(child.stderr).text()]);
     expect(code, stderr).toBe(0);
-    const page = readFileSync(join(out, "performance.md"), "utf8");
+    const page = unwrapped(readFileSync(join(out, "performance.md"), "utf8"));
     for (const row of [/^\|Carillon, etcd port\|1\|\d/m, /^\|Carillon, own API\|1\|\d/m, /^\|64\|\d/m]) {
       expect(page).toMatch(row);
     }
