@@ -96,12 +96,13 @@ export const batchDescription: Operation = {
     "The calls run concurrently. They are neither atomic nor ordered, and each is authorized, admitted and " +
     "routed separately. A result has the `index` of its call, and the fields of the library's result or an `error`.\n\n" +
     "A call has one of the following fields, with a key, a prefix, a log, a list of logs or groups, or a transaction. " +
-    "Each is listed with its further fields. All calls also take `timeout` and `strict`.\n\n" +
+    "Each is listed with its further fields. All calls also take `timeout` and `strict`. " +
+    "`take` and `settle` also need `consumer`.\n\n" +
     verbs.map((verb) => `- \`${verb.name}\`: ${furtherFields(verb)}.\n\n`).join("") +
     "Values are written as in a transaction. A transaction that both reads and writes needs a request of its own.\n\n" +
     "A batch has at most 1 000 calls, and its results hold at most 1 MiB of values; beyond that, a call gets " +
     "`too-large` and can be sent as a request of its own. A `take` does not wait for records, and releases them if they are too large. If the response breaks off, writes without a result may have been applied. " +
-    "The same in CBOR has `bytes` in place of `json`.",
+    "A CBOR body has `bytes` in place of `json` and `base64`.",
   query: parameter.writing,
   headers: { ...headers, ...parameter.orderHeaders },
   refuses: {

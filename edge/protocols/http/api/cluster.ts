@@ -256,8 +256,8 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     id: "moveKeys",
     summary: "Move keys to a group",
     details:
-      "The keys must all belong to one group, which serves them until the copy is complete. Watches of them " +
-      "end with `compacted` and must be restarted. With `prefix`, the logs that begin with it follow.",
+      "The old groups serve the keys until the copy is complete, and watches follow the keys. A move out of " +
+      "a region ends their history. With `prefix`, the logs that begin with it move too.",
     ...changes,
     curl: 'curl -X PUT "localhost:4100/v1/groups/eu/keys?from=asia/&to=asia0&dry-run"',
   },

@@ -23,7 +23,9 @@ export const commonHeaders = {
   "Carillon-Session": text("If the request has this header: the token for the session's next request.", {
     pattern: positionPattern,
   }),
-  "Carillon-Served-By": text("The name of the node that served the request."),
+  "Carillon-Served-By": text(
+    "The node that served the request. For several groups, the one that gathered the results.",
+  ),
   "Carillon-Via": text("The nodes that forwarded the request, in order. Absent if none did."),
   "Carillon-Hints": text(
     "If the request has this header, and the node has no replica of its keys or logs: the nodes of its region that have one. For a group's main writer: its coordinator.",

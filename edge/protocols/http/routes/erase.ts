@@ -11,7 +11,7 @@ export const eraseRoutes: Routes = {
     summary: "Erase the keys, logs and history of a prefix",
     details:
       "It cannot be undone, and needs the right `erase` on the keys. The prefix must end with `/` or `:`. " +
-      "After a `timeout` with `isErasing`, the cluster continues.",
+      "After a `timeout` with `isErasing`, the erasure continues.",
     query: {
       prefix,
       wait: parameter.filling(

@@ -250,7 +250,8 @@ export const kvRoutes: Routes = {
     id: "addEntry",
     summary: "Write an entry under a generated key",
     runs: kvOperations.add,
-    details: "The key is `prefix` followed by the entry's version, so the keys sort in write order.",
+    details: "The key is `prefix` followed by the entry's version, so the keys sort in write order. " +
+      "If the prefix is split, each key goes to the group that owns it.",
     query: {
       ...parameter.prefix,
       prefix: {

@@ -23,7 +23,6 @@ export const placementRoutes: Routes = {
   "GET /v1/placement": route({
     id: "locate",
     summary: "Find the region of a prefix",
-    details: "It needs any right on the keys with the prefix.",
     query: {
       prefix,
       local: parameter.flag("Returns what the node knows, which needs no quorum and may be stale."),
@@ -39,7 +38,7 @@ export const placementRoutes: Routes = {
   "GET /v1/erasure": route({
     id: "checkErasure",
     summary: "Check whether an erasure is complete",
-    details: "It asks every node, and needs any right on the erasure's keys.",
+    details: "It asks every node. The caller needs any right on the erased keys.",
     query: {
       id: required(
         "id",
