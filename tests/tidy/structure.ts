@@ -33,7 +33,7 @@ export function edgeOrder({ sources }: Tree): Violation[] {
 const oneGroup = /^services\/(kv\/|log\/|log\.ts|txn\/)/;
 
 /** The modules that choose a node, or call one. redirects.ts only has the errors with which a group refuses a call. */
-const routing = /^services\/(dispatch\/|move\/|call\/(peers\/(?!redirects)|order_at|facts))/;
+const routing = /^services\/(dispatch\/|move\/|call\/(peers\/(?!redirects)|ordering\/order_at|reads\/facts))/;
 
 /** They neither ask whether a group is on this node, nor call a peer. */
 export function localServices({ sources }: Tree): Violation[] {

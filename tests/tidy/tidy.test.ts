@@ -146,12 +146,16 @@ describe("tidy finds", () => {
       'import { keysMoving } from "../call/peers/redirects.ts";',
       "export const isHere = context.peers.has(group);",
       "export const isLearned = learns(orderer, group);",
+      'import { orderAt } from "../call/ordering/order_at.ts";',
+      'import { factsCall } from "../call/reads/facts.ts";',
     ];
     const text = `${lines.join("\n")}\n`;
     for (const path of ["services/kv/a.ts", "services/log/a.ts", "services/txn/a.ts"]) {
       expect(found({ [path]: text }).map((sentence) => sentence.split(" here: ")[0])).toEqual([
         `${path}:2: Cannot import services/call/peers/operations.ts`,
         `${path}:3: Cannot import services/dispatch/gather/reads.ts`,
+        `${path}:7: Cannot import services/call/ordering/order_at.ts`,
+        `${path}:8: Cannot import services/call/reads/facts.ts`,
         `${path}:5: Cannot use peers`,
         `${path}:6: Cannot use learns`,
       ]);
