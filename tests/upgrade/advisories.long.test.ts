@@ -9,7 +9,7 @@ import { until } from "../harness/until.ts";
 needsRelease("a419f3e2")("a full disk stops writes at a node of the other release", async () => {
   await using older = await OlderRelease.of("a419f3e2");
   const { open } = await older.library();
-  const { FullDisks: OlderDisks } = await import(join(older.directory, "edge/node/disk/full_disks.ts"));
+  const { FullDisks: OlderDisks } = await import(join(older.directory, "edge/node/full_disks.ts"));
   // Only to get hold of the two nodes' instances.
   using atOlder = spyOn(OlderDisks.prototype, "delivered");
   using atCurrent = spyOn(FullDisks.prototype, "delivered");
