@@ -2,6 +2,8 @@
  * The interface between a node's core and its host: inputs go in through `step`, effects come out
  * through `drain`. Several steps may precede one drain, so all inputs of one event loop tick share
  * one journal append and one frame per peer.
+ *
+ * Each kind of effect has its own field. One array of tagged effects would hide which of them wait for the disk.
  */
 import type { Entry } from "./entry.ts";
 import type { ErrorCode } from "./errors.ts";

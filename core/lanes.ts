@@ -5,6 +5,8 @@
  *
  * One lane for each node and tick would delay a lone command by 2.5 ms on average, which is more than its ordering takes in
  * a LAN.
+ *
+ * Timestamps that rose across all commands of a node would make those for nearby groups wait for the most distant one.
  */
 import type { Micros, NodeId } from "./ids.ts";
 import { tickMicros } from "./multi_group.ts";

@@ -13,6 +13,9 @@ const originsMax = 1_024;
 /**
  * Number of evicted incarnations that are kept for each node. Only the running one resends, but a batch that a predecessor
  * left in flight may be decided after its own.
+ *
+ * They only keep a coordinator from proposing a batch again. If replicas skipped such batches too, they would diverge from
+ * those of earlier releases.
  */
 const evictedPerNode = 4;
 /**

@@ -19,7 +19,12 @@ export interface StreamLimits {
 /** `watch`: the stream of one watch. `watches`: a stream whose watches are counted separately. */
 export type StreamKind = "stream" | "watch" | "watches";
 
-/** The streams of an HTTP/2 connection that are left for requests. A client queues what exceeds the server's limit. */
+/**
+ * The streams of an HTTP/2 connection that are left for requests. A client queues what exceeds the server's limit.
+ *
+ * `Bun.serve` and `Deno.serve` have fixed limits. A second port would give Deno's KV client another connection, but would not
+ * pass proxies and firewalls.
+ */
 export const requestsPerConnection = 32;
 
 export class OpenStreams {

@@ -1,4 +1,9 @@
-/** The timeout and the signal of one call of `transact`, which cover its requests, its pauses and its function. */
+/**
+ * The timeout and the signal of one call of `transact`, which cover its requests, its pauses and its function.
+ *
+ * JavaScript cannot interrupt a function, so at the deadline the call abandons it. Its later writes are discarded without an
+ * exception, which could end the process if they are made in a callback.
+ */
 import type { CarillonError } from "../../core/errors.ts";
 import { errorFrom } from "../../core/reasons.ts";
 import type * as api from "../../services/api.ts";

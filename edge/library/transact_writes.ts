@@ -82,7 +82,12 @@ export class Writes {
     this.#all.set(other, deleted);
   }
 
-  /** The writes to the keys of a range. Throws `bad-request` if an `add` may write into it. */
+  /**
+   * The writes to the keys of a range. Throws `bad-request` if an `add` may write into it.
+   *
+   * The key of an `add` is unknown until the commit. If it were shown as a placeholder, a program could store that, and omitting
+   * the entry would give a wrong count.
+   */
   within(range: KeyRange): Map<string, Write> {
     const writes = new Map<string, Write>();
     for (const [key, write] of this.#all) {

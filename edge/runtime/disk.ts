@@ -29,7 +29,11 @@ const stepBytes = 1 << 20;
  */
 const durableFlags = platform === "linux" ? constants.O_RDWR | constants.O_DSYNC : null;
 
-/** With these flags a write bypasses the page cache. */
+/**
+ * With these flags a write bypasses the page cache.
+ *
+ * The journal does not use them: it is also accessed through the page cache, and Linux advises against mixing both.
+ */
 const uncachedFlags = platform === "linux" ? constants.O_RDWR | constants.O_DIRECT : null;
 
 /**

@@ -8,6 +8,9 @@
  *
  * An idle route sends at once. A busy one sends once per tick, so that its commands share packets, entries and syncs.
  * If several are busy, the distant ones send less often (cadence.ts).
+ *
+ * This is the only proposer of such commands. The core cannot serve groups that it does not see, and a second proposer there
+ * could choose the same timestamp.
  */
 import { assert } from "../../core/assert.ts";
 import type { Miss } from "../../core/effects.ts";

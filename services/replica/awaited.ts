@@ -1,4 +1,11 @@
-/** The groups that a log replica waits for before it applies a command of a spanning group (docs/design/transactions.md). */
+/**
+ * The groups that a log replica waits for before it applies a command of a spanning group (docs/design/transactions.md).
+ *
+ * The replica waits until the frontiers of all addressed groups have passed the append, which gives real-time order. Suppose
+ * that X is observed before Y is called, but is ordered after Y. The chain of commands from Y to X leaves Y's group through a
+ * spanning append C. The observer of X had delivered C, so Y's group had passed C before Y was called. Y therefore cannot
+ * precede C, which is a contradiction.
+ */
 import type { GroupId } from "../../core/ids.ts";
 import { Reader } from "../memory/bytes.ts";
 import { headerBytes, keyedBit, logService, multicastService, readKey } from "../machines/command.ts";

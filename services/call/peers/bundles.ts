@@ -1,6 +1,9 @@
 /**
  * Lets the small calls that a node makes to another at the same time share one request, a bundle (docs/design/calls.md). They
  * share nothing else: each call is admitted, answered, timed out and sent to another replica on its own.
+ *
+ * Forwarding a client's batch as it is would parse it only once, but would need a second fail-over loop, and help no other
+ * adapter.
  */
 import type { NodeId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";

@@ -2,6 +2,9 @@
  * `kv.revert` on any node (docs/design/store.md). It undoes the changes between two positions: `to`, and `from`, at which it
  * began. Each write checks that its key is still as it was at `from`, so a concurrent write is never lost. It makes a
  * revert of one transaction fail, and a larger one skip that key.
+ *
+ * The client sends one request for each transaction, so no request outlasts its timeout, and no node keeps a plan. Reading all
+ * old values first would take memory that grows with the number of changes.
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";

@@ -1,4 +1,9 @@
-/** Applies a purge, and finds out beforehand how much history it has to end (docs/design/store.md#erasure). */
+/**
+ * Applies a purge, and finds out beforehand how much history it has to end (docs/design/store.md#erasure).
+ *
+ * A purge frees the old values, but their records stay until they are evicted. Removing the records would rewrite the history's
+ * stored runs, and replicas would no longer have equal files.
+ */
 import { latest, type Position } from "../../../core/position.ts";
 import type { Reader } from "../../memory/bytes.ts";
 import { type KeyRange, overlap } from "../keys.ts";

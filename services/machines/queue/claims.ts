@@ -1,4 +1,9 @@
-/** The logs that a queue's command writes, and the running leases that it may end. */
+/**
+ * The logs that a queue's command writes, and the running leases that it may end.
+ *
+ * A command claims the whole log. A claim for each job would let takes overtake parked commands, but which jobs a take touches
+ * depends on the state.
+ */
 import type { Reader } from "../../memory/bytes.ts";
 import { type Claim, leaseKeepingClaim, logUpdateClaim } from "../parking/claims.ts";
 import * as command from "./command.ts";

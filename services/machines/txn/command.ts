@@ -91,7 +91,12 @@ export type Operation =
       readonly suffix?: string;
       /** The group's part of the keys that this may give, if it does not own them all. */
       readonly bounds?: KeyRange;
-      /** `micros` applies only if the entry has no TTL. */
+      /**
+       * `micros` applies only if the entry has no TTL.
+       *
+       * The replicas keep the deadline that they find. A client that wrote back the remaining time instead would depend on its
+       * own clock, and conflict with every renewal.
+       */
       readonly keepTtl?: true;
     }
     /** `part` is stored with the result, so that a retry counts it once, wherever moves have copied it. */

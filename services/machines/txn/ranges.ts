@@ -38,6 +38,8 @@ export function coversRange(operation: Operation): boolean {
 /**
  * Null if the range is unchanged. A write leaves an entry with a later version, and a deletion lowers the count, so
  * the current entries suffice and no replica needs its history.
+ *
+ * A key that was created and deleted again goes unnoticed, which does not affect serializability.
  */
 export function failedRange(
   kv: KvMachine,

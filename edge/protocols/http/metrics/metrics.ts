@@ -54,6 +54,8 @@ export function metricsText(
   return page.toString();
 }
 
+// A metric of its own: a `group` label on the HTTP histogram would split the series that existing alerts select, and would not
+// cover etcd.
 function writeLatency(page: Page, { latency, failedRequests }: Telemetry): void {
   page.histogram(
     "carillon_request_duration_seconds",
