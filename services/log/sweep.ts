@@ -1,6 +1,8 @@
 /**
  * Frees what deleted logs have left in a group and in the catalog (docs/design/services.md#sweeping-tombstones). Every step may
  * be repeated, and several nodes may sweep at once.
+ *
+ * A group's note that a log has moved away is not swept, because erasure depends on it.
  */
 import type { GroupId } from "../../core/ids.ts";
 import { metaId, type Topology } from "../../core/topology.ts";

@@ -1,4 +1,8 @@
-/** The current public keys of one issuer: those of its credential, or the last JWKS that this node has fetched. */
+/**
+ * The current public keys of one issuer: those of its credential, or the last JWKS that this node has fetched.
+ *
+ * The node fetches the JWKS itself, to bound the size of the response and to keep the last keys through an outage.
+ */
 import { type Issuer, keysTriedMax } from "../../security/credentials/issuer.ts";
 import { algorithmsOf, type PublicKey } from "../../security/credentials/public_key.ts";
 

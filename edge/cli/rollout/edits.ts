@@ -5,6 +5,9 @@
  * The commands for an edit follow the restarts, because they may need the new release or a quorum. In a cluster that has never
  * changed they come first, since its nodes would read the edited tables. A runtime change between the comparison and the command
  * is not noticed.
+ *
+ * A node counts as current if its files differ only in their layout. Leaving the layout out of the digest of files would
+ * be simpler, but would change the digests that earlier rollouts have recorded.
  */
 import { covers, type KeyRange, normalized, withoutRange } from "../../../core/key_ranges.ts";
 import { formatDuration } from "../../../services/call/arguments/duration.ts";

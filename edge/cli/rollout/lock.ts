@@ -1,6 +1,8 @@
 /**
  * Keeps two rollouts apart: each would see a quorum that the other is about to use up. A rollout marks every node that
  * responds, so the marks outlast the restart of one. They are not in the store, which may be full or without a quorum.
+ *
+ * A drain cannot serve as the lock either, since it stores the configuration, which then overrides the files.
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { DeployNode } from "../deploy/platform.ts";

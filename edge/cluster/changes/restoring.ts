@@ -42,7 +42,11 @@ export function close(backup: string, names?: readonly string[]): Change {
   };
 }
 
-/** Cancels what would be refused once the group is closed. Moves that have finished copying complete. */
+/**
+ * Cancels what would be refused once the group is closed. Moves that have finished copying complete.
+ *
+ * The cancelled moves and jobs cannot wait for the restore instead, because the restore would wait for them.
+ */
 function withoutMoves(document: ClusterDocument, group: GroupSpec): ClusterDocument {
   const involves = ({ source, target }: MoveJob | MoveProgress): boolean =>
     source === group.id || target === group.id;

@@ -1,6 +1,9 @@
 /**
  * Compares the groups with each other, the configuration and the catalog, and repairs what a loss of history has left.
  * Groups are read at different moments, so a violation counts only if two passes find it.
+ *
+ * The repair works from the present state alone. Replaying the missed moves would need a record of all moves, which no
+ * release has kept.
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";

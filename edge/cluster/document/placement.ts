@@ -1,6 +1,8 @@
 /**
  * Places the acceptors of the configuration group automatically, based on the nodes and their failure domains. Votes
  * move only for a strict improvement, or when an acceptor leaves or has failed, so placement does not oscillate.
+ *
+ * A cluster that has no stored configuration is not rebalanced, because that would override its files unasked.
  */
 import type { NodeId } from "../../../core/ids.ts";
 import type { NodeView } from "../../../core/view.ts";

@@ -2,6 +2,8 @@
  * Gives up groups of which no copy is left. An empty group with a new id takes the name, keys and policy of each, so
  * nothing that the lost nodes have stored or sent applies to it. Every node then acknowledges that its commits with the
  * lost group are logged. Only after that are the other commands aborted; see services/commit/lost_groups.ts.
+ *
+ * If an existing group took the ranges instead, a move would have to bring them back to their region.
  */
 import type { GroupId, NodeId, Stamp } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";

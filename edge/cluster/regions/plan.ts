@@ -2,6 +2,9 @@
  * Chooses the acceptors and learners that a region's policy asks for. Nodes keep the roles that they have wherever the
  * policy allows it and no other node spreads them better, so planning a plan again changes nothing, and a node that
  * fails or returns moves no data. Each shard is planned by itself (docs/design/placement.md#shards).
+ *
+ * The groups of a configuration file ignore hosts, zones and shards. Otherwise adding one of those to the file would
+ * change the acceptors, and the nodes would refuse their directories.
  */
 import type { NodeId } from "../../../core/ids.ts";
 import { groupedBy } from "../../../services/memory/grouped.ts";

@@ -2,6 +2,10 @@
  * Which cluster this node belongs to, and what it does when it meets another (docs/design/recovery.md). The configuration group
  * holds a random id. A node stores the one that it reads from its own replica, and never one that a peer merely reports: an empty
  * node could otherwise carry a survivor's id into a history that others have just begun.
+ *
+ * An id that was stored beside the node key would be lost with the volume. If a recovery continues from a copy that is
+ * older than the id, the coordinator stores the id of its settings, or that of peers with the same history. If it knows
+ * neither, the cluster gets a new id, and old directories stay out.
  */
 import type { CarillonError } from "../../../core/errors.ts";
 import type { Founded } from "../../../core/effects.ts";

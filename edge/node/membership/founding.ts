@@ -1,6 +1,9 @@
 /**
  * Keeps the first node or region of a cluster from founding it again after the loss of all its disks (docs/design/recovery.md). Its
  * file may list no other region, but the nodes that it has invited keep dialling it. One acceptor that refuses to start stops all.
+ *
+ * This node cannot authenticate the dialling nodes, so it does not join them. A list of members in the key file would be
+ * simpler, but the copy of that file which `deploy` restores would lack the list.
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Millis, NodeId } from "../../../core/ids.ts";

@@ -3,6 +3,8 @@
  * driver repeats its reservation while it copies (docs/design/placement.md).
  *
  * Reserving in the configuration would add changes to every move, and only a node knows what its clients have used since.
+ *
+ * The driver leaves out a replica that does not respond, because a minority must not stop a move.
  */
 import type { Millis } from "../../../core/ids.ts";
 

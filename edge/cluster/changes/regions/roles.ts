@@ -214,6 +214,9 @@ function withNodesFreed(
 /**
  * Lets two shards exchange a node if that spreads one over more zones, and the other no worse; else returns the same
  * document. Neither can do that alone, since a shard prefers a node of its own to a better zone.
+ *
+ * Preferring the zone would make this step unnecessary, but a region with one node in its third zone would then put
+ * every shard on that node.
  */
 export function withNodesExchanged(
   document: ClusterDocument,
