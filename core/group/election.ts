@@ -76,6 +76,7 @@ export class Election {
     this.#candidacy = null;
     this.#left = led;
     // The previous coordinator begins the first ballot, or the preferred acceptor if that one has lost its vote.
+    // That acceptor still needs a pre-vote, because it may have learned of the new epoch late.
     this.#standAt = context.now + (isVacated && this.#rank() === 0 ? 0 : this.#backOffMs(1));
   }
 

@@ -1,6 +1,8 @@
 /**
  * Keeps this node's commands until they are decided: batches the commands of one tick, sends the
  * batch to the coordinator, and resends it after a coordinator change or a timeout.
+ *
+ * Replicas recognize a repeated batch by its number, so a batch that is resent must not be split or merged.
  */
 import { type Batch, batchOverheadBytes, type Entry, packCommands } from "../entry.ts";
 import type { Refusal } from "../effects.ts";

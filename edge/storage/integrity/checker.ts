@@ -2,8 +2,6 @@
  * Compares one replica with its peers. Any node starts a round by choosing a position. Every node hashes its state
  * there and broadcasts the hash, so each judges itself from first-hand results, and one round serves all. Checks
  * order no commands, and a state confirmed by a majority is not checked again until it changes.
- *
- * Only nodes with the same epoch and history compare their hashes. Otherwise two learners could outvote the only acceptor.
  */
 import type { Note } from "../../../core/message.ts";
 import type { Millis, NodeId } from "../../../core/ids.ts";

@@ -12,7 +12,11 @@ import { Floor } from "./floor.ts";
 
 /** A full data file takes this many tails, the oldest ones, which bounds the work of that step. */
 export const tailsPerFile = 1_024;
-/** Beyond that, a group may have one tail for this many bytes of a data file. */
+/**
+ * Beyond that, a group may have one tail for this many bytes of a data file.
+ *
+ * With only `tailsPerFile` tails, each record would get a run of its own as soon as more logs than that are busy.
+ */
 const fileBytesPerTail = 2_048;
 const evictionsMax = 16;
 
