@@ -2,6 +2,9 @@
  * Completes a replica's view with the commands that are parked at the backup position. They belong to the
  * backup but execute later. Later commands on the same keys and logs queue behind them, so right after one
  * executes, its keys and logs are in the state that the backup needs. The replica never waits for the backup.
+ *
+ * A partial backup may contain part of a transaction that stays parked. Omitting the blocked log instead would lose all
+ * its records for the sake of one.
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { Position } from "../../core/position.ts";

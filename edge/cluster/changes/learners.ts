@@ -1,6 +1,9 @@
 /**
  * Changes of a group's learners. The new learners catch up first and then replace the current set atomically, so the
  * group never has too few replicas.
+ *
+ * A runtime change makes every new acceptor a learner too, because it needs a checkpoint to catch up. Only a
+ * configuration file can name an acceptor without a replica.
  */
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { majority } from "../../../core/quorum.ts";

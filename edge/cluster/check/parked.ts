@@ -1,6 +1,8 @@
 /**
  * Invariant: every parked command can still be decided. One whose decision no group remembers is aborted, because a commit
  * could apply a write that its caller has seen fail, or has repeated (docs/design/recovery.md).
+ *
+ * Only the repair aborts it: a resolver that aborted after a timeout could not tell a loss from its own lag.
  */
 import type { GroupId } from "../../../core/ids.ts";
 import { groupName, hasGroup, nextGroupOf } from "../../../core/topology.ts";

@@ -99,7 +99,11 @@ export function shardStepDelayMs(policy: RegionPolicy, next: ClusterDocument): n
     : 0;
 }
 
-/** Why the emptying of a shard has stopped until an operator acts; null if it has not. */
+/**
+ * Why the emptying of a shard has stopped until an operator acts; null if it has not.
+ *
+ * It is not retried automatically, because each attempt may copy data.
+ */
 export function emptyingProblem(document: ClusterDocument, policy: RegionPolicy): string | null {
   const failure = failureOf(document, policy);
   if (failure === undefined || isMoving(document, policy.emptying!)) return null;
