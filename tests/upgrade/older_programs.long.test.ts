@@ -50,6 +50,16 @@ const differentFrom030: Readonly<Record<string, string>> = {
     "the records are the same, but a tail that accepts CBOR has the parameter `follow`",
 };
 
+const movedModules: Readonly<Record<string, string>> = {
+  "edge/cluster/document": "edge/cluster/document/document",
+  "edge/node/host": "edge/node/host/host",
+  "edge/node/markers": "edge/node/disk/markers",
+  "edge/node/partition_goals": "edge/node/goals/partition_goals",
+  "edge/node/partitions": "edge/node/goals/partitions",
+  "services/call/command_levels": "services/call/levels/command_levels",
+  "services/call/duration": "services/call/arguments/duration",
+};
+
 const releases = [{
   commit: "d04397d",
   tests: ["edge/client", "edge/client_again", "edge/open", "chaos/once", "chaos/watch"],
@@ -120,7 +130,7 @@ function runTestsOf({ commit, tests, different }: typeof releases[number]): void
     expect(Bun.spawnSync(["tar", "-x", "-C", folder], { stdin: archive.stdout }).exitCode).toBe(0);
     if (tests.includes("chaos/watch")) pinWriter(join(folder, "tests/chaos/watch.test.ts"));
     if (commit === "1c42a026") acceptLaterLevels(join(folder, "tests/harness/cluster.ts"));
-    followMovedDocument(folder);
+    followMovedModules(folder);
     const entryPoints = ["mod.ts", "client.ts", "server.ts", "mirror.ts", "sqlite.ts", "state-machine.ts"];
     for (const name of ["core", "services", "edge", "node_modules", ...entryPoints]) {
       symlinkSync(join(root, name), join(folder, name));
@@ -145,11 +155,14 @@ function runTestsOf({ commit, tests, different }: typeof releases[number]): void
   }
 }
 
-/** Some tests build their topology with this internal module. */
-function followMovedDocument(folder: string): void {
+/** The tests and their harness import some internal modules. */
+function followMovedModules(folder: string): void {
   for (const file of new Bun.Glob("tests/**/*.ts").scanSync({ cwd: folder, absolute: true })) {
     const source = readFileSync(file, "utf8");
-    const moved = source.replace("/edge/cluster/document.ts", "/edge/cluster/document/document.ts");
+    const moved = Object.entries(movedModules).reduce(
+      (text, [from, to]) => text.replaceAll(`/${from}.ts"`, `/${to}.ts"`),
+      source,
+    );
     if (moved !== source) writeFileSync(file, moved);
   }
 }

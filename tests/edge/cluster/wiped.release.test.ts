@@ -40,6 +40,8 @@ test("the groups of a wiped region wait until they are given up, and then contin
   const [fra, iad, sin] = cluster.nodes as Three;
   await put(fra, "sin/old", "old");
   await succeed(fra, "groups add late --acceptors n3 --learners n3");
+  // This waits until the group has begun. Before that, it would be replaced instead of given up.
+  await succeed(fra, "log create early --group late");
   await wipe(sin);
   sin.start();
   await until(

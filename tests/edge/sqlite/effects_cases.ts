@@ -271,6 +271,7 @@ export const effectsCases: Record<string, Case> = {
     const undone = ["SAVEPOINT s", "INSERT INTO a VALUES (1)", "ROLLBACK TO s", "RELEASE s"];
     for (const step of ["update", "restore", "copy"]) {
       const db = open();
+      (db as { unsafeMode?(): void }).unsafeMode?.();
       const { call, machine } = calling(db, schema);
       await call(() =>
         step === "update" && db.exec("UPDATE t SET n = (SELECT max(n) FROM t) + 1 WHERE n > 0")
