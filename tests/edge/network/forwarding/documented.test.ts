@@ -14,7 +14,7 @@ test("the table of peer calls has every call and stream, and no other", () => {
     .filter((file) => file.endsWith(".ts"))
     .flatMap((file) => [
       ...readFileSync(file, "utf8").matchAll(
-        /(?:peer|write|facts|handled)(Call|Stream)(?:<[^"]*>)?\(\s*"(.+?)"/g,
+        /(?:peer|write|facts|handled)(Call|Stream)(?:<.*>)?\(\s*"(.+?)"/g,
       ),
     ])
     .map(([, kind, name]) => `${kind!.toLowerCase()} ${name}`);
