@@ -205,7 +205,11 @@ needs(`${hostsNeed}, and MinIO`, canHaveHosts && hasMinio)(
         code=0; grep -rlaqs tenant/42/put/ /var/lib/carillon || code=$?
         case $code in 0) exec hostname ;; 1) exit ;; esac
       done; echo cannot search`);
-      expect(holders.filter((name) => name !== "")).toEqual(hostsOf("sin"));
+      const traces = await onEach(
+        "grep -rasoP '[ -~]{0,60}tenant/42/put/[ -~]{0,60}' /var/lib/carillon -m 3 | head -n 6; true",
+      );
+      const outside = traces.filter((_, at) => !machines[at]!.startsWith("sin")).join("\n");
+      expect(holders.filter((name) => name !== ""), outside).toEqual(hostsOf("sin"));
       return halves;
     };
 
