@@ -14,7 +14,7 @@ const tools = {
   node20: `npm:node-${process.platform}-${process.arch}@20.15.0`,
   node22: `npm:node-${process.platform}-${process.arch}@22`,
   node24: `npm:node-${process.platform}-${process.arch}@24`,
-  oldBun: `npm:@oven/bun-linux-${process.arch.replace("arm64", "aarch64")}@1.3.0`,
+  oldBun: `npm:@oven/bun-linux-${process.arch.replace("arm64", "aarch64")}@1.4.0`,
   oldDeno: `npm:@deno/linux-${process.arch}-glibc@2.8.0`,
   tooOldDeno: `npm:@deno/linux-${process.arch}-glibc@2.7.7`,
   pnpm: "10.34.9",
@@ -39,7 +39,7 @@ const runtimes: Readonly<Record<string, readonly string[]>> = {
   "Node 20.15": [tool("node20/bin/node")],
   "Node 22": [tool("node22/bin/node")],
   "Node 24": [tool("node24/bin/node")],
-  "Bun 1.3": [tool("oldBun/bin/bun")],
+  "Bun 1.4": [tool("oldBun/bin/bun")],
   Bun: [bun],
   "Deno 2.8": [tool("oldDeno/deno"), "run", "-A"],
   Deno: [deno, "run", "-A"],
@@ -96,7 +96,8 @@ describe("the package", () => {
     test(`keeps a client's writes across a restart on ${name}`, async () => {
       using folder = new Folder({ "package.json": module, "restarting.js": restarting });
       await folder.must("npm", "install", tarball);
-      expect(await folder.run(...command, "restarting.js"))
+      const flags = name === "Deno" ? ["--unstable-no-legacy-abort"] : [];
+      expect(await folder.run(...command, ...flags, "restarting.js"))
         .toEqual({ code: 0, stdout: "first\nfirst\n", stderr: "" });
     });
   }
