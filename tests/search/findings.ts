@@ -895,6 +895,12 @@ const operations: readonly Finding[] = [{
     "After a move with Compose, the node's former volume remains. A rollout that names the node accepts it as new storage, although its data is outdated. Only the manual says to delete it. Found by reading.",
   harm: "lost data",
   evidence: { kind: "code", file: "edge/cli/rollout/location.ts", quote: "await driver.checkStorage?.(" },
+}, {
+  name: "installer-does-not-name-a-crash",
+  summary:
+    "If the executable dies by a signal, as on a CPU without SSE4.2 such as QEMU's `qemu64`, install.sh prints an empty reason. It then suggests running the source with Bun, which crashes there too. The npm package starts on Node.",
+  harm: "usability",
+  evidence: { kind: "code", file: "install.sh", quote: "Cannot start carillon on this machine" },
 }];
 
 export const findings: readonly Finding[] = [...seeds, ...cluster, ...jobs, ...applications, ...operations];
