@@ -70,6 +70,32 @@ const seeds: readonly Finding[] = [{
       ],
     },
   },
+}, {
+  name: "unconfirmed-clock-shifts-expiry",
+  summary:
+    "A node that cannot confirm the cluster's time reports expiry times by its own wall clock, so they are off by that clock's error. In the seed, one of three nodes is dead, and another has restarted with its clock an hour ahead. That lasts until just after the dead node is replaced. The excuse `unconfirmed-time` covers the same after a permanent fault of the plan.",
+  harm: "wrong answer",
+  evidence: {
+    kind: "seed",
+    message: /reports an expiry that is off by/,
+    counted: ["features: wrong-clocks", "permanent faults: early death"],
+    oracle: "durations",
+    seen: {
+      commit: "b3619c4e",
+      target: { simulator: "world" },
+      seed: 415169552,
+      message: "n2 reports an expiry that is off by 3600054.391764237 ms",
+      plan: [
+        "features: groups,registers,write-once,watches,counts,backups,queues,durations,remote,batching,fail-over,busy,crowd,large-values,frequent-checkpoints,short-logs,small-files,range-layers,few-idempotency-keys,join,departure,key-moves,bad-network,slow-syncs,skew,stream-resets,at-mark,crash,cut,break,slow-path,black-out,failed-sync,spoil,client-cut,fast-restarts,lagging-node,wrong-clocks,dead-node,shuttles",
+        "1921.0 black-out downMs=[79.82617122703039,1536.5224648880314,40.006000112604674,132.5290307440678]",
+        "2623.3 clock-step target=2 byMs=3600000",
+        '2918.9 cut shape="deaf" target=0 lastsMs=258.65 breaks=true',
+        "3183.7 black-out downMs=[12.892920823397484,4.1461883658317475,30.515081856739663,1824.899523373762]",
+        '3754.0 order {"kind":"move-keys","from":"z-","to":null,"group":"g3"}',
+        "fails: n2 reports an expiry that is off by 3600055.079946559 ms",
+      ],
+    },
+  },
 }];
 
 /** Calls, storage, recoveries and changes of the cluster. */
