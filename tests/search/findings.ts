@@ -96,6 +96,149 @@ const seeds: readonly Finding[] = [{
       ],
     },
   },
+}, {
+  name: "early-rebase-drops-incarnations",
+  summary:
+    "If a node rebases its journal after a start, but before it has noted its new incarnation, `Incarnations.records` omits the earlier ones. After its next restart it cannot vote in groups whose epoch names one of those, until it has rejoined. Beside a dead acceptor, such a group stays without a quorum. The seed passes if `records` returns nothing only when no incarnation is remembered either.",
+  harm: "lasting",
+  evidence: {
+    kind: "seed",
+    message: /has no quorum to change its acceptors/,
+    counted: [
+      "features: fast-restarts",
+      "permanent faults: early death",
+      "marks: rejoin: an acceptor has lost its state",
+    ],
+    oracle: "changes",
+    seen: {
+      commit: "f98c7f64",
+      target: { simulator: "world" },
+      seed: 415169683,
+      message:
+        "still waiting for n1, where group g3 has no quorum to change its acceptors: n2 cannot be reached; n1, where n2 leaves as soon as no group needs it; n3, where group g3 has no quorum to change its acceptors: n2 cannot be reached; n3, where n2 leaves as soon as no group needs it",
+      plan: [
+        "features: groups,registers,pipelines,logs,watches,log-deletions,crowd,tight-limits,frequent-checkpoints,short-logs,log-moves,replicas,drift,stream-resets,at-mark,fast-restarts,dead-node,confined,placements",
+        "45.2 at-mark withinMs=1000 salt=353279210: slow-disk target=1 byMs=150 lastsMs=583.5",
+        '62.9 crash how="kill" target=1 downMs=1',
+        '189.8 order {"kind":"move-logs","selection":{"prefix":"second-"},"group":"g3"}',
+        '202.9 order {"kind":"learners","group":"g3","learners":["n1","n2","n3"]}',
+        '239.7 at-mark withinMs=1000 salt=456075063: crash how="stop" target=1 downMs=488.64',
+        "396.9 at-mark withinMs=1000 salt=966411901: pause target=1 lastsMs=6725.91",
+        '439.4 crash how="kill" target=1 downMs=1',
+        '1150.5 crash how="kill" target=1 downMs=1',
+        '1311.1 crash how="kill" target=1 downMs=1',
+        "fails: still waiting for n1, where group g3 has no quorum to change its acceptors: n2 cannot be reached; n1, where n2 leaves as soon as no group needs it; n3, where group g3 has no quorum to change its acceptors: n2 cannot be reached; n3, where n2 leaves as soon as no group needs it",
+      ],
+    },
+  },
+}, {
+  name: "recovery-continues-from-stale-copy",
+  summary:
+    "Two seconds after a region's other replicas were dropped, its only acceptor lost its disk, and came back with a state from before that change. `recover` took this for a surviving copy, and advised `--lose` without `--give-up`. So the group was not closed for the restore, and served a state older than the backup. Where the node got that state is not traced. The plan is not shrunk.",
+  harm: "lost data",
+  evidence: {
+    kind: "seed",
+    message: /misses data of the backup/,
+    counted: ["features: closed-restore", "marks: recovery: an epoch is forced"],
+    oracle: "closed-data",
+    seen: {
+      commit: "f98c7f64",
+      target: { simulator: "world" },
+      seed: 415169816,
+      message: "a list of consumers at n3 misses data of the backup",
+      plan: [
+        "features: regions,registers,pipelines,watches,transfers,relaxed-reads,eager-reads,catalog,backups,jobs,etcd,deno-kv,tenants,remote,fail-over,tokens,crowd,tight-limits,fast-heartbeats,range-layers,leases,growth,key-moves,cancels,region-loss,closed-restore,full-restore,independence,drift,stream-resets,pause,client-cut,lagging-node,silences,confined",
+        "fails: a list of consumers at n3 misses data of the backup",
+      ],
+    },
+  },
+}, {
+  name: "transact-passes-on-torn-view",
+  summary:
+    "A function of `transact` read two keys of different groups, saw one without the other's write, and threw. `transact` passed that error on instead of running the function again. The run used the unvoted multi-group commands of 0.1.1, read leases and key moves. The cause is not traced, and the plan is not shrunk.",
+  harm: "wrong answer",
+  evidence: {
+    kind: "seed",
+    message: /the tallies differ/,
+    counted: ["features: legacy-commit", "features: leases", "features: key-moves"],
+    oracle: "transact",
+    seen: {
+      commit: "f98c7f64",
+      target: { simulator: "world" },
+      seed: 415169867,
+      message: "the tallies differ: 0 and ",
+      plan: [
+        "features: regions,registers,watches,transfers,counts,relaxed-reads,eager-reads,deno-kv,remote,fail-over,etcd-port,hasty,legacy-commit,short-history,leases,key-moves,policies,region-loss,stalled-recovery,full-restore,drift,stream-resets,at-mark,crash,cut,pause,client-cut,lagging-node,silences,region-cuts,confined",
+        "fails: the tallies differ: 0 and ",
+      ],
+    },
+  },
+}, {
+  name: "watch-ends-after-move-and-wipes",
+  summary:
+    "A watch ended with `compacted` after its keys had moved, although their history should have been retained. In the run, keys returned to a former owner, and three nodes lost their disks. The cause is not traced, and the plan is not shrunk.",
+  harm: "wrong answer",
+  evidence: {
+    kind: "seed",
+    message: /should have the history after .* its keys have moved to another group/,
+    counted: ["faults: wipe", "marks: move: keys return to a former owner"],
+    oracle: "retention",
+    seen: {
+      commit: "f98c7f64",
+      target: { simulator: "world" },
+      seed: 415169648,
+      message:
+        "the resident watcher at n5 should have the history after 0024613a1138a0000100: Cannot continue this watch: its keys have moved to another group, and their changes up to 0024613a8bd4f8000100 are not available",
+      plan: [
+        "features: hosts,registers,pipelines,routed,watches,sinks,transfers,counts,history,backups,durations,remote,fail-over,frequent-checkpoints,short-logs,key-moves,shard-growth,shards,opt-in,upgrade,balancing,long-silences,host-outages,repairs,at-step,wrong-hints,skew,stream-resets,at-mark,wipe",
+        "fails: the resident watcher at n5 should have the history after 0024613a1138a0000100: Cannot continue this watch: its keys have moved to another group, and their changes up to 0024613a8bd4f8000100 are not available",
+      ],
+    },
+  },
+}, {
+  name: "emptied-node-fails-multicast",
+  summary:
+    "A node that had just restarted with an empty disk failed a multicast with `internal`, because it was not a member of one of the groups. It should forward the call, or refuse it as retryable. The cause is not traced, and the plan is not shrunk.",
+  harm: "transient",
+  evidence: {
+    kind: "seed",
+    message: /nothing explains internal .* this node is not a member of group/,
+    counted: ["features: region-loss", "features: messages"],
+    oracle: "errors",
+    seen: {
+      commit: "f98c7f64",
+      target: { simulator: "world" },
+      seed: 415169676,
+      message:
+        "nothing explains internal for the call of a client of n1 from 19954 to 19954 ms (disturbed: n1 n1-n2 n1-n3 n2-n3 n3): Cannot serve POST /v1/multicast: CarillonError: Cannot order a command: this node is not a member of group 3",
+      plan: [
+        "features: regions,registers,logs,write-once,watches,messages,counts,ranges,eager-reads,queues,etcd,remote,fail-over,tokens,crowd,tight-limits,small-files,few-idempotency-keys,leases,global-data,growth,key-moves,group-removal,policies,drains,region-loss,stalled-recovery,skew,stream-resets,at-mark,crash,slow-replica,break,slow-path,pause,client-cut,lost-replies,silences,confined",
+        "fails: nothing explains internal for the call of a client of n1 from 19954 to 19954 ms (disturbed: n1 n1-n2 n1-n3 n2-n3 n3): Cannot serve POST /v1/multicast: CarillonError: Cannot order a command: this node is not a member of group 3",
+      ],
+    },
+  },
+}, {
+  name: "watch-oracle-misses-editors-deletion",
+  summary:
+    "A false alarm of `world`: the editor of configuration files deletes its key without telling the oracle of versions. If no watcher sees that deletion, one that begins later is blamed for missing the key. The plan is not shrunk.",
+  harm: "usability",
+  evidence: {
+    kind: "seed",
+    message: /began at \w+ with "~edited\/key" from never/,
+    counted: ["features: edited-files"],
+    oracle: "watch",
+    seen: {
+      commit: "f98c7f64",
+      target: { simulator: "world" },
+      seed: 415169827,
+      message:
+        'the resident watcher began at 0024613a0febf6000100 with "~edited/key" from never, which was last written at 00246139d27fa1000100',
+      plan: [
+        "features: one-region,registers,pipelines,routed,watches,transfers,remote,batching,large-values,small-files,short-history,stream-resets,crash,slow-replica,edited-files",
+        'fails: the resident watcher began at 0024613a0febf6000100 with "~edited/key" from never, which was last written at 00246139d27fa1000100',
+      ],
+    },
+  },
 }];
 
 /** Calls, storage, recoveries and changes of the cluster. */
