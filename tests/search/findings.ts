@@ -239,6 +239,27 @@ const seeds: readonly Finding[] = [{
       ],
     },
   },
+}, {
+  name: "async-rollback-leaves-hidden-records",
+  summary:
+    "After lost writes with `async`, a rollback and a move of logs, all replicas of a group stored two records more than its listed logs have, and kept them. The cause is not traced, and the plan is not shrunk.",
+  harm: "wrong data",
+  evidence: {
+    kind: "seed",
+    message: /stores \d+ records, but its logs have/,
+    counted: ["features: async", "features: write-loss", "marks: recovery: a diverged log is rolled back"],
+    oracle: "moves",
+    seen: {
+      commit: "f98c7f64",
+      target: { simulator: "world" },
+      seed: 415169927,
+      message: "group g1 stores 63 records, but its logs have 61",
+      plan: [
+        "features: one-region,pipelines,logs,bank,queues,hasty,busy,async,small-files,range-layers,key-moves,log-moves,cancels,drift,stream-resets,crash,slow-replica,break,slow-path,handover,fast-restarts,write-loss",
+        "fails: group g1 stores 63 records, but its logs have 61",
+      ],
+    },
+  },
 }];
 
 /** Calls, storage, recoveries and changes of the cluster. */
