@@ -260,6 +260,49 @@ const seeds: readonly Finding[] = [{
       ],
     },
   },
+}, {
+  name: "stopping-node-reports-no-quorum",
+  summary:
+    "A node that is stopping answers an unknown token with `no-quorum`, even if it is the only node. The store of credentials reports every failed read in that way. The plan is not shrunk.",
+  harm: "transient",
+  evidence: {
+    kind: "seed",
+    message: /nothing explains no-quorum .* Cannot verify the token: this node does not know it/,
+    counted: ["features: single-node", "features: tokens", "faults: crash"],
+    oracle: "errors",
+    seen: {
+      commit: "f98c7f64",
+      target: { simulator: "world" },
+      seed: 415170400,
+      message:
+        "nothing explains no-quorum for the call of tenant at n1 from 294 to 295 ms (disturbed: n1): Cannot verify the token: this node does not know it, and cannot ask the configuration group whether it is new; try again or ask another node. Root tokens still work",
+      plan: [
+        "features: single-node,pipelines,write-once,lists,ranges,tenants,remote,batching,fail-over,tokens,default-timers,drift,crash",
+        "fails: nothing explains no-quorum for the call of tenant at n1 from 294 to 295 ms (disturbed: n1): Cannot verify the token: this node does not know it, and cannot ask the configuration group whether it is new; try again or ask another node. Root tokens still work",
+      ],
+    },
+  },
+}, {
+  name: "convergence-oracle-awaits-removed-group",
+  summary:
+    "A false alarm of `world`: `Samples.converged` waits for replicas of every group in the plan's topology, even if the group for global data has been removed since. The remaining replicas had equal positions and digests. The plan is not shrunk.",
+  harm: "usability",
+  evidence: {
+    kind: "seed",
+    message: /still waiting for all nodes to converge$/,
+    counted: ["orders: remove-global", "marks: group removal: a node has checkpointed the other groups"],
+    oracle: "liveness",
+    seen: {
+      commit: "f98c7f64",
+      target: { simulator: "world" },
+      seed: 415170339,
+      message: "20900 ms after healing, still waiting for all nodes to converge",
+      plan: [
+        "features: regions,transfers,remote,fail-over,etcd-port,hasty,large-values,frequent-checkpoints,short-logs,small-files,range-layers,few-idempotency-keys,leases,global-data,key-moves,at-mark,break,handover,flip,confined",
+        "fails: 20900 ms after healing, still waiting for all nodes to converge",
+      ],
+    },
+  },
 }];
 
 /** Calls, storage, recoveries and changes of the cluster. */
