@@ -182,6 +182,19 @@ slow.test("acceptors keep their history while a replica that may have it is away
   expect(await cluster.node("r2").kv.get("unsynced")).toBeNull();
 });
 
+slow.test("acceptors keep a history without commands too, while a replica that has it is away", async () => {
+  await using story = await loseWrites(1);
+  const { cluster, voters } = story;
+  await cluster.open(...voters);
+  await until("r1 reads", () => cluster.node("r1").kv.get("old").catch(() => null), 30_000);
+  await cluster.sleep(1_000);
+  cluster.kill("r1");
+  await cluster.open("r2");
+  await cluster.sleep(5_000);
+  await cluster.open("r1");
+  expect(await served(cluster, "unsynced")).toEqual([undefined, undefined]);
+});
+
 /** r1 follows the new history through `act`, loses its disk, and gets the old history from r2. */
 async function loseNewHistory(
   { cluster, voters }: Story,

@@ -321,3 +321,22 @@ slow.test("empty nodes begin no cluster while a node that their file does not li
   await cluster.sleep(12_000);
   await cluster.node(1).kv.put("a", "new");
 });
+
+slow.test("a quorum of empty nodes begins no cluster while an unlisted node dials only the third", async () => {
+  await using cluster = await start(founded(all, [...all, "n4"]));
+  cluster.kill(1, 2, 3);
+  cluster.cut([4], [2, 3]);
+  const unlisted = cluster.node(4);
+  const file = withMeta(parseTopology({
+    nodes: cluster.topology.nodes.slice(0, 3).map(({ name, link, http }) => ({ name, link, http })),
+  }));
+  Object.assign(cluster.topology, file);
+  await cluster.restart([1], wipe);
+  await cluster.sleep(3_000);
+  await cluster.restart([2, 3], wipe);
+  await cluster.sleep(2_000);
+  expect(await read(cluster, 2, "a")).toBe("unavailable");
+  await unlisted.close();
+  await cluster.sleep(12_000);
+  await cluster.node(2).kv.put("a", "new");
+});
