@@ -79,7 +79,7 @@ for (const [merge, isOvertaken] of [["ts", false], ["rr", false], ["ts", true]] 
 
 slow.test(
   "replicas that have restarted from checkpoints refuse it too",
-  reaching(refused, async () => {
+  reaching(["idempotency: a first attempt is older than an evicted resend"], async () => {
     await using cluster = await started(3, checkpointing);
     const heal = cluster.partition(["n3"]);
     const late = increments(cluster, "paid", "n3")(first).catch(() => {});

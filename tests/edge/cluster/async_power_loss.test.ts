@@ -476,6 +476,28 @@ slow.test("a purge that a power failure undoes has no id that later purges could
   expect(outcome).toMatchObject({ code: "timeout", outcome: "unknown" });
 });
 
+slow.test(
+  "a purge fails if its group loses it while the caller waits for the sync",
+  reaching(["purge: is lost before its sync"], async () => {
+    await using cluster = await start(together);
+    const { kv } = cluster.node(source);
+    const rejoin = cluster.partition([other]);
+    stall(cluster, target);
+    await kv.delete("a");
+    const outcome = kv.purge({ start: "a", end: "b" }, { timeoutMs: 60_000 }).catch((error) => error);
+    await cluster.sleep(1_000);
+    cluster.cutPower(target);
+    cluster.machine(target).disk.slowMs = 0;
+    rejoin();
+    const reconnect = cluster.partition([source]);
+    await cluster.open(target);
+    await until("the others continue", () => cluster.node(other).kv.put("b", "").catch(() => null), 30_000);
+    reconnect();
+    expect(await outcome).toMatchObject({ code: "compacted", outcome: "unknown" });
+    expect((await kv.get("a"))?.text()).toBe("old");
+  }),
+);
+
 slow.test("after later purges, a replica still tells a lost one from a kept one", async () => {
   await using cluster = await start();
   const node = cluster.node(source);

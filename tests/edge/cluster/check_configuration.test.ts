@@ -7,6 +7,7 @@ import { kvService } from "../../../services/machines/command.ts";
 import { opHandOver, opOwn } from "../../../services/machines/kv/moves.ts";
 import { catalogMoved } from "../../harness/catalog.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { reaching } from "../../harness/marks.ts";
 import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
@@ -72,11 +73,13 @@ slow.test.each([
       cluster.kill("fra", "sin");
       await cluster.sleep(4_000);
     }
-    expect(await cluster.carillon("iad", ["recover", "--lose", "fra,sin", ...flags]))
-      .toMatchObject({
+    const recover = async () =>
+      expect(await cluster.carillon("iad", ["recover", "--lose", "fra,sin", ...flags])).toMatchObject({
         code: 0,
         stderr: expect.stringContaining("The configuration has lost its latest key moves"),
       });
+    const sourceLags = lagging.includes(1);
+    await (sourceLags ? reaching(["recovery: only the target remembers a move"], recover) : recover)();
     await expectFine(cluster);
     const texts = async (log: string) => (await iad.log(log).read()).records.map((record) => record.text());
     expect((await cluster.carillon("iad", ["keys", "move", "iad", "--prefix", "a/"])).code).toBe(0);

@@ -212,30 +212,33 @@ slow.test("a hand-over that keeps failing is reported", async () => {
   });
 });
 
-slow.test("if the configuration may have lost a commit, the target is asked whether it owns the data", async () => {
-  await using cluster = await startLagging();
-  const node = cluster.node("fra");
-  await node.kv.put("sin/t/k", "");
-  await node.log("a").create({ group: "sin" });
-  const steps = [[kvService, keys], [logMoveService, logs]] as const;
-  const handOvers = steps.map(([service, { opHandOver }]) => before(cluster, service, opHandOver));
-  await node.admin.moveKeys("fra", { prefix: "sin/t/" });
-  await node.admin.moveLogs("fra", { name: "a" });
-  const held = await Promise.all(handOvers);
-  await cluster.sleep(200);
-  const document = (await cluster.at("fra").cluster!.get(documentKey))!.json() as ClusterDocument;
-  for (const replica of cluster.at("iad").replicas) if (replica.home === sin) replica.suspend();
-  const needed = async (mayLackCommits: boolean) =>
-    (await handOversOf(cluster.at("iad").context, sin, {
-      document,
-      lost: [sin],
-      mayLackCommits,
-      departures: [],
-      options: {},
-    }))
-      .map(({ service }) => service);
-  expect(await needed(true)).toEqual([]);
-  for (const proceed of held) proceed();
-  await movesEnded(cluster);
-  expect([await needed(false), await needed(true)]).toEqual([[], [kvService, logMoveService]]);
-});
+slow.test(
+  "if the configuration may have lost a commit, the target is asked whether it owns the data",
+  reaching(["recovery: only the target knows that a move has committed"], async () => {
+    await using cluster = await startLagging();
+    const node = cluster.node("fra");
+    await node.kv.put("sin/t/k", "");
+    await node.log("a").create({ group: "sin" });
+    const steps = [[kvService, keys], [logMoveService, logs]] as const;
+    const handOvers = steps.map(([service, { opHandOver }]) => before(cluster, service, opHandOver));
+    await node.admin.moveKeys("fra", { prefix: "sin/t/" });
+    await node.admin.moveLogs("fra", { name: "a" });
+    const held = await Promise.all(handOvers);
+    await cluster.sleep(200);
+    const document = (await cluster.at("fra").cluster!.get(documentKey))!.json() as ClusterDocument;
+    for (const replica of cluster.at("iad").replicas) if (replica.home === sin) replica.suspend();
+    const needed = async (mayLackCommits: boolean) =>
+      (await handOversOf(cluster.at("iad").context, sin, {
+        document,
+        lost: [sin],
+        mayLackCommits,
+        departures: [],
+        options: {},
+      }))
+        .map(({ service }) => service);
+    expect(await needed(true)).toEqual([]);
+    for (const proceed of held) proceed();
+    await movesEnded(cluster);
+    expect([await needed(false), await needed(true)]).toEqual([[], [kvService, logMoveService]]);
+  }),
+);

@@ -10,6 +10,7 @@ import { countMarks } from "../../../services/machines/queue/schedule_marks.ts";
 import * as schedules from "../../../services/machines/queue/schedules.ts";
 import { tableOf } from "../../../services/machines/queue/tables.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
+import { reaching } from "../../harness/marks.ts";
 
 const content = { type: "", bytes: Uint8Array.of(7) };
 const body = schedules.encodeScheduled(content);
@@ -38,22 +39,25 @@ class Group {
   }
 }
 
-test("only the newest jobs keep their schedule, however many ids precede them", () => {
-  const group = new Group();
-  const ids = 3 * rowsPerStep;
-  group.apply(declaration("s"));
-  for (let id = 0; id < ids; id++) group.append(`${id}`);
-  for (let slot = 0; slot < 10; slot++) group.slot(2);
-  const jobs = group.queues.jobs("l");
-  expect([0, ids - 1, ids + 7, ids + 8, ids + 9].map((offset) => jobs.namesOf(offset))).toEqual([
-    { id: "0" },
-    { id: `${ids - 1}` },
-    undefined,
-    { schedule: "s" },
-    { schedule: "s" },
-  ]);
-  expect(countMarks(group.queues.rows, "l")).toBe(2);
-});
+test(
+  "only the newest jobs keep their schedule, however many ids precede them",
+  reaching(["schedule: oldest mark evicted"], () => {
+    const group = new Group();
+    const ids = 3 * rowsPerStep;
+    group.apply(declaration("s"));
+    for (let id = 0; id < ids; id++) group.append(`${id}`);
+    for (let slot = 0; slot < 10; slot++) group.slot(2);
+    const jobs = group.queues.jobs("l");
+    expect([0, ids - 1, ids + 7, ids + 8, ids + 9].map((offset) => jobs.namesOf(offset))).toEqual([
+      { id: "0" },
+      { id: `${ids - 1}` },
+      undefined,
+      { schedule: "s" },
+      { schedule: "s" },
+    ]);
+    expect(countMarks(group.queues.rows, "l")).toBe(2);
+  }),
+);
 
 test("the ops of level 5 add no mark, and refuse a name with a colon", () => {
   const group = new Group();

@@ -2,6 +2,7 @@
 import { describe, expect, test } from "bun:test";
 import type { JobTxn, Txn } from "../../../services/api.ts";
 import type { Cluster } from "../../harness/cluster.ts";
+import { reaching } from "../../harness/marks.ts";
 import { slow } from "../../harness/slow.ts";
 import { burst, limit, outcomeOf, start, startAlone } from "./kit.ts";
 
@@ -157,18 +158,21 @@ describe.each(["a", "c", "far"])("through node %s", (name) => {
   });
 });
 
-slow.test("a transaction that has waited too long for its turn at another shard passes when it is tried again", async () => {
-  await using cluster = await start();
-  const node = cluster.node("far");
-  await fill(cluster, 3);
-  await node.place("t/1/old/", "shard");
-  await limit(cluster, exhausted);
-  const move = (n: number) => node.txn().delete(`t/1/old/${n}`).put(`t/1/new/${n}`, "").commit();
-  const { balancing } = cluster.at("far").context.quotas;
-  balancing.set("t/1/", cluster.sleep(3_000));
-  await expect(move(0)).rejects.toMatchObject({ code: "overloaded", outcome: "none", retryable: true });
-  expect([await burst(3, move), balancing.size]).toEqual([{ ok: 3 }, 0]);
-});
+slow.test(
+  "a transaction that has waited too long for its turn at another shard passes when it is tried again",
+  reaching(["quota: a transaction uses room from another shard"], async () => {
+    await using cluster = await start();
+    const node = cluster.node("far");
+    await fill(cluster, 3);
+    await node.place("t/1/old/", "shard");
+    await limit(cluster, exhausted);
+    const move = (n: number) => node.txn().delete(`t/1/old/${n}`).put(`t/1/new/${n}`, "").commit();
+    const { balancing } = cluster.at("far").context.quotas;
+    balancing.set("t/1/", cluster.sleep(3_000));
+    await expect(move(0)).rejects.toMatchObject({ code: "overloaded", outcome: "none", retryable: true });
+    expect([await burst(3, move), balancing.size]).toEqual([{ ok: 3 }, 0]);
+  }),
+);
 
 test("the advice of each refusal leads to a write that passes", async () => {
   await using cluster = await startAlone();
