@@ -313,6 +313,12 @@ const cluster: readonly Finding[] = [{
   harm: "lasting",
   evidence: { kind: "code", file: "tests/world/check/shards.ts", quote: "without a spare vote`" },
 }, {
+  name: "short-runs-fill-journal",
+  summary:
+    "If a node restarts again and again with few writes in between, its logs are not trimmed, and its journal reaches the limit. It then refuses writes, also 20 minutes and a restart later. Reproduced with the default sizes divided by 256. At full size, 30 such restarts do not grow the journal. The likely cause is that a log is trimmed only at an entry of its sparse index, and short runs add none.",
+  harm: "lasting",
+  evidence: { kind: "test", file: "tests/edge/node/shared_journal.test.ts" },
+}, {
   name: "former-replica-stores-new-values",
   summary:
     "A node that has lost its replica of a group still stores new writes for about two seconds after the change has ended. `rollout restore --region` can thus write restored values to the journals of the region that stood in. Those nodes erase them after they have left the group. The replica lingers for calls in flight, and nothing reports that as pending. The life test can fail on it.",

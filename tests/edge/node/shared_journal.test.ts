@@ -3,6 +3,7 @@ import { expect } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { expectedFailure } from "../../harness/expected_failure.ts";
 import { slow } from "../../harness/slow.ts";
 
 /** The default sizes, divided by 256. Sectors keep theirs. */
@@ -20,7 +21,7 @@ function start(): Promise<Cluster> {
 }
 
 /** Each small put takes a sector of its own, and every segment gets an entry of the quiet group. */
-async function write(cluster: Cluster, puts: number): Promise<void> {
+async function write(cluster: Cluster, puts: number, triesMax = 30): Promise<void> {
   const { kv } = cluster.node("n1");
   for (let put = 0; put < puts; put++) {
     for (let tries = 1;; tries++) {
@@ -28,7 +29,7 @@ async function write(cluster: Cluster, puts: number): Promise<void> {
         await kv.put(put % 5 === 0 ? "quiet" : "busy", `${put}`);
         break;
       } catch (error) {
-        if (tries === 30) throw error;
+        if (tries === triesMax) throw error;
         await cluster.sleep(1_000);
       }
     }
@@ -66,7 +67,8 @@ slow.test("writes resume for good if restarts have kept a quiet group's entries 
   while (refusals(cluster).length === 0) {
     await cluster.restart(["n1"]);
     await cluster.ready();
-    await write(cluster, 50);
+    // The writes of an idle node would release the entries too, but only after about 25 s.
+    await write(cluster, 50, 5);
   }
   const refused = refusals(cluster).length;
   // Enough to fill the journal again, unless its growth counts from there.
@@ -74,3 +76,16 @@ slow.test("writes resume for good if restarts have kept a quiet group's entries 
   expect(refusals(cluster)).toHaveLength(refused);
   expect((await cluster.node("n1").kv.get("busy"))?.text()).toBe("599");
 });
+
+slow.test(
+  "writes resume if many short runs have filled the journal",
+  expectedFailure("short-runs-fill-journal", /a checkpoint has to be written first/, async () => {
+    await using cluster = await start();
+    await cluster.ready();
+    for (let run = 0; run < 30; run++) {
+      await cluster.restart(["n1"]);
+      await cluster.ready();
+      await write(cluster, 10);
+    }
+  }),
+);
