@@ -218,28 +218,6 @@ const seeds: readonly Finding[] = [{
     },
   },
 }, {
-  name: "watch-oracle-misses-editors-deletion",
-  summary:
-    "A false alarm of `world`: the editor of configuration files deletes its key without telling the oracle of versions. If no watcher sees that deletion, one that begins later is blamed for missing the key. The plan is not shrunk.",
-  harm: "usability",
-  evidence: {
-    kind: "seed",
-    message: /began at \w+ with "~edited\/key" from never/,
-    counted: ["features: edited-files"],
-    oracle: "watch",
-    seen: {
-      commit: "f98c7f64",
-      target: { simulator: "world" },
-      seed: 415169827,
-      message:
-        'the resident watcher began at 0024613a0febf6000100 with "~edited/key" from never, which was last written at 00246139d27fa1000100',
-      plan: [
-        "features: one-region,registers,pipelines,routed,watches,transfers,remote,batching,large-values,small-files,short-history,stream-resets,crash,slow-replica,edited-files",
-        'fails: the resident watcher began at 0024613a0febf6000100 with "~edited/key" from never, which was last written at 00246139d27fa1000100',
-      ],
-    },
-  },
-}, {
   name: "async-rollback-leaves-hidden-records",
   summary:
     "After lost writes with `async`, a rollback and a move of logs, all replicas of a group stored two records more than its listed logs have, and kept them. The cause is not traced, and the plan is not shrunk.",
@@ -279,27 +257,6 @@ const seeds: readonly Finding[] = [{
       plan: [
         "features: single-node,pipelines,write-once,lists,ranges,tenants,remote,batching,fail-over,tokens,default-timers,drift,crash",
         "fails: nothing explains no-quorum for the call of tenant at n1 from 294 to 295 ms (disturbed: n1): Cannot verify the token: this node does not know it, and cannot ask the configuration group whether it is new; try again or ask another node. Root tokens still work",
-      ],
-    },
-  },
-}, {
-  name: "convergence-oracle-awaits-removed-group",
-  summary:
-    "A false alarm of `world`: `Samples.converged` waits for replicas of every group in the plan's topology, even if the group for global data has been removed since. The remaining replicas had equal positions and digests. The plan is not shrunk.",
-  harm: "usability",
-  evidence: {
-    kind: "seed",
-    message: /still waiting for all nodes to converge$/,
-    counted: ["orders: remove-global", "marks: group removal: a node has checkpointed the other groups"],
-    oracle: "liveness",
-    seen: {
-      commit: "f98c7f64",
-      target: { simulator: "world" },
-      seed: 415170339,
-      message: "20900 ms after healing, still waiting for all nodes to converge",
-      plan: [
-        "features: regions,transfers,remote,fail-over,etcd-port,hasty,large-values,frequent-checkpoints,short-logs,small-files,range-layers,few-idempotency-keys,leases,global-data,key-moves,at-mark,break,handover,flip,confined",
-        "fails: 20900 ms after healing, still waiting for all nodes to converge",
       ],
     },
   },

@@ -77,7 +77,11 @@ export class Samples {
 
   /** Whether all healthy nodes have caught up and hold the same state. */
   get converged(): boolean {
-    const { groups } = this.#world.plan.topology;
+    const { plan, topology } = this.#world;
+    // The group for global data may have been removed.
+    const groups = plan.topology.groups.filter(({ name }) =>
+      topology.groups.some((one) => one.name === name)
+    );
     const servicesOf = (node: NodeId) => this.#world.machines.get(node)!.incarnation?.services;
     const nodes = this.#world.reachable();
     if (!nodes.every((node) => servicesOf(node))) return false;

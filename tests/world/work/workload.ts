@@ -117,6 +117,8 @@ export class Workload implements Kit {
     this.world = world;
     this.prng = prng;
     this.versions = new Versions(world);
+    // The editor of configuration files deletes its key without a client, and judges its own reads.
+    if (world.plan.edit !== undefined) this.versions.unknownDeletion("~edited/key", 0);
     this.jobKeys = work.jobKeys ?? new JobKeys();
     const busyMs = bursts.reduce((sum, { from, until }) => sum + Math.min(until, safetyMs) - from, 0);
     const clients = Object.values(work.clients).reduce((sum, count) => sum + count, 0);
