@@ -134,7 +134,7 @@ const seeds: readonly Finding[] = [{
 }, {
   name: "recovery-continues-from-stale-copy",
   summary:
-    "Two seconds after a region's other replicas were dropped, its only acceptor lost its disk, and came back with a state from before that change. `recover` took this for a surviving copy, and advised `--lose` without `--give-up`. So the group was not closed for the restore, and served a state older than the backup. Where the node got that state is not traced. The plan is not shrunk.",
+    "Two seconds after a region's other replicas were dropped, its only acceptor lost its disk, and came back with a state from before that change. `recover` took this for a surviving copy, and advised `--lose` without `--give-up`. So the group was not closed for the restore, and served a state older than the backup. Where the node got that state is not traced.",
   harm: "lost data",
   evidence: {
     kind: "seed",
@@ -148,7 +148,19 @@ const seeds: readonly Finding[] = [{
       message: "a list of consumers at n3 misses data of the backup",
       plan: [
         "features: regions,registers,pipelines,watches,transfers,relaxed-reads,eager-reads,catalog,backups,jobs,etcd,deno-kv,tenants,remote,fail-over,tokens,crowd,tight-limits,fast-heartbeats,range-layers,leases,growth,key-moves,cancels,region-loss,closed-restore,full-restore,independence,drift,stream-resets,pause,client-cut,lagging-node,silences,confined",
-        "fails: a list of consumers at n3 misses data of the backup",
+        "188.8 slow-path from=1 to=3 byMs=400 lastsMs=2000",
+        "188.8 slow-path from=2 to=1 byMs=400 lastsMs=2000",
+        "208.1 pause target=1 lastsMs=16.42",
+        '471.7 order {"kind":"move-keys","from":"a-","to":"b","group":"g2","cancelAfterMs":270.1469237683341}',
+        '1558.1 order {"kind":"move-keys","from":"z-","to":"{","group":"g1","cancelAfterMs":24.611042137257755}',
+        '2011.7 order {"kind":"move-keys","from":"global/","to":"global0","group":"g1"}',
+        '2467.4 client-cut shape="deaf" target=1 lastsMs=2.47 breaks=true',
+        "2473.4 pause target=1 lastsMs=9.27",
+        '2518.8 order {"kind":"move-keys","from":"global/","to":"global0","group":"g1"}',
+        '2933.7 client-cut shape="deaf" target=1 lastsMs=13.14 breaks=true',
+        '3245.6 client-cut shape="mute" target=1 lastsMs=520.26 breaks=true',
+        "3902.9 pause target=1 lastsMs=22.69",
+        "fails: a list of consumers at n2 misses data of the backup",
       ],
     },
   },
@@ -218,9 +230,9 @@ const seeds: readonly Finding[] = [{
     },
   },
 }, {
-  name: "async-rollback-leaves-hidden-records",
+  name: "async-loss-leaves-hidden-records",
   summary:
-    "After lost writes with `async`, a rollback and a move of logs, all replicas of a group stored two records more than its listed logs have, and kept them. The cause is not traced, and the plan is not shrunk.",
+    "After power failures with `async`, all replicas of a group stored two records more than its listed logs have, and kept them. The cause is not traced.",
   harm: "wrong data",
   evidence: {
     kind: "seed",
@@ -234,14 +246,19 @@ const seeds: readonly Finding[] = [{
       message: "group g1 stores 63 records, but its logs have 61",
       plan: [
         "features: one-region,pipelines,logs,bank,queues,hasty,busy,async,small-files,range-layers,key-moves,log-moves,cancels,drift,stream-resets,crash,slow-replica,break,slow-path,handover,fast-restarts,write-loss",
-        "fails: group g1 stores 63 records, but its logs have 61",
+        "64.5 black-out downMs=[225.33090592285168,35.76586557877507,18.393944923700822]",
+        '203.8 order {"kind":"move-keys","from":"t","to":"v","group":"g2"}',
+        '292.1 order {"kind":"move-keys","from":"a-","to":"b","group":"g2"}',
+        '306.8 crash how="power" target=2 downMs=29.35',
+        '335.8 crash how="kill" target=1 downMs=1',
+        "fails: group g1 stores 173 records, but its logs have 171",
       ],
     },
   },
 }, {
   name: "stopping-node-reports-no-quorum",
   summary:
-    "A node that is stopping answers an unknown token with `no-quorum`, even if it is the only node. The store of credentials reports every failed read in that way. The plan is not shrunk.",
+    "A node that is stopping answers an unknown token with `no-quorum`, even if it is the only node. The store of credentials reports every failed read in that way.",
   harm: "transient",
   evidence: {
     kind: "seed",
@@ -256,6 +273,7 @@ const seeds: readonly Finding[] = [{
         "nothing explains no-quorum for the call of tenant at n1 from 294 to 295 ms (disturbed: n1): Cannot verify the token: this node does not know it, and cannot ask the configuration group whether it is new; try again or ask another node. Root tokens still work",
       plan: [
         "features: single-node,pipelines,write-once,lists,ranges,tenants,remote,batching,fail-over,tokens,default-timers,drift,crash",
+        '228.0 crash how="stop" target=1 downMs=50.91',
         "fails: nothing explains no-quorum for the call of tenant at n1 from 294 to 295 ms (disturbed: n1): Cannot verify the token: this node does not know it, and cannot ask the configuration group whether it is new; try again or ask another node. Root tokens still work",
       ],
     },
