@@ -73,18 +73,18 @@ const seeds: readonly Finding[] = [{
 }, {
   name: "unconfirmed-clock-shifts-expiry",
   summary:
-    "A node that cannot confirm the cluster's time reports expiry times by its own wall clock, so they are off by that clock's error. In the seed, one of three nodes is dead, and another has restarted with its clock an hour ahead. That lasts until just after the dead node is replaced. The excuse `unconfirmed-time` covers the same after a permanent fault of the plan.",
+    "A node that cannot confirm the cluster's time reports expiry times by its own wall clock, so they are off by that clock's error. In the seed, one of three nodes is dead, and another has restarted with its clock an hour ahead. That lasts until just after the dead node is replaced. The excuse `unconfirmed-time` applies only if `plan.permanentFault` is set.",
   harm: "wrong answer",
   evidence: {
     kind: "seed",
-    message: /reports an expiry that is off by/,
+    message: /reports an expiry that is off by .*, the error of an unconfirmed clock/,
     counted: ["features: wrong-clocks", "permanent faults: early death"],
     oracle: "durations",
     seen: {
       commit: "b3619c4e",
       target: { simulator: "world" },
       seed: 415169552,
-      message: "n2 reports an expiry that is off by 3600054.391764237 ms",
+      message: "n2 reports an expiry that is off by 3600054.391764237 ms, the error of an unconfirmed clock",
       plan: [
         "features: groups,registers,write-once,watches,counts,backups,queues,durations,remote,batching,fail-over,busy,crowd,large-values,frequent-checkpoints,short-logs,small-files,range-layers,few-idempotency-keys,join,departure,key-moves,bad-network,slow-syncs,skew,stream-resets,at-mark,crash,cut,break,slow-path,black-out,failed-sync,spoil,client-cut,fast-restarts,lagging-node,wrong-clocks,dead-node,shuttles",
         "1921.0 black-out downMs=[79.82617122703039,1536.5224648880314,40.006000112604674,132.5290307440678]",
@@ -99,7 +99,7 @@ const seeds: readonly Finding[] = [{
 }, {
   name: "early-rebase-drops-incarnations",
   summary:
-    "If a node rebases its journal after a start, but before it has noted its new incarnation, `Incarnations.records` omits the earlier ones. After its next restart it cannot vote in groups whose epoch names one of those, until it has rejoined. Beside a dead acceptor, such a group stays without a quorum. The seed passes if `records` returns nothing only when no incarnation is remembered either.",
+    "If a node rebases its journal after a start, but before it has noted its new incarnation, `Incarnations.records` omits the earlier ones. After its next restart it cannot vote in groups whose epoch names one of those, until it has rejoined. Beside a dead acceptor, such a group stays without a quorum. The seed passes if `records` also returns the remembered incarnations before the new one is noted. No mark shows that case, so this entry also matches other causes of the same symptom.",
   harm: "lasting",
   evidence: {
     kind: "seed",
@@ -138,14 +138,15 @@ const seeds: readonly Finding[] = [{
   harm: "lost data",
   evidence: {
     kind: "seed",
-    message: /misses data of the backup/,
+    message: /misses data of the backup; its group has dropped replicas, and is open/,
     counted: ["features: closed-restore", "marks: recovery: an epoch is forced"],
     oracle: "closed-data",
     seen: {
       commit: "f98c7f64",
       target: { simulator: "world" },
       seed: 415169816,
-      message: "a list of consumers at n3 misses data of the backup",
+      message:
+        "a list of consumers at n3 misses data of the backup; its group has dropped replicas, and is open",
       plan: [
         "features: regions,registers,pipelines,watches,transfers,relaxed-reads,eager-reads,catalog,backups,jobs,etcd,deno-kv,tenants,remote,fail-over,tokens,crowd,tight-limits,fast-heartbeats,range-layers,leases,growth,key-moves,cancels,region-loss,closed-restore,full-restore,independence,drift,stream-resets,pause,client-cut,lagging-node,silences,confined",
         "188.8 slow-path from=1 to=3 byMs=400 lastsMs=2000",
@@ -214,7 +215,7 @@ const seeds: readonly Finding[] = [{
   harm: "transient",
   evidence: {
     kind: "seed",
-    message: /nothing explains internal .* this node is not a member of group/,
+    message: /nothing explains internal .* POST \/v1\/multicast: .* this node is not a member of group/,
     counted: ["features: region-loss", "features: messages"],
     oracle: "errors",
     seen: {
@@ -236,14 +237,14 @@ const seeds: readonly Finding[] = [{
   harm: "wrong data",
   evidence: {
     kind: "seed",
-    message: /stores \d+ records, but its logs have/,
+    message: /stores \d+ records, but its logs have only/,
     counted: ["features: async", "features: write-loss", "marks: recovery: a diverged log is rolled back"],
     oracle: "moves",
     seen: {
       commit: "f98c7f64",
       target: { simulator: "world" },
       seed: 415169927,
-      message: "group g1 stores 63 records, but its logs have 61",
+      message: "group g1 stores 63 records, but its logs have only 61",
       plan: [
         "features: one-region,pipelines,logs,bank,queues,hasty,busy,async,small-files,range-layers,key-moves,log-moves,cancels,drift,stream-resets,crash,slow-replica,break,slow-path,handover,fast-restarts,write-loss",
         "64.5 black-out downMs=[225.33090592285168,35.76586557877507,18.393944923700822]",
@@ -262,7 +263,8 @@ const seeds: readonly Finding[] = [{
   harm: "transient",
   evidence: {
     kind: "seed",
-    message: /nothing explains no-quorum .* Cannot verify the token: this node does not know it/,
+    message:
+      /nothing explains no-quorum .* \(disturbed: n1\): Cannot verify the token: this node does not know it/,
     counted: ["features: single-node", "features: tokens", "faults: crash"],
     oracle: "errors",
     seen: {
@@ -290,7 +292,7 @@ const cluster: readonly Finding[] = [{
 }, {
   name: "short-runs-fill-journal",
   summary:
-    "If a node restarts again and again with few writes in between, its logs are not trimmed, and its journal reaches the limit. It then refuses writes, also 20 minutes and a restart later. Reproduced with the default sizes divided by 256. At full size, 30 such restarts do not grow the journal. The likely cause is that a log is trimmed only at an entry of its sparse index, and short runs add none.",
+    "If a node restarts again and again with few writes in between, its logs are not trimmed, and its journal reaches the limit. It then refuses writes, in one trial even after 20 minutes and another restart. No remedy is known. Reproduced with the default sizes divided by 256. At full size, 30 such restarts do not grow the journal. The likely cause is that a log is trimmed only at an entry of its sparse index, and short runs add none.",
   harm: "lasting",
   evidence: { kind: "test", file: "tests/edge/node/shared_journal.test.ts" },
 }, {

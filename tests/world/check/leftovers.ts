@@ -19,7 +19,11 @@ export async function checkLogsCleanedUp(world: World): Promise<void> {
       0,
     );
     if (log === null || log.records === listed) continue;
-    throw new Violation("moves", `group ${group} stores ${log.records} records, but its logs have ${listed}`);
+    const only = listed < log.records ? "only " : "";
+    throw new Violation(
+      "moves",
+      `group ${group} stores ${log.records} records, but its logs have ${only}${listed}`,
+    );
   }
 }
 

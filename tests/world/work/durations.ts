@@ -42,12 +42,13 @@ export class Durations implements Users {
     while ((expiresAtMs = await this.#put(client, shortMs)) === null) await client.pause(20);
     const dueAt = client.now + shortMs;
     const offMs = expiresAtMs - unixMillis(wallStart) - dueAt;
+    const isUnconfirmed = this.#unknownErrors().some((errorMs) => Math.abs(offMs - errorMs) < lateMsMax);
+    const cause = isUnconfirmed ? ", the error of an unconfirmed clock" : "";
     demand(
       Math.abs(offMs) < lateMsMax ||
-        this.#unknownErrors().some((errorMs) => Math.abs(offMs - errorMs) < lateMsMax) &&
-          excused("unconfirmed-time"),
+        isUnconfirmed && this.#kit.world.plan.permanentFault !== "none" && excused("unconfirmed-time"),
       "durations",
-      () => `n${client.node} reports an expiry that is off by ${offMs} ms`,
+      () => `n${client.node} reports an expiry that is off by ${offMs} ms${cause}`,
     );
     for (const key of this.#short.splice(0)) {
       for (let askedAt = client.now; await this.#has(client, key); askedAt = client.now) {
@@ -70,8 +71,7 @@ export class Durations implements Users {
    * agree to confirm the date (docs/operating/clocks.md).
    */
   #unknownErrors(): Millis[] {
-    const { plan, machines, loop: { queue: { now } } } = this.#kit.world;
-    if (plan.permanentFault === "none") return [];
+    const { machines, loop: { queue: { now } } } = this.#kit.world;
     return [...machines.values()]
       .filter(({ incarnation }) => incarnation?.services?.context.times().trust === "assumed")
       .map(({ clock }) => (clock.now(now).wall - wallStart) / 1_000 - now);
