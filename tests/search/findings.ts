@@ -81,7 +81,7 @@ const seeds: readonly Finding[] = [{
     counted: ["features: wrong-clocks", "permanent faults: early death"],
     oracle: "durations",
     seen: {
-      commit: "b3619c4e",
+      commit: "2355c9fc",
       target: { simulator: "world" },
       seed: 415169552,
       message: "n2 reports an expiry that is off by 3600054.391764237 ms, the error of an unconfirmed clock",
@@ -142,7 +142,7 @@ const seeds: readonly Finding[] = [{
     counted: ["features: closed-restore", "marks: recovery: an epoch is forced"],
     oracle: "closed-data",
     seen: {
-      commit: "f98c7f64",
+      commit: "2355c9fc",
       target: { simulator: "world" },
       seed: 415169816,
       message:
@@ -241,7 +241,7 @@ const seeds: readonly Finding[] = [{
     counted: ["features: async", "features: write-loss", "marks: recovery: a diverged log is rolled back"],
     oracle: "moves",
     seen: {
-      commit: "f98c7f64",
+      commit: "2355c9fc",
       target: { simulator: "world" },
       seed: 415169927,
       message: "group g1 stores 63 records, but its logs have only 61",
