@@ -46,7 +46,7 @@ export class Incarnations {
    * acceptors may change.
    */
   note(out: Outbox): void {
-    if (this.#noted === null) this.#noted = out.record({ kind: "life", incarnation: this.#own });
+    if (this.#noted === null) this.#noted = out.record(recordOf(this.#own));
   }
 
   persisted(upTo: Lsn): void {
@@ -79,15 +79,20 @@ export class Incarnations {
    * crash loop has lasted. So old ones are dropped only by a node that knows all epochs.
    */
   records(groups: readonly Group[], now: Millis): JournalRecord[] {
-    if (this.#noted === null) return [];
+    // A rebase can come before `note`, and must keep what the journal has covered so far.
+    if (this.#noted === null) return [...this.#remembered].map(recordOf);
     this.#settledAt = groups.every(knowsEpochs) ? Math.min(this.#settledAt, now) : Infinity;
     if (now >= this.#settledAt + settleMs) {
       const named = new Set(groups.flatMap(({ rejoining }) => rejoining.keptIncarnations));
       const unnamed = [...this.#remembered].filter((incarnation) => !named.has(incarnation));
       for (const incarnation of unnamed.slice(0, -recentMax)) this.#remembered.delete(incarnation);
     }
-    return [...this.#remembered, this.#own].map((incarnation) => ({ kind: "life", incarnation }));
+    return [...this.#remembered, this.#own].map(recordOf);
   }
+}
+
+function recordOf(incarnation: number): JournalRecord {
+  return { kind: "life", incarnation };
 }
 
 /** A follower of the configuration group sees no coordinator, and goes by its contacts. */

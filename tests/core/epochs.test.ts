@@ -3,9 +3,11 @@
  * `voters` has the hard ones.
  */
 import { expect, test } from "bun:test";
+import type { JournalRecord } from "../../core/effects.ts";
 import type { EpochStart } from "../../core/epoch.ts";
 import { ballot, ballotRound } from "../../core/ids.ts";
-import type { Limits } from "../../core/limits.ts";
+import { defaultLimits, type Limits } from "../../core/limits.ts";
+import { CoreNode } from "../../core/node.ts";
 import { parseTopology, type Topology } from "../../core/topology.ts";
 import { CoreEnv } from "../harness/core_env.ts";
 import { JournalState } from "../sim/journal_state.ts";
@@ -303,6 +305,33 @@ test("a new acceptor votes although it restarted a hundred times before it learn
   env.tick(5_000);
   expect(env.view(2, 1)).toMatchObject({ epoch: 1, voting: true });
   expect(leader(env)).toBe(1);
+});
+
+test("an acceptor keeps its vote if its journal is rebased before the first tick of an incarnation", () => {
+  const env = started(3);
+  vote(env, 1, [2, 1, 3]);
+  env.crash(3);
+  const node = env.nodes.get(3)!;
+  // Without n1, it could not get the vote back by rejoining.
+  env.crash(1);
+  const core = new CoreNode({
+    id: 3,
+    topology: env.topology,
+    limits: defaultLimits,
+    durability: "sync",
+    seed: 1,
+    incarnation: ++node.incarnation,
+  });
+  for (const record of node.journal) core.restore(record);
+  const isIncarnation = ({ kind }: JournalRecord): boolean => kind === "life";
+  node.journal = [
+    ...node.journal.filter((one) => !isIncarnation(one)),
+    ...core.bases().filter(isIncarnation),
+  ];
+  env.start(3);
+  env.tick(5_000);
+  expect(env.view(3, 1)).toMatchObject({ epoch: 1, voting: true });
+  expect(leader(env)).toBe(2);
 });
 
 test("a late accept does not revive a ballot whose epoch has ended", () => {

@@ -97,41 +97,6 @@ const seeds: readonly Finding[] = [{
     },
   },
 }, {
-  name: "early-rebase-drops-incarnations",
-  summary:
-    "If a node rebases its journal after a start, but before it has noted its new incarnation, `Incarnations.records` omits the earlier ones. After its next restart it cannot vote in groups whose epoch names one of those, until it has rejoined. Beside a dead acceptor, such a group stays without a quorum. The seed passes if `records` also returns the remembered incarnations before the new one is noted. No mark shows that case, so this entry also matches other causes of the same symptom.",
-  harm: "lasting",
-  evidence: {
-    kind: "seed",
-    message: /has no quorum to change its acceptors/,
-    counted: [
-      "features: fast-restarts",
-      "permanent faults: early death",
-      "marks: rejoin: an acceptor has lost its state",
-    ],
-    oracle: "changes",
-    seen: {
-      commit: "f98c7f64",
-      target: { simulator: "world" },
-      seed: 415169683,
-      message:
-        "still waiting for n1, where group g3 has no quorum to change its acceptors: n2 cannot be reached; n1, where n2 leaves as soon as no group needs it; n3, where group g3 has no quorum to change its acceptors: n2 cannot be reached; n3, where n2 leaves as soon as no group needs it",
-      plan: [
-        "features: groups,registers,pipelines,logs,watches,log-deletions,crowd,tight-limits,frequent-checkpoints,short-logs,log-moves,replicas,drift,stream-resets,at-mark,fast-restarts,dead-node,confined,placements",
-        "45.2 at-mark withinMs=1000 salt=353279210: slow-disk target=1 byMs=150 lastsMs=583.5",
-        '62.9 crash how="kill" target=1 downMs=1',
-        '189.8 order {"kind":"move-logs","selection":{"prefix":"second-"},"group":"g3"}',
-        '202.9 order {"kind":"learners","group":"g3","learners":["n1","n2","n3"]}',
-        '239.7 at-mark withinMs=1000 salt=456075063: crash how="stop" target=1 downMs=488.64',
-        "396.9 at-mark withinMs=1000 salt=966411901: pause target=1 lastsMs=6725.91",
-        '439.4 crash how="kill" target=1 downMs=1',
-        '1150.5 crash how="kill" target=1 downMs=1',
-        '1311.1 crash how="kill" target=1 downMs=1',
-        "fails: still waiting for n1, where group g3 has no quorum to change its acceptors: n2 cannot be reached; n1, where n2 leaves as soon as no group needs it; n3, where group g3 has no quorum to change its acceptors: n2 cannot be reached; n3, where n2 leaves as soon as no group needs it",
-      ],
-    },
-  },
-}, {
   name: "recovery-continues-from-stale-copy",
   summary:
     "Two seconds after a region's other replicas were dropped, its only acceptor lost its disk, and came back with a state from before that change. `recover` took this for a surviving copy, and advised `--lose` without `--give-up`. So the group was not closed for the restore, and served a state older than the backup. Where the node got that state is not traced.",
