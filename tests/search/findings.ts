@@ -221,30 +221,6 @@ const seeds: readonly Finding[] = [{
       ],
     },
   },
-}, {
-  name: "stopping-node-reports-no-quorum",
-  summary:
-    "A node that is stopping answers an unknown token with `no-quorum`, even if it is the only node. The store of credentials reports every failed read in that way.",
-  harm: "transient",
-  evidence: {
-    kind: "seed",
-    message:
-      /nothing explains no-quorum .* \(disturbed: n1\): Cannot verify the token: this node does not know it/,
-    counted: ["features: single-node", "features: tokens", "faults: crash"],
-    oracle: "errors",
-    seen: {
-      commit: "f98c7f64",
-      target: { simulator: "world" },
-      seed: 415170400,
-      message:
-        "nothing explains no-quorum for the call of tenant at n1 from 294 to 295 ms (disturbed: n1): Cannot verify the token: this node does not know it, and cannot ask the configuration group whether it is new; try again or ask another node. Root tokens still work",
-      plan: [
-        "features: single-node,pipelines,write-once,lists,ranges,tenants,remote,batching,fail-over,tokens,default-timers,drift,crash",
-        '228.0 crash how="stop" target=1 downMs=50.91',
-        "fails: nothing explains no-quorum for the call of tenant at n1 from 294 to 295 ms (disturbed: n1): Cannot verify the token: this node does not know it, and cannot ask the configuration group whether it is new; try again or ask another node. Root tokens still work",
-      ],
-    },
-  },
 }];
 
 /** Calls, storage, recoveries and changes of the cluster. */

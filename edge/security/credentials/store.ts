@@ -247,6 +247,11 @@ export class CredentialStore {
   }
 
   #cannotVerify(cause: unknown): never {
+    if (cause instanceof CarillonError && cause.code === "closed") {
+      throw new CarillonError("closed", "Cannot verify the token: this node is closing; ask another node", {
+        cause,
+      });
+    }
     const advice = "try again or ask another node. Root tokens still work";
     const details = { retryable: true, retryAfterMs: 1_000, cause };
     if (this.#version !== undefined && this.#isReadable) {

@@ -6,7 +6,7 @@ import { ref } from "./schema_fields.ts";
 
 /** Errors that any mutating request can return. */
 const mutating: readonly Failure[] = [...guarded, "unsupported-type", "draining"];
-const errors: readonly Failure[] = [...mutating, "closed", "timeout", "disk-full"];
+const errors: readonly Failure[] = [...mutating, "timeout", "disk-full"];
 const changed = {
   description: "The target configuration, and the steps still pending.",
   body: { json: "Config" },
@@ -113,7 +113,7 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     answers: {
       200: { description: "The findings, and the groups that did not respond.", body: { json: "Check" } },
     },
-    errors: [...guarded, "closed"],
+    errors: guarded,
     curl: "curl localhost:4100/v1/check",
   },
   "POST /v1/repair": {

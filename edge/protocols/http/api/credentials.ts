@@ -5,7 +5,7 @@ import * as parameter from "./parameters.ts";
 import { ref } from "./schema_fields.ts";
 
 const timeout = parameter.timeout("How long the body may take to arrive. By default, it may pause for 10 s.");
-const reading: readonly Failure[] = [...guarded, "closed", "timeout", "disk-full"];
+const reading: readonly Failure[] = [...guarded, "timeout", "disk-full"];
 const revoking: readonly Failure[] = [...reading, "unsupported-type", "too-large"];
 const adding: readonly Failure[] = [...revoking, "draining", "exists-differently", [408, "timeout"]];
 

@@ -17,16 +17,20 @@ export const guarded: readonly Failure[] = [
   // The node cannot tell whether a token is valid.
   "joining",
   "no-quorum",
+  "closed",
   "internal",
 ];
 
-/** Data routes, which may be forwarded and are subject to admission control. */
-const data: readonly Failure[] = [...guarded, "closed"];
-
-export const streaming: readonly Failure[] = [...data, "bad-position", "compacted"];
+export const streaming: readonly Failure[] = [...guarded, "bad-position", "compacted"];
 
 const reading: readonly Failure[] = [...streaming, "timeout", "behind", "disk-full"];
-export const writing: readonly Failure[] = [...data, "timeout", "unsupported-type", "draining", "disk-full"];
+export const writing: readonly Failure[] = [
+  ...guarded,
+  "timeout",
+  "unsupported-type",
+  "draining",
+  "disk-full",
+];
 
 /** The errors of every route that runs this operation. `isKeyed`: the route takes an `Idempotency-Key`. */
 export function failuresOf(

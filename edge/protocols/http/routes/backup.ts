@@ -39,7 +39,7 @@ export const backupRoutes: Routes = {
       ),
     },
     answers: { 200: { description: "A backup.", headers: ["Carillon-Partial"], body: { bytes: null } } },
-    errors: [...guarded, "not-found", "closed", "timeout", "disk-full"],
+    errors: [...guarded, "not-found", "timeout", "disk-full"],
     curl: "curl localhost:4100/v1/backup -o backup.carillon",
     serve: backup,
   }),

@@ -73,7 +73,7 @@ export const eventRoutes: Routes = {
         body: { json: "EventPage", cbor: "EventPage", ndjson: "Event", "cbor-seq": "Event", sse: "Event" },
       },
     },
-    errors: [...guarded, "closed"],
+    errors: guarded,
     curl: "curl localhost:4100/v1/events",
     exempt: true,
     serve: events,

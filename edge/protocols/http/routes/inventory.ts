@@ -8,7 +8,7 @@ import { route, type RouteCall, type Routes } from "../route.ts";
 const timeout = parameter.timeout("How long to wait for the groups.");
 const common = {
   headers: parameter.timeoutHeader,
-  errors: [...guarded, "closed"],
+  errors: guarded,
 } as const;
 
 export const usageRoutes: Routes = {

@@ -28,7 +28,7 @@ export const placementRoutes: Routes = {
       local: parameter.flag("Returns what the node knows, which needs no quorum and may be stale."),
     },
     answers: { 200: { description: "Where its keys and logs are served.", body: { json: "Located" } } },
-    errors: [...guarded, "closed", "timeout", "disk-full", "too-large"],
+    errors: [...guarded, "timeout", "disk-full", "too-large"],
     curl: 'curl "localhost:4100/v1/placement?prefix=tenant/42/"',
     async serve(call) {
       const { prefix, local } = call.given;
@@ -57,7 +57,7 @@ export const placementRoutes: Routes = {
     answers: {
       200: { description: "Its status, also if `wait` has ended first.", body: { json: "ErasureStatus" } },
     },
-    errors: [...guarded, "closed"],
+    errors: guarded,
     curl: 'curl "localhost:4100/v1/erasure?id=e1WyJwcmVmaXgiLCJ1c2VyLyIsInVzZXIwIiwibWFpbiJd"',
     async serve(call) {
       const { id, ...given } = call.given;
@@ -112,7 +112,6 @@ export const placementRoutes: Routes = {
       ...guarded,
       "unsupported-type",
       "draining",
-      "closed",
       "timeout",
       "disk-full",
       "too-large",

@@ -13,7 +13,7 @@ import { tokenEntry } from "../../../../edge/config/tokens.ts";
 import { openNode } from "../../../../edge/node/open.ts";
 import { AuditTrail } from "../../../../edge/security/credentials/audit.ts";
 import { hashOf, newToken } from "../../../../edge/security/credentials/secret.ts";
-import { credentialsKey } from "../../../../edge/security/credentials/store.ts";
+import { credentialsKey, CredentialStore } from "../../../../edge/security/credentials/store.ts";
 import { grantsOfSubject } from "../../../../edge/security/credentials/subjects.ts";
 import { type CarillonWithAdmin, type LocalCarillon, open, type TokenTerms } from "../../../../mod.ts";
 import { failure } from "../../../harness/failure.ts";
@@ -47,6 +47,17 @@ const streamsOpen = (count: number): Promise<unknown> =>
     `${count} streams are open`,
     async () => (await node.admin.metrics()).includes(`carillon_admission_streams ${count}\n`),
   );
+
+test("a closed node that cannot verify a token does not blame the quorum", async () => {
+  const store = new CredentialStore(runtime.clock, { kv: node.kv });
+  await store.catchUp();
+  store.close();
+  await node.close();
+  expect(await failure(store.catchUp())).toMatchObject({
+    code: "closed",
+    message: "Cannot verify the token: this node is closing; ask another node",
+  });
+});
 
 describe("administration", () => {
   test("a token is shown once, tells its caller what it is, and works until it is revoked", async () => {
