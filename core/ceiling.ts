@@ -29,7 +29,7 @@ export class Ceiling {
 
   /** The highest ceiling written, whether or not it is durable yet. */
   get stamp(): Stamp {
-    return Math.max(this.#context.clock.ceiling, this.#next?.stamp ?? 0);
+    return Math.max(this.restored, this.#context.clock.ceiling, this.#next?.stamp ?? 0);
   }
 
   restore(stamp: Stamp): void {

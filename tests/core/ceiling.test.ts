@@ -32,6 +32,30 @@ test("crashes in a row do not take the clock further and further from the wall c
   expect(Math.max(...ceilings) - wall).toBeLessThan(3 * defaultLimits.clockAheadMicros);
 });
 
+test("a rebase before the first tick keeps the ceiling, and all else that was restored", () => {
+  const topology = {
+    ...parseTopology({ nodes: ["n1", "n2", "n3"].map((name) => ({ name })) }),
+    changes: true,
+  };
+  const env = new CoreEnv(topology, "sync");
+  for (const id of [1, 2, 3]) env.start(id);
+  env.tick(1_000);
+  env.propose(1, 1, "before");
+  env.tick(1_000);
+  const bases = env.nodes.get(3)!.core!.bases();
+  expect(bases.find(({ kind }) => kind === "ceiling")).not.toEqual({ kind: "ceiling", stamp: 0 });
+  const core = new CoreNode({
+    id: 3,
+    topology,
+    limits: defaultLimits,
+    durability: "sync",
+    seed: 1,
+    incarnation: 2,
+  });
+  for (const record of [...env.nodes.get(3)!.journal, ...bases]) core.restore(record);
+  expect(core.bases()).toEqual(bases);
+});
+
 // TTLs count from timestamps, so a lock taken after a crash outlives its holder by this much.
 test("a node in use keeps its ceiling within a second, and an idle one seldom writes it", () => {
   const env = new CoreEnv(parseTopology({ nodes: ["n1", "n2", "n3"].map((name) => ({ name })) }), "sync");
