@@ -17,6 +17,7 @@ export const guarded: readonly Failure[] = [
   // The node cannot tell whether a token is valid.
   "joining",
   "no-quorum",
+  // The node is stopping.
   "closed",
   "internal",
 ];

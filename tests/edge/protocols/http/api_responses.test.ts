@@ -397,6 +397,10 @@ test("credentials that cannot be verified, read or changed", async () => {
     }
     await askAll(node, called("whoami"), unknown);
   }
+  {
+    using _ = failing("closed");
+    await askAll(node, described, unknown);
+  }
   const headers = { authorization: "Bearer root" };
   const importing = (digit: string): Additions => {
     const grants = [{ kind: "cluster", rights: ["observe"] }];
