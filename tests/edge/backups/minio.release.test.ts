@@ -113,11 +113,13 @@ withMinio(
 
 withMinio("temporary credentials work with an unknown region and a wrong clock", async () => {
   await using minio = await startMinio(newFolder(), undefined, "north");
-  const issued = await minio.request("POST", "/", {
-    service: "sts",
-    headers: { "content-type": "application/x-www-form-urlencoded" },
-    body: "Action=AssumeRole&Version=2011-06-15",
-  });
+  // MinIO serves buckets before it has loaded its identities.
+  const issued = await until("MinIO issues credentials", () =>
+    minio.request("POST", "/", {
+      service: "sts",
+      headers: { "content-type": "application/x-www-form-urlencoded" },
+      body: "Action=AssumeRole&Version=2011-06-15",
+    }).catch((error) => error.message.includes("Server not initialized") ? false : Promise.reject(error)));
   const field = (name: string): string => elements(issued, name)[0]!;
   const temporary = {
     accessKeyId: field("AccessKeyId"),
