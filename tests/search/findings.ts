@@ -221,6 +221,141 @@ const seeds: readonly Finding[] = [{
       ],
     },
   },
+}, {
+  name: "deliveries-begin-after-reported-position",
+  summary:
+    "Deliveries without `after` report the replica's applied position to `onBegin`, but their source begins at the core's \"now\", which can be later. A message that is in flight while the stream opens is then after the reported position, and is not delivered. See `Merged.open`.",
+  harm: "wrong answer",
+  evidence: {
+    kind: "seed",
+    message: /listener \d+ has read from (\w{10})\w+ to \w+, and missed the item at \1/,
+    counted: ["features: readers"],
+    oracle: "readers",
+    seen: {
+      commit: "8deac6ac",
+      target: { simulator: "world" },
+      seed: 301730691,
+      message:
+        "listener 4 has read from 00246139dcdd78000100 to 0024613a01308e000100, and missed the item at 00246139dce229000100",
+      plan: [
+        "features: single-node,registers,pipelines,logs,watches,readers,transfers,bank,history,job-listings,remote,frequent-checkpoints,short-logs,small-files,range-layers,skew,at-mark,spoil,placements",
+        "1.8 spoil target=1 downMs=2.13",
+        "fails: listener 4 has read from 00246139dcdd78000100 to 00246139fce208000100, and missed the item at 00246139dce229000100",
+      ],
+    },
+  },
+}, {
+  name: "watch-fails-during-slow-bootstrap",
+  summary:
+    "While a new cluster bootstraps over a bad network, a watch with a position can end with `no-quorum`, because its node cannot tell yet whether the cluster is new. Such a watch should wait. The cause is not traced further.",
+  harm: "transient",
+  evidence: {
+    kind: "seed",
+    message:
+      /nothing explains no-quorum for the established stream .* this node is empty and cannot tell yet whether the cluster is new/,
+    counted: ["features: bad-network"],
+    oracle: "errors",
+    seen: {
+      commit: "8deac6ac",
+      target: { simulator: "world" },
+      seed: 301730707,
+      message:
+        "nothing explains no-quorum for the established stream of history reader 6 at n2 from 3045 to 3045 ms (disturbed: n1 n1-n2 n1-n3 n2 n2-n3 n3): Cannot watch these keys: group g1 has no coordinator: this node is empty and cannot tell yet whether the cluster is new; start or reconnect n1, n3",
+      plan: [
+        "features: regions,registers,pipelines,logs,lists,watches,counts,history,etcd,tokens,crowd,fast-heartbeats,frequent-checkpoints,short-logs,small-files,key-moves,policies,bad-network,skew,handover",
+        "fails: nothing explains no-quorum for the established stream of history reader 6 at n2 from 3045 to 3045 ms (disturbed: n1 n1-n2 n1-n3 n2 n2-n3 n3): Cannot watch these keys: group g1 has no coordinator: this node is empty and cannot tell yet whether the cluster is new; start or reconnect n1, n3",
+      ],
+    },
+  },
+}, {
+  name: "restarted-node-refuses-to-close",
+  summary:
+    "The node at which `recover --restoring` ran lost power. Just after its restart, it refused the rest of the command as if an upgrade to 0.3.0 were unfinished, although there was none. It seems not to have learned the command level yet, which `checkCanClose` takes for a low one. The plan is not shrunk.",
+  harm: "transient",
+  evidence: {
+    kind: "seed",
+    message:
+      /nothing explains bad-request for the call of an operator \(the recovery\) .* data can be closed for a restore only once the upgrade/,
+    counted: ["features: closed-restore"],
+    oracle: "errors",
+    seen: {
+      commit: "8deac6ac",
+      target: { simulator: "world" },
+      seed: 301730316,
+      message:
+        "nothing explains bad-request for the call of an operator (the recovery) from 21927 to 23744 ms (disturbed: n1 n1-n2 n2 n2-n3): Cannot change the cluster: data can be closed for a restore only once the upgrade to 0.3.0 is finished (carillon rollout finish, or carillon upgrade finish), so finish it or stop the applications instead. Nothing was changed; try: carillon doctor",
+      plan: [
+        "features: regions,registers,pipelines,logs,lists,watches,transfers,deno-kv,tenants,remote,batching,tokens,tight-limits,frequent-checkpoints,short-logs,small-files,few-idempotency-keys,growth,policies,region-loss,closed-restore,stream-resets,handover,confined,placements",
+        "fails: nothing explains bad-request for the call of an operator (the recovery) from 21927 to 23744 ms (disturbed: n1 n1-n2 n2 n2-n3): Cannot change the cluster: data can be closed for a restore only once the upgrade to 0.3.0 is finished (carillon rollout finish, or carillon upgrade finish), so finish it or stop the applications instead. Nothing was changed; try: carillon doctor",
+      ],
+    },
+  },
+}, {
+  name: "recover-names-returned-node",
+  summary:
+    "`recover` without flags named a node as unreachable, and put it into the suggested `--lose`, although it had reconnected half a second before the command ended. The node was starting on a stalled disk when the command began. The plan is not shrunk.",
+  harm: "usability",
+  evidence: {
+    kind: "seed",
+    message: /the advice is to lose a healthy node/,
+    counted: ["recoveries: survivors that lag", "recoveries: stalled disks"],
+    oracle: "recovery",
+    seen: {
+      commit: "8deac6ac",
+      target: { simulator: "world" },
+      seed: 301730523,
+      message:
+        "the advice is to lose a healthy node: (the cluster)\tn1 n3\t0024613aa479ecffff00\tn2\ng2\tn3 n1\t0024613aa481ea000200\tn2\ng3\tn3 n1\t0024613aa4ac09000300\tn2\ng1\tn1\t0024613aa4e148000100\tn4\nDiagnosis: lost-quorum: n1, n3 cannot be reached, which stops groups g1, g2, g3, +cluster. See docs/operating/disaster-recovery.md#decide-what-is-lost\nNothing was changed. If you can restart these machines, nothing is lost. If they and their disks are permanently lost, this command continues without the writes that only they stored:\n  carillon recover --lose n1,n3 --url http://10.0.0.2:4100\n",
+      plan: [
+        "features: large-regions,pipelines,transfers,tokens,hasty,tight-limits,range-layers,growth,policies,region-loss,stalled-recovery,drift,at-mark,slow-path,full-disk,failed-sync,wrong-clocks,confined",
+        "fails: the advice is to lose a healthy node: (the cluster)\tn1 n3\t0024613aa479ecffff00\tn2\ng2\tn3 n1\t0024613aa481ea000200\tn2\ng3\tn3 n1\t0024613aa4ac09000300\tn2\ng1\tn1\t0024613aa4e148000100\tn4\nDiagnosis: lost-quorum: n1, n3 cannot be reached, which stops groups g1, g2, g3, +cluster. See docs/operating/disaster-recovery.md#decide-what-is-lost\nNothing was changed. If you can restart these machines, nothing is lost. If they and their disks are permanently lost, this command continues without the writes that only they stored:\n  carillon recover --lose n1,n3 --url http://10.0.0.2:4100\n",
+      ],
+    },
+  },
+}, {
+  name: "erase-waits-for-data-files",
+  summary:
+    "A node whose disk had been full, and whose replicas were then replaced by state transfers, was still erasing 13 s after all faults were healed. It waited for its data files to be rewritten. Whether it ever completes is not known. The cause is not traced, and the plan is not shrunk.",
+  harm: "lasting",
+  evidence: {
+    kind: "seed",
+    message: /is not complete: .* continues when the data files are rewritten/,
+    counted: ["faults: full-disk", "marks: erasure: a replica was replaced meanwhile"],
+    oracle: "erasure",
+    seen: {
+      commit: "8deac6ac",
+      target: { simulator: "world" },
+      seed: 301730924,
+      message:
+        'the erase of b-home4/0/ is not complete: {"kind":"erasing","node":"n2","text":"n2 is still erasing, and continues when the data files are rewritten, which needs free disk space, and the old files are removed"}',
+      plan: [
+        "features: one-region,registers,pipelines,logs,watches,transfers,queues,job-listings,job-restores,deno-kv,remote,crowd,frequent-checkpoints,short-logs,state-checks,small-files,leases,key-moves,log-moves,cancels,replicas,skew,drift,cut,handover,full-disk,silences,confined,placements",
+        'fails: the erase of b-home4/0/ is not complete: {"kind":"erasing","node":"n2","text":"n2 is still erasing, and continues when the data files are rewritten, which needs free disk space, and the old files are removed"}',
+      ],
+    },
+  },
+}, {
+  name: "complete-erase-resumes",
+  summary:
+    "An erase that was `complete` was reported as running again by a node that had just restarted, while another node had lost its disk. The search of the disks after its completion had found nothing. The cause is not traced, and the plan is not shrunk.",
+  harm: "transient",
+  evidence: {
+    kind: "seed",
+    message: /the erase of \S+ was complete, and now has .* earlier erasures have ended/,
+    counted: ["features: region-loss", "marks: erasure: its check finds values"],
+    oracle: "erasure",
+    seen: {
+      commit: "8deac6ac",
+      target: { simulator: "world" },
+      seed: 301730958,
+      message:
+        'the erase of y-home4/0/ was complete, and now has [{"kind":"erasing","node":"n2","text":"n2 is still erasing, and continues when interrupted watches have had five minutes to resume, and earlier erasures have ended"}]',
+      plan: [
+        "features: regions,pipelines,transfers,counts,backups,remote,tokens,hasty,default-timers,frequent-checkpoints,short-logs,small-files,key-moves,cancels,policies,region-loss,fast-restarts,silences,confined,placements",
+        'fails: the erase of y-home4/0/ was complete, and now has [{"kind":"erasing","node":"n2","text":"n2 is still erasing, and continues when interrupted watches have had five minutes to resume, and earlier erasures have ended"}]',
+      ],
+    },
+  },
 }];
 
 /** Calls, storage, recoveries and changes of the cluster. */
