@@ -13,7 +13,8 @@ import { onVirtualTime } from "../../harness/virtual_time.ts";
 onVirtualTime();
 
 const replicas = ["r1", "r2"];
-const adopted = ["recovery: no replica has the history of the acceptors"];
+const adopting = (body: () => unknown): () => Promise<void> =>
+  reaching(["recovery: no replica has the history of the acceptors"], body);
 
 interface Story extends AsyncDisposable {
   readonly cluster: Cluster;
@@ -118,14 +119,14 @@ async function adopt(count: number, checkpointMs?: number): Promise<void> {
 
 slow.test(
   "an acceptor adopts the history that all replicas have learned during its election",
-  reaching(adopted, () => adopt(1)),
+  adopting(() => adopt(1)),
 );
 
-slow.test("three acceptors adopt that history", reaching(adopted, () => adopt(3)));
+slow.test("three acceptors adopt that history", adopting(() => adopt(3)));
 
 slow.test(
   "an acceptor adopts that history from an older checkpoint",
-  reaching(adopted, () => adopt(1, 600_000)),
+  adopting(() => adopt(1, 600_000)),
 );
 
 slow.test.each([
@@ -146,7 +147,7 @@ slow.test.each([
 
 slow.test(
   "nothing is ordered in a history that the only replica which has it could forget",
-  reaching(adopted, async () => {
+  adopting(async () => {
     await using story = await loseWrites(1);
     const { cluster, voters } = story;
     stall(cluster, ["r1"]);
@@ -255,7 +256,7 @@ slow.test("a sole acceptor that has lost a ballot keeps the synced writes of its
 
 slow.test(
   "acceptors adopt the history of one replica once the other is removed",
-  reaching(adopted, async () => {
+  adopting(async () => {
     await using story = await loseWrites(3);
     const { cluster } = story;
     const reconnect = await electUnseen(story);

@@ -190,12 +190,15 @@ slow.test("a survivor that has missed the commit of a move is not forced until i
   await expectDeletionToLast(cluster);
 });
 
-slow.test("a hand-over that the force has not applied is ordered again", async () => {
-  await using cluster = await startLagging();
-  await missHandOver(cluster);
-  await forceWithoutHandOvers(cluster);
-  await expectDeletionToLast(cluster);
-});
+slow.test(
+  "a hand-over that the force has not applied is ordered again",
+  reaching(["recovery: a hand-over is ordered after the force"], async () => {
+    await using cluster = await startLagging();
+    await missHandOver(cluster);
+    await forceWithoutHandOvers(cluster);
+    await expectDeletionToLast(cluster);
+  }),
+);
 
 slow.test("a hand-over that keeps failing is reported", async () => {
   await using cluster = await startLagging();
