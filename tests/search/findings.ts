@@ -252,7 +252,7 @@ const seeds: readonly Finding[] = [{
   evidence: {
     kind: "seed",
     message:
-      /nothing explains no-quorum for the established stream .* this node is empty and cannot tell yet whether the cluster is new/,
+      /nothing explains no-quorum for the established stream .* Cannot watch these keys: .* this node is empty and cannot tell yet whether the cluster is new/,
     counted: ["features: bad-network"],
     oracle: "errors",
     seen: {
@@ -270,7 +270,7 @@ const seeds: readonly Finding[] = [{
 }, {
   name: "restarted-node-refuses-to-close",
   summary:
-    "The node at which `recover --restoring` ran lost power. Just after its restart, it refused the rest of the command as if an upgrade to 0.3.0 were unfinished, although there was none. It seems not to have learned the command level yet, which `checkCanClose` takes for a low one. The plan is not shrunk.",
+    "The node at which `recover --restoring` ran lost power. Just after its restart, it refused the rest of the command as if an upgrade to 0.3.0 were unfinished, although there was none. It seems not to have learned the command level yet, which `checkCanClose` takes for a low one. No count shows the restart, so this entry also matches a level that is wrong for another reason. The plan is not shrunk.",
   harm: "transient",
   evidence: {
     kind: "seed",
@@ -297,7 +297,7 @@ const seeds: readonly Finding[] = [{
   harm: "usability",
   evidence: {
     kind: "seed",
-    message: /the advice is to lose a healthy node/,
+    message: /the advice is to lose a healthy node[^]*Diagnosis: lost-quorum[^]*--lose \S+ --url/,
     counted: ["recoveries: survivors that lag", "recoveries: stalled disks"],
     oracle: "recovery",
     seen: {
@@ -337,7 +337,7 @@ const seeds: readonly Finding[] = [{
 }, {
   name: "complete-erase-resumes",
   summary:
-    "An erase that was `complete` was reported as running again by a node that had just restarted, while another node had lost its disk. The search of the disks after its completion had found nothing. The cause is not traced, and the plan is not shrunk.",
+    "An erase that was `complete` was reported as running again by a node that had just restarted, while another node had lost its disk. No disk had its values then, which the oracle checks first. The cause is not traced, and the plan is not shrunk.",
   harm: "transient",
   evidence: {
     kind: "seed",
