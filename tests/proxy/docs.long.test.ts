@@ -27,7 +27,7 @@ inChromium("the page shows every route with a command for this node", async () =
     );
   await press("/");
   await page.value(
-    `document.activeElement.value = "append several atomically"; document.activeElement.oninput(); 0`,
+    `document.activeElement.value = "records several atomically"; document.activeElement.oninput(); 0`,
   );
   expect(await count("details:not([hidden])")).toBe(1);
   await press("ArrowDown");
