@@ -152,8 +152,10 @@ const notPaths: Readonly<Record<string, readonly string[]>> = {
   // Linked into a copy, for the tests that name a page.
   "tests/guards/copy.ts": ["docs/*"],
   "tests/planted/tree.ts": ["docs/*"],
-  // The tests of an earlier release.
-  "tests/upgrade/older_programs.long.test.ts": ["tests/**/*.ts", "tests/*.test.ts"],
+  // The tests of an earlier release, and the product's modules that they import.
+  "tests/upgrade/older_programs.long.test.ts": ["tests/**/*.ts", "tests/*.test.ts", "/*.ts"],
+  // Only its command lists the pages. The benchmarks import it to wrap their own text.
+  "tools/markdown.ts": ["*.md"],
 };
 const transpilers = { ts: new Bun.Transpiler({ loader: "ts" }), tsx: new Bun.Transpiler({ loader: "tsx" }) };
 

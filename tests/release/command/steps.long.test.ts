@@ -40,7 +40,7 @@ test("a test or a page is an input of the steps that read it, and the core of al
     steps.filter(({ inputs }) => inputs.includes(path)).map(({ name }) => name);
   expect(readers("tests/upgrade/held.release.test.ts")).toEqual(["tests-upgrade"]);
   expect(readers("tests/core/transcripts.test.ts")).toEqual(["search-verdict", "planted-test"]);
-  expect(readers("docs/start/demo.md")).toEqual(["tests-cli"]);
+  expect(readers("docs/start/demo.md")).toEqual(["tests-cli", "exhaustive-short"]);
   expect(readers("tests/wire/fuzz/frames.ts")).toContain("fuzz-frames");
   expect(readers("core/node.ts")).toEqual(
     steps.map(({ name }) => name).filter((name) => !/^(fuzz|links)/.test(name)),
