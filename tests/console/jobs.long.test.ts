@@ -287,6 +287,27 @@ inChromium("an empty page leads to the next, and a lost response leaves the outc
   await browser.shows(".facts tbody", "waiting");
 });
 
+inChromium("a click before the first frame changes the view", async () => {
+  await (await queue("early")).append("first", { id: "first", delayMs: dayMs });
+  await using browser = await Browser.open("about:blank");
+  await browser.send("Page.addScriptToEvaluateOnNewDocument", {
+    source: `new MutationObserver((_, observer) => {
+      const link = document.querySelector(".jobs h1 a");
+      if (link === null) return;
+      observer.disconnect();
+      link.click();
+    }).observe(document, { childList: true, subtree: true });
+    // Preact runs passive effects after a frame or a timeout, and both are late on a busy machine.
+    const start = setTimeout;
+    globalThis.requestAnimationFrame = (run) => start(run, 500);
+    globalThis.setTimeout = (run, ms = 0) => start(run, Math.max(ms, 500));`,
+  });
+  await browser.send("Page.navigate", { url: `${node.url}/#/logs?log=early&show=jobs` });
+  await eventually(() => browser.value<boolean>(`location.hash === "#/logs?log=early"`));
+  await eventually(async () => await browser.text(".jobs") === "");
+  await browser.shows("main", "first");
+});
+
 for (const [version, commit] of [["0.3.0", "1c42a026"], ["0.4.0", "337f80f8"]] as const) {
   (chromium === null ? inChromium : needsRelease(commit))(
     `a node of ${version} is named as too old`,

@@ -1193,12 +1193,6 @@ const operations: readonly Finding[] = [{
     "If the executable dies by a signal, as on a CPU without SSE4.2 such as QEMU's `qemu64`, install.sh prints an empty reason. It then suggests running the source with Bun, which crashes there too. The npm package starts on Node.",
   harm: "usability",
   evidence: { kind: "code", file: "install.sh", quote: "Cannot start carillon on this machine" },
-}, {
-  name: "console-paging-test-is-flaky",
-  summary:
-    'The browser test of an empty page of jobs once timed out after its click on "First page": the page did not say that more may follow. It passed in another run of the same source. The cause is not traced, and may be in the test or in the console.',
-  harm: "usability",
-  evidence: { kind: "code", file: "tests/console/jobs.long.test.ts", quote: 'browser.click("First page")' },
 }];
 
 export const findings: readonly Finding[] = [...seeds, ...cluster, ...jobs, ...applications, ...operations];

@@ -1,5 +1,5 @@
 /** The current view is stored in the URL fragment, so that links and the back button work. */
-import { useEffect, useState } from "preact/hooks";
+import { useLayoutEffect, useState } from "preact/hooks";
 
 export type PageName = "world" | "keys" | "logs" | "health" | "cluster" | "activity";
 
@@ -17,7 +17,8 @@ function routeIn(hash: string): Route {
 
 export function useRoute(): Route {
   const [route, show] = useState(() => routeIn(location.hash));
-  useEffect(() => {
+  // A passive effect would run after the first frame, and miss a click before it.
+  useLayoutEffect(() => {
     const read = (): void => show(routeIn(location.hash));
     addEventListener("hashchange", read);
     return () => removeEventListener("hashchange", read);
