@@ -39,6 +39,11 @@ withMounts(
       }
       await answered(`${n1.url}/v1/kv/small/a`, { method: "PUT", body: "newest" });
       await answered(`${n1.url}/v1/logs/events/records`, { method: "POST", body: "newest" });
+      // On a busy machine n3 may still be catching up. A request that it has begun by then is not forwarded.
+      await until("n3 is left behind", async () => {
+        const probe = await fetch(`${n3.url}/v1/kv/probe?timeout=1s`, { method: "PUT", body: "" });
+        return (await probe.text()).includes("have continued without it");
+      });
       for (const path of ["/v1/kv/small/a", "/v1/kv?prefix=small/", "/v1/logs/events/records"]) {
         const response = await fetch(n3.url + path);
         expect([response.status, response.headers.get("carillon-via")]).toEqual([200, "n3"]);

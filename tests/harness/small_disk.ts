@@ -6,11 +6,15 @@ import type { Disk, DiskFile, Runtime } from "../../edge/runtime.ts";
 import { fullDisk } from "../../edge/runtime/system_errors.ts";
 
 export function smallDisk(room: number): Runtime & { room: number } {
+  return withRoom(runtime, room);
+}
+
+export function withRoom(base: Runtime, room: number): Runtime & { room: number } {
   const machine = {
-    ...runtime,
+    ...base,
     room,
     async openDisk(path: string): Promise<Disk> {
-      const disk = await runtime.openDisk(path);
+      const disk = await base.openDisk(path);
       const sizes = new Map(readdirSync(path).map((name) => [name, statSync(join(path, name)).size]));
       const usedBytes = (): number => [...sizes.values()].reduce((sum, size) => sum + size, 0);
       const grow = (name: string, bytes: number): Error | null => {
@@ -45,7 +49,7 @@ export function smallDisk(room: number): Runtime & { room: number } {
           const write: DiskFile["write"] = (offset, bytes, done) => {
             const error = grow(name, offset + bytes.byteLength);
             if (error === null) file.write(offset, bytes, done);
-            else setImmediate(() => done(error));
+            else base.clock.soon(() => done(error));
           };
           return { ...file, write, writeUncached: write };
         },

@@ -372,6 +372,12 @@ const cluster: readonly Finding[] = [{
   harm: "lasting",
   evidence: { kind: "test", file: "tests/edge/node/shared_journal.test.ts" },
 }, {
+  name: "disk-fills-before-reserve",
+  summary:
+    "A new node creates its reserve a second after its start. If its journal has taken the whole disk by then, it stays full after the data is deleted: it has no room for a peer's checkpoint, or for the segment with which a rebase begins. Seen in one of about 1 000 simulated runs, with a disk of eight segments.",
+  harm: "lasting",
+  evidence: { kind: "test", file: "tests/edge/node/left_behind.long.test.ts" },
+}, {
   name: "former-replica-stores-new-values",
   summary:
     "A node that has lost its replica of a group still stores new writes for about two seconds after the change has ended. `rollout restore --region` can thus write restored values to the journals of the region that stood in. Those nodes erase them after they have left the group. The replica lingers for calls in flight, and nothing reports that as pending. The life test can fail on it.",

@@ -62,6 +62,8 @@ export class FullDisks {
   /** Bytes written to the journal when the disk became full, or null while it has space. */
   #fullAt: number | null = null;
   #wasFull = false;
+  /** A peer's checkpoint has not fitted since the disk became full. That has used more than the allowance. */
+  #hasFailedCopy = false;
   /** Until then, the disk counts as having room, within the allowance. */
   #reclaimedAt: Millis = 0;
   #copyFailedAt: Millis = -Infinity;
@@ -82,6 +84,7 @@ export class FullDisks {
     if (full && this.#fullAt === null) {
       this.#reclaimedAt = this.dropHistory() > allowanceBytes ? clock.now().mono + reclaimMs : 0;
     }
+    this.#hasFailedCopy &&= full;
     this.#fullAt = full ? this.#fullAt ?? this.#options.journal.bytesWritten : null;
     this.#poll();
   }
@@ -93,6 +96,7 @@ export class FullDisks {
 
   onCopyTooLarge(): void {
     this.#copyFailedAt = this.#options.clock.now().mono;
+    this.#hasFailedCopy = this.#fullAt !== null;
   }
 
   /** A copy that did not fit is deleted and tried again, so the free space does not show it. */
@@ -190,7 +194,7 @@ export class FullDisks {
 
   #isOver(): boolean {
     const { journal, allowanceBytes } = this.#options;
-    return journal.bytesWritten - this.#fullAt! > allowanceBytes;
+    return this.#hasFailedCopy || journal.bytesWritten - this.#fullAt! > allowanceBytes;
   }
 
   /**

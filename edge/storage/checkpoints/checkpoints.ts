@@ -194,6 +194,7 @@ export class Checkpoints {
       exchange: this.#exchange,
       quarantine: this.#quarantine,
       onDiverged: (group) => this.#integrity.onDiverged(group),
+      onDownloadTooLarge: (tracked) => this.#fullDiskRecovery.onDownloadTooLarge(tracked),
       tracked: this.#tracked,
     });
     this.#fullDiskRecovery = new FullDiskRecovery({

@@ -248,6 +248,16 @@ export class Exchange {
     return best === null ? null : await this.#headOf({ ...best, sources: best.sources.slice(0, 1) });
   }
 
+  /** Returns the sizes of those data files that a member offers. */
+  async sizesOf(ids: readonly string[], members: readonly NodeId[]): Promise<Map<string, number>> {
+    const sizes = new Map<string, number>();
+    await Promise.all(ids.map(async (id) => {
+      const offers = await this.#offers(members, (node) => this.#puller.seek(node, `data-${id}`));
+      for (const { bytes } of offers) if (bytes > 0) sizes.set(id, bytes);
+    }));
+    return sizes;
+  }
+
   /** Tells the members to release the data files that they pinned for this node. */
   done(replica: string, members: readonly NodeId[]): void {
     void this.#offers(members, (node) => this.#puller.seek(node, replica + formatSuffix + doneSuffix));

@@ -13,7 +13,10 @@ import type { Checkpointing } from "./checkpointing.ts";
 import type { Exchange } from "./exchange.ts";
 import type { TrackedReplica } from "./tracked.ts";
 import type { CheckpointLimits } from "./limits.ts";
-import type { CheckpointStore } from "./store.ts";
+import type { CheckpointStore, Stored } from "./store.ts";
+
+/** Compaction leaves some data files short. Up to this many missing files, that can decide which state is smaller. */
+const measuredFilesMax = 16;
 
 export interface FullDiskRecoveryOptions {
   readonly node: Checkpointing;
@@ -30,6 +33,10 @@ export interface FullDiskRecoveryOptions {
 
 export class FullDiskRecovery {
   readonly #options: FullDiskRecoveryOptions;
+  /** The replicas for which a peer has offered a smaller checkpoint. */
+  readonly #offered = new WeakSet<TrackedReplica>();
+  /** The sizes of the data files that the last offer for a replica would add, as far as they are known. */
+  readonly #sizes = new WeakMap<TrackedReplica, ReadonlyMap<string, number>>();
   #askAt: Millis = 0;
   #discarding: Promise<unknown> | null = null;
 
@@ -37,20 +44,22 @@ export class FullDiskRecovery {
     this.#options = options;
   }
 
-  /** Queries the peers' checkpoints, at most once per `reclaimMs`. */
+  /**
+   * Queries the peers' checkpoints, at most once per `reclaimMs`. The installation starts in a later poll, because the
+   * response can always arrive while the replica is busy with a checkpoint that the same poll has started.
+   */
   poll(): void {
-    const { clock, limits, tracked: all, log } = this.#options;
+    const { clock, limits, tracked: all, take } = this.#options;
+    for (const tracked of all) {
+      if (!tracked.busy && this.#offered.delete(tracked) && this.#isLeftBehind(tracked)) take(tracked);
+    }
     if (clock.now().mono < this.#askAt) return;
     const behind = all.filter((tracked) => !tracked.busy && this.#isLeftBehind(tracked));
     if (behind.length === 0) return;
     this.#askAt = Infinity;
     void Promise.all(
       behind.map((tracked) =>
-        this.#ask(tracked).catch((error) =>
-          log(
-            `Cannot request a checkpoint of replica "${tracked.replica.name}": ${describeSystemError(error)}`,
-          )
-        )
+        this.#hasSmallerOffer(tracked).then((isSmaller) => isSmaller && this.#offered.add(tracked))
       ),
     ).then(() => this.#askAt = clock.now().mono + limits.reclaimMs);
   }
@@ -60,24 +69,31 @@ export class FullDiskRecovery {
    * that it replaces is deleted as a last resort. The peers form a quorum without this node.
    */
   onNoRoom(): void {
-    const { tracked: all, log } = this.#options;
+    const { store, data, tracked: all } = this.#options;
     const taking = all.filter((tracked) => tracked.busy && this.#isLeftBehind(tracked));
     if (taking.length === 0) return;
-    this.#discarding ??= Promise.all(taking.map((tracked) => this.#discard(tracked)))
-      .catch((error) => log(`Cannot remove the old state of a replica: ${describeSystemError(error)}`))
-      .finally(() => this.#discarding = null);
+    this.#discarding ??= Promise.all(taking.map(async (tracked) => {
+      const [coming, ...own] = store.of(tracked.replica.name);
+      const lacksFiles = coming?.files.some((id) => data.sizeOf(id) === 0);
+      if (lacksFiles && this.#isSmaller(tracked, coming!)) await this.#discard(tracked, own);
+    })).finally(() => this.#discarding = null);
+  }
+
+  /** Like `onNoRoom`, after an installation has failed because not even the checkpoint's own file fitted. */
+  async onDownloadTooLarge(tracked: TrackedReplica): Promise<void> {
+    await this.#discarding;
+    if (!this.#isLeftBehind(tracked) || !await this.#hasSmallerOffer(tracked)) return;
+    await this.#discard(tracked, this.#options.store.of(tracked.replica.name));
   }
 
   async close(): Promise<void> {
     await this.#discarding;
   }
 
-  async #discard(tracked: TrackedReplica): Promise<void> {
+  /** Deletes the replica's state and these checkpoints. */
+  async #discard(tracked: TrackedReplica, own: readonly Stored[]): Promise<void> {
     const { store, data, tracked: all, log } = this.#options;
     const { replica } = tracked;
-    const [coming, ...own] = store.of(replica.name);
-    if (coming === undefined || coming.files.every((id) => data.sizeOf(id) > 0)) return;
-    if (!this.#isSmaller(tracked, coming)) return;
     log(
       `Replica "${replica.name}" is deleting its old state to make space for a smaller checkpoint of another node`,
     );
@@ -89,13 +105,23 @@ export class FullDiskRecovery {
       all.flatMap((one) =>
         one === tracked ? [] : one.replica.files.full.flatMap(({ stored }) => stored?.id ?? [])
       );
-    await data.sweep(() => new Set([...store.files, ...others()]));
+    await data.sweep(() => new Set([...store.files, ...others()]))
+      .catch((error) => log(`Cannot remove the old state of a replica: ${describeSystemError(error)}`));
   }
 
-  async #ask(tracked: TrackedReplica): Promise<void> {
-    const head = await this.#options.exchange.peek(tracked.replica.name, tracked.members);
-    if (head !== null && this.#isLeftBehind(tracked) && this.#isSmaller(tracked, head)) {
-      this.#options.take(tracked);
+  async #hasSmallerOffer(tracked: TrackedReplica): Promise<boolean> {
+    const { data, exchange, log } = this.#options;
+    const { name } = tracked.replica;
+    try {
+      const head = await exchange.peek(name, tracked.members);
+      if (head === null) return false;
+      const missing = head.files.filter((id) => data.sizeOf(id) === 0);
+      const measured = missing.length <= measuredFilesMax ? missing : [];
+      this.#sizes.set(tracked, await exchange.sizesOf(measured, tracked.members));
+      return this.#isLeftBehind(tracked) && this.#isSmaller(tracked, head);
+    } catch (error) {
+      log(`Cannot request a checkpoint of replica "${name}": ${describeSystemError(error)}`);
+      return false;
     }
   }
 
@@ -104,15 +130,19 @@ export class FullDiskRecovery {
   }
 
   /** Whether the checkpoint is ahead of the replica, and frees more space than it adds. */
-  #isSmaller({ replica }: TrackedReplica, { position, files }: Pick<Head, "position" | "files">): boolean {
+  #isSmaller(tracked: TrackedReplica, { position, files }: Pick<Head, "position" | "files">): boolean {
+    const { replica } = tracked;
     if (comparePositions(position, replica.reached) <= 0) return false;
-    const { data } = this.#options;
-    const named = new Set(files);
-    const added = files.filter((id) => data.sizeOf(id) === 0).length * replica.files.fileBytes;
-    const removed = replica.files.full.reduce(
-      (sum, { stored }) => stored === null || named.has(stored.id) ? sum : sum + data.sizeOf(stored.id),
-      0,
-    );
+    const { data, store } = this.#options;
+    const added = files.filter((id) => data.sizeOf(id) === 0)
+      .reduce((sum, id) => sum + (this.#sizes.get(tracked)?.get(id) ?? replica.files.fileBytes), 0);
+    // The files of an installation that has failed take space too.
+    const held = new Set([
+      ...replica.files.full.flatMap(({ stored }) => stored?.id ?? []),
+      ...store.of(replica.name).flatMap((stored) => stored.files),
+    ]);
+    for (const id of files) held.delete(id);
+    const removed = [...held].reduce((sum, id) => sum + data.sizeOf(id), replica.files.newest.liveBytes);
     return added === 0 || added < removed;
   }
 }

@@ -36,6 +36,8 @@ export interface RestorerOptions {
   readonly quarantine: Quarantine;
   /** Called before decisions of the group are rolled back. */
   readonly onDiverged: (group: GroupId) => void;
+  /** Called when the file of a peer's checkpoint does not fit. The replica is busy until it resolves. */
+  readonly onDownloadTooLarge: (tracked: TrackedReplica) => Promise<void>;
   readonly tracked: readonly TrackedReplica[];
   /** The node's current replicas. */
   readonly replicas: readonly Replica[];
@@ -238,7 +240,10 @@ export class Restorer {
     const { store, exchange, log } = this.#options;
     const { replica } = tracked;
     MARK: mark?.("checkpoint transfer: a peer has made an offer");
-    const part = await exchange.download(replica.name, found);
+    const part = await exchange.download(replica.name, found).catch(async (error) => {
+      if (isDiskFull(error) && !replacesOwn) await this.#options.onDownloadTooLarge(tracked);
+      throw error;
+    });
     if (part === null || this.#isOver(tracked)) return false;
     MARK: mark?.("checkpoint transfer: downloaded");
     const head = await store.headOfFile(part.name);

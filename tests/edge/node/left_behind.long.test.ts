@@ -1,0 +1,104 @@
+/**
+ * The story of tests/chaos/full_disk.long.test.ts in simulation, with all sizes divided by 64. What the small node has on
+ * its disk when it is left behind depends on the speed of the disks and on pauses, which a seed chooses.
+ */
+import { expect, test } from "bun:test";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { defaultLimits } from "../../../core/limits.ts";
+import { openNode } from "../../../edge/node/open.ts";
+import { defaultCheckpointLimits } from "../../../edge/storage/checkpoints/limits.ts";
+import { sample } from "../../harness/exhaustive.ts";
+import { testIdentity } from "../../harness/identity.ts";
+import { Simulation } from "../../harness/simulation/simulation.ts";
+import { withRoom } from "../../harness/small_disk.ts";
+import { elapse, until } from "../../harness/until.ts";
+import { expectedFailure } from "../../harness/expected_failure.ts";
+import { Prng } from "../../sim/prng.ts";
+import { again, topologyOf } from "../storage/checkpoints/kit.ts";
+
+const scale = 64;
+/** The size of a segment and of a data file. */
+const unit = (16 << 20) / scale;
+const value = new Uint8Array(1_000_000 / scale);
+
+function scaled(limits: object): Record<string, number> {
+  const sizes = Object.entries(limits).filter(([name]) => /bytes/i.test(name));
+  return Object.fromEntries(sizes.map(([name, bytes]) => [name, bytes / scale]));
+}
+
+async function fillAndDelete(seed: number, directory: string): Promise<void> {
+  const prng = new Prng(seed);
+  const oneOf = <T>(choices: readonly T[]): T => choices[Math.floor(prng.unit() * choices.length)]!;
+  using simulation = new Simulation({ stepMs: oneOf([0.25, 1, 2, 4]), unixMs: 1.8e12 });
+  const topology = await topologyOf(3);
+  const machines = topology.nodes.map(() => simulation.machine());
+  const chooseSpeeds = (): void => {
+    const slowestMs = oneOf([0, 3, 15, 60]);
+    machines.forEach(({ disk }, at) => disk.slowMs = prng.unit() * slowestMs * (at === 2 ? 0.2 : 1));
+  };
+  chooseSpeeds();
+  const room = 8 * unit + (prng.unit() < 0.5 ? 0 : Math.floor(prng.unit() * 2 * unit));
+  const [n1, , n3] = await Promise.all(topology.nodes.map(({ id, name }, at) => {
+    const runtime = simulation.runtimeOf(machines[at]!.begin());
+    const options = { self: name, data: join(directory, name), http: false, onNotice: () => {} } as const;
+    return openNode(
+      { ...options, checkpoints: scaled(defaultCheckpointLimits) },
+      name === "n3" ? withRoom(runtime, room) : runtime,
+      {
+        topology,
+        identity: () => testIdentity(runtime.cryptography, topology, id),
+        limits: scaled(defaultLimits),
+        serviceLimits: { dataFileBytes: unit, historyBytes: 4 * unit },
+        segmentBytes: unit,
+      },
+    );
+  }));
+
+  await elapse(prng.unit() * 1_500, "the reserve may exist by then, or not");
+  const pauseMs = oneOf([0, 0, 100, 400]);
+  for (let n = 0; n < 130; n++) {
+    if (prng.unit() < 0.05) chooseSpeeds();
+    const paused = pauseMs > 0 && prng.unit() < 0.05 ? oneOf(machines) : null;
+    if (paused?.paused === false) {
+      paused.pause();
+      setTimeout(() => paused.resume(), prng.unit() * pauseMs);
+    }
+    await again(() => n1!.kv.put(`large/${n}`, value));
+  }
+  await again(() => n1!.kv.put("small", "newest"));
+  await until("n3 is left behind", () => n3!.components.node.disks.leftBehind.has(1), 5_000);
+  expect((await n3!.kv.get("small"))!.text()).toBe("newest");
+
+  await elapse(prng.unit() * prng.unit() * 2_000, "n3 tries to install a checkpoint that is too large");
+  await again(() => n1!.kv.deleteRange({ prefix: "large/" }));
+  await until("n3 accepts a write", () => n3!.kv.put("after", "accepted").catch(() => null));
+  const local = { consistency: "local" } as const;
+  await until("n3 has the write itself", () => n3!.kv.get("after", local));
+  expect((await Array.fromAsync(n3!.kv.list({ prefix: "" }, local))).map(({ key }) => key))
+    .toEqual(["after", "small"]);
+}
+
+async function run(seed: number): Promise<void> {
+  const directory = mkdtempSync(join(tmpdir(), "carillon-left-behind-"));
+  try {
+    await fillAndDelete(seed, directory);
+  } finally {
+    rmSync(directory, { recursive: true, force: true });
+  }
+}
+
+/**
+ * The node is busy with its own checkpoint whenever an offer arrives (251), has no room for a checkpoint's file (195), holds
+ * part of a larger one (225), keeps half of its data in the open file (141), and fills up during an installation (117).
+ */
+const regressions = [251, 195, 225, 141, 117];
+const seeds = [...regressions, ...Array.from({ length: 100 }, (_, at) => at + 1)];
+
+test.each(sample(20, seeds))("a node that is left behind recovers after a deletion: seed %d", run);
+
+test(
+  "a node recovers if its journal has taken the whole disk",
+  expectedFailure("disk-fills-before-reserve", /n3 accepts a write/, () => run(1082)),
+);
