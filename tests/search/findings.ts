@@ -337,8 +337,8 @@ const seeds: readonly Finding[] = [{
 }, {
   name: "complete-erase-resumes",
   summary:
-    "An erase that was `complete` was reported as running again by a node that had just restarted, while another node had lost its disk. In this seed, no disk had its values then. But `#askAgain` of the oracle does not call `#search`, so this entry would also match values that have come back. The cause is not traced, and the plan is not shrunk.",
-  harm: "wrong answer",
+    "An erase that was `complete` was reported as running again by a node that had just restarted, while another node had lost its disk. No disk had its values then, which the oracle checks first. The cause is not traced, and the plan is not shrunk.",
+  harm: "transient",
   evidence: {
     kind: "seed",
     message: /the erase of \S+ was complete, and now has .* earlier erasures have ended/,

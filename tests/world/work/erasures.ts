@@ -144,6 +144,8 @@ export class Erasures {
       ) ??
         [];
     const { world } = this.#kit;
+    // A node that erases again may have got the values back, which is worse than a wrong status.
+    if (remaining.length > 0) this.#search(claim);
     // A full disk may have kept the receipt from being stored.
     if ([...world.machines.values()].some(({ disk }) => disk.refusals > 0)) return;
     demand(
