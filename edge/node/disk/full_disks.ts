@@ -62,7 +62,7 @@ export class FullDisks {
   /** Bytes written to the journal when the disk became full, or null while it has space. */
   #fullAt: number | null = null;
   #wasFull = false;
-  /** A peer's checkpoint has not fitted since the disk became full. That has used more than the allowance. */
+  /** A peer's checkpoint has exhausted the reserve since the disk became full, so the node counts as over its allowance. */
   #hasFailedCopy = false;
   /** Until then, the disk counts as having room, within the allowance. */
   #reclaimedAt: Millis = 0;

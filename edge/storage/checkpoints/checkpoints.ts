@@ -194,7 +194,7 @@ export class Checkpoints {
       exchange: this.#exchange,
       quarantine: this.#quarantine,
       onDiverged: (group) => this.#integrity.onDiverged(group),
-      onDownloadTooLarge: (tracked) => this.#fullDiskRecovery.onDownloadTooLarge(tracked),
+      makeRoomFor: (...args) => this.#fullDiskRecovery.makeRoomFor(...args),
       tracked: this.#tracked,
     });
     this.#fullDiskRecovery = new FullDiskRecovery({

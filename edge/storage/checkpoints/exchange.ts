@@ -235,17 +235,18 @@ export class Exchange {
   /** Fetches only the head of the newest checkpoint that these nodes have. Returns null on failure. */
   async head(replica: string, members: readonly NodeId[]): Promise<Head | null> {
     const best = (await this.find(replica, members, start))?.best ?? null;
-    return best === null ? null : await this.#headOf(best);
+    return best === null ? null : await this.headOf(best);
   }
 
   /** Like `head`, but the peer pins neither the checkpoint's files nor the log after it. */
-  async peek(replica: string, members: readonly NodeId[]): Promise<Head | null> {
+  async peek(replica: string, members: readonly NodeId[]): Promise<Head & Pick<Found, "bytes"> | null> {
     const offers = await this.#offers(
       members,
       (node) => this.#puller.seek(node, replica + formatSuffix + peekSuffix),
     );
     const best = newestOf(offers.filter(({ bytes }) => bytes > 0));
-    return best === null ? null : await this.#headOf({ ...best, sources: best.sources.slice(0, 1) });
+    const head = best && await this.headOf({ ...best, sources: best.sources.slice(0, 1) });
+    return head && { ...head, bytes: best!.bytes };
   }
 
   /** Returns the sizes of those data files that a member offers. */
@@ -274,7 +275,7 @@ export class Exchange {
     );
     if (level.length < 2 || !newest!.name.endsWith(formatSuffix)) return newest;
     const reaches = await Promise.all(level.map(async ({ node, bytes }) => {
-      const head = await this.#headOf({ ...newest!, bytes, sources: [node] }).catch(() => null);
+      const head = await this.headOf({ ...newest!, bytes, sources: [node] }).catch(() => null);
       return head === null
         ? -1
         : head.groups.reduce((sum, { snapshotMetadata }) => sum + snapshotMetadata.instance, 0);
@@ -283,7 +284,8 @@ export class Exchange {
     return newestOf(level.filter((_, index) => reaches[index] === furthest));
   }
 
-  async #headOf(found: Found): Promise<Head | null> {
+  /** Fetches only the head of this checkpoint. Returns null on failure. */
+  async headOf(found: Found): Promise<Head | null> {
     const header = await this.#puller.piece(found, 0, blockHeaderBytes);
     if (header === null) return null;
     const block = new Uint8Array(blockHeaderBytes + contentBytes(header));

@@ -13,10 +13,13 @@ import type { Checkpointing } from "./checkpointing.ts";
 import type { Exchange } from "./exchange.ts";
 import type { TrackedReplica } from "./tracked.ts";
 import type { CheckpointLimits } from "./limits.ts";
+import type { Found } from "./puller.ts";
 import type { CheckpointStore, Stored } from "./store.ts";
 
-/** Compaction leaves some data files short. Up to this many missing files, that can decide which state is smaller. */
+/** Peers are asked for the sizes of this many missing data files. The others count as full. */
 const measuredFilesMax = 16;
+
+type Candidate = Pick<Stored, "position" | "files" | "bytes">;
 
 export interface FullDiskRecoveryOptions {
   readonly node: Checkpointing;
@@ -45,11 +48,11 @@ export class FullDiskRecovery {
   }
 
   /**
-   * Queries the peers' checkpoints, at most once per `reclaimMs`. The installation starts in a later poll, because the
-   * response can always arrive while the replica is busy with a checkpoint that the same poll has started.
+   * Queries the peers' checkpoints, at most once per `reclaimMs`. The installation starts in a later poll, because
+   * every response may arrive while the replica is busy with a checkpoint that the same poll has started.
    */
   poll(): void {
-    const { clock, limits, tracked: all, take } = this.#options;
+    const { clock, limits, tracked: all, take, log } = this.#options;
     for (const tracked of all) {
       if (!tracked.busy && this.#offered.delete(tracked) && this.#isLeftBehind(tracked)) take(tracked);
     }
@@ -59,7 +62,11 @@ export class FullDiskRecovery {
     this.#askAt = Infinity;
     void Promise.all(
       behind.map((tracked) =>
-        this.#hasSmallerOffer(tracked).then((isSmaller) => isSmaller && this.#offered.add(tracked))
+        this.#ask(tracked).catch((error) =>
+          log(
+            `Cannot request a checkpoint of replica "${tracked.replica.name}": ${describeSystemError(error)}`,
+          )
+        )
       ),
     ).then(() => this.#askAt = clock.now().mono + limits.reclaimMs);
   }
@@ -79,11 +86,24 @@ export class FullDiskRecovery {
     })).finally(() => this.#discarding = null);
   }
 
-  /** Like `onNoRoom`, after an installation has failed because not even the checkpoint's own file fitted. */
-  async onDownloadTooLarge(tracked: TrackedReplica): Promise<void> {
+  /**
+   * Like `onNoRoom`, if not even the checkpoint's own file fits. Returns null if it has deleted nothing. Otherwise the
+   * data files that the checkpoint needs are kept until the returned function is called.
+   */
+  async makeRoomFor(
+    tracked: TrackedReplica,
+    found: Found,
+    isInstallable: (head: Head) => boolean,
+  ): Promise<(() => void) | null> {
+    const { store, data, exchange } = this.#options;
+    const head = this.#isLeftBehind(tracked) ? await exchange.headOf(found) : null;
+    if (head === null || !await this.#measure(tracked, head.files)) return null;
     await this.#discarding;
-    if (!this.#isLeftBehind(tracked) || !await this.#hasSmallerOffer(tracked)) return;
-    await this.#discard(tracked, this.#options.store.of(tracked.replica.name));
+    const isSmaller = this.#isSmaller(tracked, { ...head, bytes: found.bytes });
+    if (!isSmaller || !this.#isLeftBehind(tracked) || !isInstallable(head)) return null;
+    const release = data.hold(head.files);
+    await this.#discard(tracked, store.of(tracked.replica.name));
+    return release;
   }
 
   async close(): Promise<void> {
@@ -109,20 +129,22 @@ export class FullDiskRecovery {
       .catch((error) => log(`Cannot remove the old state of a replica: ${describeSystemError(error)}`));
   }
 
-  async #hasSmallerOffer(tracked: TrackedReplica): Promise<boolean> {
-    const { data, exchange, log } = this.#options;
-    const { name } = tracked.replica;
-    try {
-      const head = await exchange.peek(name, tracked.members);
-      if (head === null) return false;
-      const missing = head.files.filter((id) => data.sizeOf(id) === 0);
-      const measured = missing.length <= measuredFilesMax ? missing : [];
-      this.#sizes.set(tracked, await exchange.sizesOf(measured, tracked.members));
-      return this.#isLeftBehind(tracked) && this.#isSmaller(tracked, head);
-    } catch (error) {
-      log(`Cannot request a checkpoint of replica "${name}": ${describeSystemError(error)}`);
-      return false;
-    }
+  async #ask(tracked: TrackedReplica): Promise<void> {
+    const { data, exchange } = this.#options;
+    const offer = await exchange.peek(tracked.replica.name, tracked.members);
+    if (offer === null || comparePositions(offer.position, tracked.replica.reached) <= 0) return;
+    await this.#measure(tracked, offer.files);
+    const addsNoFile = offer.files.every((id) => data.sizeOf(id) > 0);
+    if (addsNoFile || this.#isSmaller(tracked, offer)) this.#offered.add(tracked);
+  }
+
+  /** Asks for the sizes of missing files, which compaction may have left short. Returns false if no peer offers one of them. */
+  async #measure(tracked: TrackedReplica, files: readonly string[]): Promise<boolean> {
+    const { data, exchange } = this.#options;
+    const missing = [...new Set(files)].filter((id) => data.sizeOf(id) === 0).slice(0, measuredFilesMax);
+    const sizes = await exchange.sizesOf(missing, tracked.members);
+    this.#sizes.set(tracked, sizes);
+    return sizes.size === missing.length;
   }
 
   #isLeftBehind({ replica, members }: TrackedReplica): boolean {
@@ -130,19 +152,21 @@ export class FullDiskRecovery {
   }
 
   /** Whether the checkpoint is ahead of the replica, and frees more space than it adds. */
-  #isSmaller(tracked: TrackedReplica, { position, files }: Pick<Head, "position" | "files">): boolean {
+  #isSmaller(tracked: TrackedReplica, candidate: Candidate): boolean {
+    const { position, files, bytes } = candidate;
     const { replica } = tracked;
     if (comparePositions(position, replica.reached) <= 0) return false;
     const { data, store } = this.#options;
     const added = files.filter((id) => data.sizeOf(id) === 0)
-      .reduce((sum, id) => sum + (this.#sizes.get(tracked)?.get(id) ?? replica.files.fileBytes), 0);
+      .reduce((sum, id) => sum + (this.#sizes.get(tracked)?.get(id) ?? replica.files.fileBytes), bytes);
+    const own = store.of(replica.name).filter((stored) => stored !== candidate);
     // The files of an installation that has failed take space too.
     const held = new Set([
       ...replica.files.full.flatMap(({ stored }) => stored?.id ?? []),
-      ...store.of(replica.name).flatMap((stored) => stored.files),
+      ...own.flatMap((stored) => stored.files),
     ]);
     for (const id of files) held.delete(id);
-    const removed = [...held].reduce((sum, id) => sum + data.sizeOf(id), replica.files.newest.liveBytes);
-    return added === 0 || added < removed;
+    const checkpointBytes = Math.max(0, ...own.map((stored) => stored.bytes));
+    return added < [...held].reduce((sum, id) => sum + data.sizeOf(id), checkpointBytes);
   }
 }

@@ -17,6 +17,7 @@ import { describeSystemError, isDiskFull } from "../../runtime/system_errors.ts"
 import type { Head } from "./blocks.ts";
 import type { Checkpointing } from "./checkpointing.ts";
 import type { Exchange } from "./exchange.ts";
+import type { FullDiskRecovery } from "./full_disk_recovery.ts";
 import { leastEnds, safeEnds, type TrackedReplica } from "./tracked.ts";
 import { LargeStart } from "./large_start.ts";
 import type { CheckpointLimits } from "./limits.ts";
@@ -36,8 +37,7 @@ export interface RestorerOptions {
   readonly quarantine: Quarantine;
   /** Called before decisions of the group are rolled back. */
   readonly onDiverged: (group: GroupId) => void;
-  /** Called when the file of a peer's checkpoint does not fit. The replica is busy until it resolves. */
-  readonly onDownloadTooLarge: (tracked: TrackedReplica) => Promise<void>;
+  readonly makeRoomFor: FullDiskRecovery["makeRoomFor"];
   readonly tracked: readonly TrackedReplica[];
   /** The node's current replicas. */
   readonly replicas: readonly Replica[];
@@ -212,7 +212,26 @@ export class Restorer {
       (found.best === null || comparePositions(own.position, found.best.position) >= 0) &&
       await this.#restore(tracked, own)
     ) return this.#onInstalled(tracked);
-    return found.best !== null && await this.#install(tracked, found.best, false);
+    return found.best !== null && await this.#installMakingRoom(tracked, found.best);
+  }
+
+  async #installMakingRoom(tracked: TrackedReplica, found: Found): Promise<boolean> {
+    const { makeRoomFor, quarantine } = this.#options;
+    try {
+      return await this.#install(tracked, found, false);
+    } catch (error) {
+      if (!isDiskFull(error)) throw error;
+      // A state that has diverged may be the last copy of some writes, and must be set aside instead.
+      const release = await makeRoomFor(
+        tracked,
+        found,
+        (head) =>
+          !this.#isOver(tracked) && quarantine.of(tracked.replica) === null && !tracked.isInvalid &&
+          resumeOf(head.groups, tracked.replica.home) !== undefined && !this.#noteContradictions(head),
+      );
+      if (release === null) throw error;
+      return await this.#install(tracked, found, false).finally(release);
+    }
   }
 
   /** Replaces a diverged state with a checkpoint of the majority, at or after the compared position. */
@@ -240,10 +259,7 @@ export class Restorer {
     const { store, exchange, log } = this.#options;
     const { replica } = tracked;
     MARK: mark?.("checkpoint transfer: a peer has made an offer");
-    const part = await exchange.download(replica.name, found).catch(async (error) => {
-      if (isDiskFull(error) && !replacesOwn) await this.#options.onDownloadTooLarge(tracked);
-      throw error;
-    });
+    const part = await exchange.download(replica.name, found);
     if (part === null || this.#isOver(tracked)) return false;
     MARK: mark?.("checkpoint transfer: downloaded");
     const head = await store.headOfFile(part.name);

@@ -3,11 +3,13 @@
  * its disk when it is left behind depends on the speed of the disks and on pauses, which a seed chooses.
  */
 import { expect, test } from "bun:test";
-import { mkdtempSync, rmSync } from "node:fs";
+import { mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { defaultLimits } from "../../../core/limits.ts";
+import type { LocalNode } from "../../../edge/node/node.ts";
 import { openNode } from "../../../edge/node/open.ts";
+import type { Runtime } from "../../../edge/runtime.ts";
 import { defaultCheckpointLimits } from "../../../edge/storage/checkpoints/limits.ts";
 import { sample } from "../../harness/exhaustive.ts";
 import { testIdentity } from "../../harness/identity.ts";
@@ -28,7 +30,18 @@ function scaled(limits: object): Record<string, number> {
   return Object.fromEntries(sizes.map(([name, bytes]) => [name, bytes / scale]));
 }
 
-async function fillAndDelete(seed: number, directory: string): Promise<void> {
+interface Variant {
+  /** How many of the large values are not deleted. */
+  readonly keptValues?: number;
+  /** The small node is killed this long after it has begun to delete its old state. */
+  readonly killAfterMs?: number;
+}
+
+async function fillAndDelete(
+  seed: number,
+  directory: string,
+  { keptValues = 0, killAfterMs }: Variant,
+): Promise<void> {
   const prng = new Prng(seed);
   const oneOf = <T>(choices: readonly T[]): T => choices[Math.floor(prng.unit() * choices.length)]!;
   using simulation = new Simulation({ stepMs: oneOf([0.25, 1, 2, 4]), unixMs: 1.8e12 });
@@ -40,12 +53,21 @@ async function fillAndDelete(seed: number, directory: string): Promise<void> {
   };
   chooseSpeeds();
   const room = 8 * unit + (prng.unit() < 0.5 ? 0 : Math.floor(prng.unit() * 2 * unit));
-  const [n1, , n3] = await Promise.all(topology.nodes.map(({ id, name }, at) => {
-    const runtime = simulation.runtimeOf(machines[at]!.begin());
-    const options = { self: name, data: join(directory, name), http: false, onNotice: () => {} } as const;
+  const discarding = Promise.withResolvers<void>();
+  const removed: string[] = [];
+  let hasDiscarded = false;
+  const onNotice = (notice: string): void => {
+    if (!notice.includes("is deleting its old state")) return;
+    hasDiscarded = true;
+    discarding.resolve();
+  };
+  const start = (id: number): Promise<LocalNode> => {
+    const name = `n${id}`;
+    const runtime = simulation.runtimeOf(machines[id - 1]!.begin());
+    const options = { self: name, data: join(directory, name), http: false, onNotice } as const;
     return openNode(
       { ...options, checkpoints: scaled(defaultCheckpointLimits) },
-      name === "n3" ? withRoom(runtime, room) : runtime,
+      name === "n3" ? withRoom(recordingRemovals(runtime, removed), room) : runtime,
       {
         topology,
         identity: () => testIdentity(runtime.cryptography, topology, id),
@@ -54,7 +76,9 @@ async function fillAndDelete(seed: number, directory: string): Promise<void> {
         segmentBytes: unit,
       },
     );
-  }));
+  };
+  const [n1, , first] = await Promise.all([1, 2, 3].map(start));
+  let n3 = first!;
 
   await elapse(prng.unit() * 1_500, "the reserve may exist by then, or not");
   const pauseMs = oneOf([0, 0, 100, 400]);
@@ -63,27 +87,53 @@ async function fillAndDelete(seed: number, directory: string): Promise<void> {
     const paused = pauseMs > 0 && prng.unit() < 0.05 ? oneOf(machines) : null;
     if (paused?.paused === false) {
       paused.pause();
-      setTimeout(() => paused.resume(), prng.unit() * pauseMs);
+      void elapse(prng.unit() * pauseMs, "the length of the pause").then(() => paused.resume());
     }
-    await again(() => n1!.kv.put(`large/${n}`, value));
+    await again(() => n1!.kv.put(`${n < keptValues ? "kept" : "large"}/${n}`, value));
   }
   await again(() => n1!.kv.put("small", "newest"));
-  await until("n3 is left behind", () => n3!.components.node.disks.leftBehind.has(1), 5_000);
-  expect((await n3!.kv.get("small"))!.text()).toBe("newest");
+  await until("n3 is left behind", () => n3.components.node.disks.leftBehind.has(1), 5_000);
+  expect((await n3.kv.get("small"))!.text()).toBe("newest");
 
   await elapse(prng.unit() * prng.unit() * 2_000, "n3 tries to install a checkpoint that is too large");
+  expect(hasDiscarded).toBe(false);
+  const dataFiles = (): string[] =>
+    readdirSync(join(directory, "n3")).filter((file) => file.startsWith("data-"));
+  const filesBefore = dataFiles();
   await again(() => n1!.kv.deleteRange({ prefix: "large/" }));
-  await until("n3 accepts a write", () => n3!.kv.put("after", "accepted").catch(() => null));
-  const local = { consistency: "local" } as const;
-  await until("n3 has the write itself", () => n3!.kv.get("after", local));
-  expect((await Array.fromAsync(n3!.kv.list({ prefix: "" }, local))).map(({ key }) => key))
-    .toEqual(["after", "small"]);
+  if (killAfterMs !== undefined) {
+    await discarding.promise;
+    await elapse(killAfterMs, "the moment of the crash");
+    simulation.kill(machines[2]!);
+    n3 = await start(3);
+  }
+  await until("n3 accepts a write", () => n3.kv.put("after", "accepted").catch(() => null));
+  await until("n3 has the write itself", () => n3.kv.get("after", { consistency: "local" }));
+  const entries = await Array.fromAsync(n3.kv.list({ prefix: "", consistency: "local" }));
+  expect(entries.length).toBe(2 + keptValues);
+  if (keptValues === 0) return;
+  const shared = dataFiles().filter((file) => filesBefore.includes(file));
+  expect([hasDiscarded, shared.length, shared.filter((file) => removed.includes(file))]).toEqual([
+    true,
+    1,
+    [],
+  ]);
 }
 
-async function run(seed: number): Promise<void> {
+function recordingRemovals(runtime: Runtime, removed: string[]): Runtime {
+  return {
+    ...runtime,
+    async openDisk(path) {
+      const disk = await runtime.openDisk(path);
+      return { ...disk, remove: (file) => (removed.push(file), disk.remove(file)) };
+    },
+  };
+}
+
+async function run(seed: number, variant: Variant = {}): Promise<void> {
   const directory = mkdtempSync(join(tmpdir(), "carillon-left-behind-"));
   try {
-    await fillAndDelete(seed, directory);
+    await fillAndDelete(seed, directory, variant);
   } finally {
     rmSync(directory, { recursive: true, force: true });
   }
@@ -96,7 +146,18 @@ async function run(seed: number): Promise<void> {
 const regressions = [251, 195, 225, 141, 117];
 const seeds = [...regressions, ...Array.from({ length: 100 }, (_, at) => at + 1)];
 
-test.each(sample(20, seeds))("a node that is left behind recovers after a deletion: seed %d", run);
+test.each(sample(20, seeds))(
+  "a node that is left behind recovers after a deletion: seed %d",
+  (seed) => run(seed),
+);
+
+test("the old state that a node deletes does not include the files that it still needs", () =>
+  run(195, { keptValues: 17 }));
+
+test.each([0, 2, 5, 10, 30, 100])(
+  "a node recovers if it is killed %d ms after deleting its old state",
+  (killAfterMs) => run(195, { killAfterMs }),
+);
 
 test(
   "a node recovers if its journal has taken the whole disk",
