@@ -4,6 +4,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { openNode } from "../../edge/node/open.ts";
+import { defaultCheckpointLimits } from "../../edge/storage/checkpoints/limits.ts";
 import { freePorts } from "../harness/ports.ts";
 import { again } from "../edge/storage/checkpoints/kit.ts";
 import { newKeyRing } from "../harness/node_keys.ts";
@@ -39,10 +40,13 @@ withMounts(
       }
       await answered(`${n1.url}/v1/kv/small/a`, { method: "PUT", body: "newest" });
       await answered(`${n1.url}/v1/logs/events/records`, { method: "POST", body: "newest" });
-      // On a busy machine n3 may still be catching up. A request that it has begun by then is not forwarded.
-      await until("n3 is left behind", async () => {
+      // On a busy machine, n3 is still catching up, and its checkpoints make room again for a moment. A request that it
+      // begins then is not forwarded: see the finding `full-node-times-out-begun-requests`.
+      let followedAt = performance.now();
+      await until("n3 stays left behind", async () => {
         const probe = await fetch(`${n3.url}/v1/kv/probe?timeout=1s`, { method: "PUT", body: "" });
-        return (await probe.text()).includes("have continued without it");
+        if (!(await probe.text()).includes("have continued without it")) followedAt = performance.now();
+        return performance.now() - followedAt > defaultCheckpointLimits.reclaimMs;
       });
       for (const path of ["/v1/kv/small/a", "/v1/kv?prefix=small/", "/v1/logs/events/records"]) {
         const response = await fetch(n3.url + path);

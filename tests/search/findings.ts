@@ -378,6 +378,22 @@ const cluster: readonly Finding[] = [{
   harm: "lasting",
   evidence: { kind: "test", file: "tests/edge/node/left_behind.long.test.ts" },
 }, {
+  name: "full-node-times-out-begun-requests",
+  summary:
+    "A request that a node has begun just before a full disk leaves it behind waits for its timeout. Only later requests are forwarded or refused.",
+  harm: "transient",
+  evidence: { kind: "code", file: "tests/chaos/full_disk.long.test.ts", quote: "n3 stays left behind" },
+}, {
+  name: "full-node-deletes-state-too-early",
+  summary:
+    "A node that a full disk has left behind may delete its state for a smaller checkpoint that it cannot install. `onNoRoom` also considers one whose installation has failed, and does not spare a diverged replica. `makeRoomFor` checks only the first 16 missing files with the peers. The peers have a quorum, and the node installs a later checkpoint, but has no copy meanwhile. Found by reading.",
+  harm: "transient",
+  evidence: {
+    kind: "code",
+    file: "edge/storage/checkpoints/full_disk_recovery.ts",
+    quote: "await this.#discard(tracked, own)",
+  },
+}, {
   name: "former-replica-stores-new-values",
   summary:
     "A node that has lost its replica of a group still stores new writes for about two seconds after the change has ended. `rollout restore --region` can thus write restored values to the journals of the region that stood in. Those nodes erase them after they have left the group. The replica lingers for calls in flight, and nothing reports that as pending. The life test can fail on it.",
