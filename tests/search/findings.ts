@@ -356,6 +356,54 @@ const seeds: readonly Finding[] = [{
       ],
     },
   },
+}, {
+  name: "recovery-waits-for-decisions",
+  summary:
+    "After the loss of a quorum, `recover` kept refusing because a surviving group had not logged its decisions on transactions with the lost groups, although all faults were healed. Keys were moving, and the cluster used the commit protocol of earlier releases. Whether the restart that the refusal advises would have helped is not known. The cause is not traced, and the plan is not shrunk.",
+  harm: "lasting",
+  evidence: {
+    kind: "seed",
+    message: /the recovery does not finish/,
+    counted: [
+      "features: legacy-commit",
+      "features: key-moves",
+      "marks: recovery: waits for the decisions of another group",
+    ],
+    oracle: "recovery",
+    seen: {
+      commit: "dfbebc8e",
+      target: { simulator: "world" },
+      seed: 630837028,
+      message: "the recovery does not finish",
+      plan: [
+        "features: quorum-loss,registers,pipelines,watches,transfers,bank,counts,backups,queues,tenants,remote,batching,fail-over,tokens,crowd,legacy-commit,tight-limits,small-files,key-moves,bad-network,stream-resets,at-mark,crash,slow-path,handover,lagging-node",
+        "fails: the recovery does not finish",
+      ],
+    },
+  },
+}, {
+  name: "listed-due-time-is-late",
+  summary:
+    "A listing reported the end of a job's back-off about a second later than the retry had set it. The clocks were skewed and drifting, and a node had restarted. It may be the node's correction of the timestamp, or the oracle's bound on it. The cause is not traced, and the plan is not shrunk.",
+  harm: "wrong answer",
+  evidence: {
+    kind: "seed",
+    message:
+      /the entry \{"state":"backing-off","tries":(\d+),[^}]*\} .* is impossible for \{"phase":"queued","tries":\1,/,
+    counted: ["features: skew", "features: drift"],
+    oracle: "job-listing",
+    seen: {
+      commit: "dfbebc8e",
+      target: { simulator: "world" },
+      seed: 630837429,
+      message:
+        'job 0 of busy: the entry {"state":"backing-off","tries":1,"dueAtMs":1744070805681,"lastError":"error of 0-e6fqxzf59-1","now":[1744067213701,1744067223761]} (22782.6 to 22783.0) is impossible for {"phase":"queued","tries":1,"lease":40000004624493,"due":[1744070804507,1744070804645],"lastError":"error of 0-e6fqxzf59-1","changedAt":4479.0618077783665}, after an append with a delay of 0 ms (2512.9 to 2523.2); delivery 1 at 1744067203012 (2908.8 to 2909.0); fail of 0-e6fqx0v4a-1 with 0 ms (2927.9 to 2952.5); replayJob (4095.0 to 4110.5); delivery 1 at 1744067204624 (4471.1 to 4471.3); retry of 0-e6fqxzf59-1 with 3600000 ms (4471.3 to 4479.1); a replay of all (10804.0 to 10813.2)',
+      plan: [
+        "features: hosts,pipelines,routed,write-once,backups,job-listings,etcd,deno-kv,remote,batching,fail-over,leases,key-moves,shards,balancing,long-silences,skew,drift,slow-path,slow-disk,lagging-node,confined,shuttles",
+        'fails: job 0 of busy: the entry {"state":"backing-off","tries":1,"dueAtMs":1744070805681,"lastError":"error of 0-e6fqxzf59-1","now":[1744067213701,1744067223761]} (22782.6 to 22783.0) is impossible for {"phase":"queued","tries":1,"lease":40000004624493,"due":[1744070804507,1744070804645],"lastError":"error of 0-e6fqxzf59-1","changedAt":4479.0618077783665}, after an append with a delay of 0 ms (2512.9 to 2523.2); delivery 1 at 1744067203012 (2908.8 to 2909.0); fail of 0-e6fqx0v4a-1 with 0 ms (2927.9 to 2952.5); replayJob (4095.0 to 4110.5); delivery 1 at 1744067204624 (4471.1 to 4471.3); retry of 0-e6fqxzf59-1 with 3600000 ms (4471.3 to 4479.1); a replay of all (10804.0 to 10813.2)',
+      ],
+    },
+  },
 }];
 
 /** Calls, storage, recoveries and changes of the cluster. */
