@@ -404,6 +404,29 @@ const seeds: readonly Finding[] = [{
       ],
     },
   },
+}, {
+  name: "early-call-succeeds-late",
+  summary:
+    "A call that began 0.6 s after the cluster's first start took 2.4 s, although its node had a quorum. Not every node had every group. Another node was paused and restarted, but only from a second after the call began. The cause is not traced, and the plan is not shrunk.",
+  harm: "transient",
+  evidence: {
+    kind: "seed",
+    message:
+      /nothing explains timeout for the call of register \d+ at n\d from \d{3} to \d+ ms .*: it has succeeded, but too late/,
+    counted: ["features: sparse", "features: pause"],
+    oracle: "errors",
+    seen: {
+      commit: "dfbebc8e",
+      target: { simulator: "world" },
+      seed: 630837783,
+      message:
+        "nothing explains timeout for the call of register 1 at n4 from 591 to 2998 ms (disturbed: n2-n5 n3-n5 n4-n5 n5): it has succeeded, but too late",
+      plan: [
+        "features: sparse,registers,pipelines,write-once,watches,counts,backups,etcd,remote,crowd,async,tight-limits,stream-resets,crash,pause,confined",
+        "fails: nothing explains timeout for the call of register 1 at n4 from 591 to 2998 ms (disturbed: n2-n5 n3-n5 n4-n5 n5): it has succeeded, but too late",
+      ],
+    },
+  },
 }];
 
 /** Calls, storage, recoveries and changes of the cluster. */
