@@ -1286,6 +1286,12 @@ const operations: readonly Finding[] = [{
     "If the executable dies by a signal, as on a CPU without SSE4.2 such as QEMU's `qemu64`, install.sh prints an empty reason. It then suggests running the source with Bun, which crashes there too. The npm package starts on Node.",
   harm: "usability",
   evidence: { kind: "code", file: "install.sh", quote: "Cannot start carillon on this machine" },
+}, {
+  name: "old-kill-test-needs-idle-machine",
+  summary:
+    "The test `chaos/once` of 0.1.0 gives each call 150 ms, and 50 appends 20 s. It has failed twice at a load of about 17 on two cores, where a passing run took 17.7 s for those appends. Its listener's rejection then hides the real error, so the timeout is inferred.",
+  harm: "usability",
+  evidence: { kind: "code", file: "tests/upgrade/older_programs.long.test.ts", quote: '"chaos/once"' },
 }];
 
 export const findings: readonly Finding[] = [...seeds, ...cluster, ...jobs, ...applications, ...operations];
