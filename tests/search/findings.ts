@@ -427,6 +427,28 @@ const seeds: readonly Finding[] = [{
       ],
     },
   },
+}, {
+  name: "retry-finds-first-attempt-running",
+  summary:
+    "During the outage of a region, a retried put was refused with `in-progress`, because its first attempt was still running at the same node. No excuse explains that. It may be the node or the oracle. The cause is not traced, and the plan is not shrunk.",
+  harm: "transient",
+  evidence: {
+    kind: "seed",
+    message: /nothing explains in-progress for the call of register .* is still running here/,
+    counted: ["features: region-outage", "features: local-groups"],
+    oracle: "errors",
+    seen: {
+      commit: "dfbebc8e",
+      target: { simulator: "world" },
+      seed: 630838414,
+      message:
+        'nothing explains in-progress for the call of register 3 at n5 from 2576 to 2599 ms (disturbed: n2 n3 n4): Cannot put "a-d2-0" again: the first request with idempotency key "w#000000322#" is still running here',
+      plan: [
+        "features: large-regions,registers,pipelines,local-groups,region-outage",
+        'fails: nothing explains in-progress for the call of register 3 at n5 from 2576 to 2599 ms (disturbed: n2 n3 n4): Cannot put "a-d2-0" again: the first request with idempotency key "w#000000322#" is still running here',
+      ],
+    },
+  },
 }];
 
 /** Calls, storage, recoveries and changes of the cluster. */
