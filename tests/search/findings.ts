@@ -467,7 +467,7 @@ const cluster: readonly Finding[] = [{
 }, {
   name: "disk-fills-before-reserve",
   summary:
-    "A new node creates its reserve a second after its start. If its journal has taken the whole disk by then, it stays full after the data is deleted: it has no room for a peer's checkpoint, or for the segment with which a rebase begins. Seen in one of about 1 000 simulated runs, with a disk of eight segments.",
+    "A new node creates its reserve a second after its start. If its journal has taken nearly the whole disk by then, it stays full after the data is deleted: the peers' checkpoint, with its history, is larger than the data files that it would replace. In a trial in which the peers dropped more history, the node installed it, but its journal did not shrink. Seen in one of about 1 000 simulated runs, with a disk of eight segments.",
   harm: "lasting",
   evidence: { kind: "test", file: "tests/edge/node/left_behind.long.test.ts" },
 }, {
@@ -479,8 +479,8 @@ const cluster: readonly Finding[] = [{
 }, {
   name: "full-node-deletes-state-too-early",
   summary:
-    "A node that a full disk has left behind may delete its state for a smaller checkpoint that it cannot install. `onNoRoom` also considers one whose installation has failed, and does not spare a diverged replica. `makeRoomFor` checks only the first 16 missing files with the peers. The peers have a quorum, and the node installs a later checkpoint, but has no copy meanwhile. Found by reading.",
-  harm: "transient",
+    "A node that a full disk has left behind may delete its state for a smaller checkpoint that it cannot install. `onNoRoom` also considers one whose installation has failed, and does not spare a diverged replica. `makeRoomFor` checks only the first 16 missing files with the peers. The peers have a quorum, and the node installs a later checkpoint, but has no copy meanwhile. A diverged replica may be the last copy of some writes, and no test covers the checks that spare it in `makeRoomFor`. Found by reading.",
+  harm: "lost data",
   evidence: {
     kind: "code",
     file: "edge/storage/checkpoints/full_disk_recovery.ts",
@@ -1311,9 +1311,19 @@ const operations: readonly Finding[] = [{
 }, {
   name: "old-kill-test-needs-idle-machine",
   summary:
-    "The test `chaos/once` of 0.1.0 gives each call 150 ms, and 50 appends 20 s. It has failed twice at a load of about 17 on two cores, where a passing run took 17.7 s for those appends. Its listener's rejection then hides the real error, so the timeout is inferred.",
+    "The test `chaos/once` of 0.1.0 gives each call 150 ms, and 50 appends 20 s. It has failed twice at a load of about 17 on two cores. A passing run on the busy machine took 17.7 s for those appends. Its listener's rejection then hides the real error, so the timeout is inferred.",
   harm: "usability",
   evidence: { kind: "code", file: "tests/upgrade/older_programs.long.test.ts", quote: '"chaos/once"' },
+}, {
+  name: "upgrade-tests-fail-under-load",
+  summary:
+    "At a load of 20 on two cores, seven tests of the step `tests-upgrade` failed. Four reached their timeout. The other three are not examined: the commands that 0.1.2 has left in flight, the refusal to hide a key after an edit, and the recovery of nodes of 0.3.0. The step has not been repeated on an idle machine.",
+  harm: "usability",
+  evidence: {
+    kind: "code",
+    file: "tests/upgrade/edited_file.release.test.ts",
+    quote: "refuse to hide a key of their last run",
+  },
 }];
 
 export const findings: readonly Finding[] = [...seeds, ...cluster, ...jobs, ...applications, ...operations];

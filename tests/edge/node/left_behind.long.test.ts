@@ -1,10 +1,9 @@
 /**
- * The story of tests/chaos/full_disk.long.test.ts in simulation, with all sizes divided by 64. What the small node has on
+ * The scenario of tests/chaos/full_disk.long.test.ts in simulation, with all sizes divided by 64. What the small node has on
  * its disk when it is left behind depends on the speed of the disks and on pauses, which a seed chooses.
  */
 import { expect, test } from "bun:test";
-import { mkdtempSync, readdirSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import { defaultLimits } from "../../../core/limits.ts";
 import type { LocalNode } from "../../../edge/node/node.ts";
@@ -18,7 +17,7 @@ import { withRoom } from "../../harness/small_disk.ts";
 import { elapse, until } from "../../harness/until.ts";
 import { expectedFailure } from "../../harness/expected_failure.ts";
 import { Prng } from "../../sim/prng.ts";
-import { again, topologyOf } from "../storage/checkpoints/kit.ts";
+import { again, inDirectory, topologyOf } from "../storage/checkpoints/kit.ts";
 
 const scale = 64;
 /** The size of a segment and of a data file. */
@@ -130,13 +129,8 @@ function recordingRemovals(runtime: Runtime, removed: string[]): Runtime {
   };
 }
 
-async function run(seed: number, variant: Variant = {}): Promise<void> {
-  const directory = mkdtempSync(join(tmpdir(), "carillon-left-behind-"));
-  try {
-    await fillAndDelete(seed, directory, variant);
-  } finally {
-    rmSync(directory, { recursive: true, force: true });
-  }
+function run(seed: number, variant: Variant = {}): Promise<void> {
+  return inDirectory((directory) => fillAndDelete(seed, directory, variant));
 }
 
 /**
@@ -160,6 +154,6 @@ test.each([0, 2, 5, 10, 30, 100])(
 );
 
 test(
-  "a node recovers if its journal has taken the whole disk",
+  "a node recovers if its journal has taken nearly the whole disk",
   expectedFailure("disk-fills-before-reserve", /n3 accepts a write/, () => run(1082)),
 );
