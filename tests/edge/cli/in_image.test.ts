@@ -1,6 +1,6 @@
 /** `dev`, `start` and the health check, with the variables of the container image. */
 import { expect, test } from "bun:test";
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Call } from "../../../edge/cli/command.ts";
@@ -29,6 +29,11 @@ function image(): Disposable & { readonly env: Record<string, string>; readonly 
   };
 }
 
+/** The node writes the file in the background, so it may answer requests before the file exists. */
+function isHealthy(readyFile: string): boolean {
+  return existsSync(readyFile) && Number(readFileSync(readyFile, "utf8")) > 0;
+}
+
 async function statusOfPut(url: string, token?: unknown): Promise<number> {
   const headers: Record<string, string> = token === undefined ? {} : { authorization: `Bearer ${token}` };
   return (await fetch(`${url}/v1/kv/k`, { method: "PUT", body: "v", headers })).status;
@@ -47,7 +52,7 @@ test("dev prints a command that works, and refuses requests without its token", 
     201,
     "",
   ]);
-  await until("the node is healthy", () => Number(readFileSync(container.readyFile, "utf8")) > 0);
+  await until("the node is healthy", () => isHealthy(container.readyFile));
 });
 
 test("commands in the container use the generated token, but only for its own node", async () => {
@@ -87,7 +92,7 @@ test("start reports its readiness", async () => {
   using container = image();
   writeFileSync(container.env["CARILLON_CONFIG"]!, '[listen]\nhttp = "127.0.0.1:0"\n');
   await using _node = await Running.start(["start"], container);
-  await until("the node is healthy", () => Number(readFileSync(container.readyFile, "utf8")) > 0);
+  await until("the node is healthy", () => isHealthy(container.readyFile));
 });
 
 test.skipIf(process.platform !== "linux")("the health check needs no program, and a recent report", () => {
