@@ -1309,12 +1309,6 @@ const operations: readonly Finding[] = [{
   harm: "usability",
   evidence: { kind: "code", file: "install.sh", quote: "Cannot start carillon on this machine" },
 }, {
-  name: "old-kill-test-needs-idle-machine",
-  summary:
-    "The test `chaos/once` of 0.1.0 gives each call 150 ms, and 50 appends 20 s. It has failed twice at a load of about 17 on two cores. A passing run on the busy machine took 17.7 s for those appends. Its listener's rejection then hides the real error, so the timeout is inferred.",
-  harm: "usability",
-  evidence: { kind: "code", file: "tests/upgrade/older_programs.long.test.ts", quote: '"chaos/once"' },
-}, {
   name: "upgrade-tests-fail-under-load",
   summary:
     "At a load of 20 on two cores, seven tests of the step `tests-upgrade` failed. Four reached their timeout. The other three are not examined: the commands that 0.1.2 has left in flight, the refusal to hide a key after an edit, and the recovery of nodes of 0.3.0. The step has not been repeated on an idle machine.",

@@ -153,7 +153,7 @@ const notPaths: Readonly<Record<string, readonly string[]>> = {
   "tests/guards/copy.ts": ["docs/*"],
   "tests/planted/tree.ts": ["docs/*"],
   // The tests of an earlier release, and the product's modules that they import.
-  "tests/upgrade/older_programs.long.test.ts": ["tests/**/*.ts", "tests/*.test.ts", "/*.ts"],
+  "tests/upgrade/older_tests.ts": ["tests/**/*.ts", "tests/*.test.ts", "/*.ts"],
   // Only its command lists the pages. The benchmarks import it to wrap their own text.
   "tools/markdown.ts": ["*.md"],
 };
