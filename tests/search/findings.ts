@@ -1311,7 +1311,7 @@ const operations: readonly Finding[] = [{
 }, {
   name: "upgrade-tests-fail-under-load",
   summary:
-    "At a load of 20 on two cores, seven tests of the step `tests-upgrade` failed. Four reached their timeout. The other three are not examined: the commands that 0.1.2 has left in flight, the refusal to hide a key after an edit, and the recovery of nodes of 0.3.0. The step has not been repeated on an idle machine.",
+    "The step `tests-upgrade` passes at a load of about 10 on two cores, but seven of its tests failed at 20. Four reached their timeout. Two found that `main` had no coordinator, and did not wait for one: the refusal to hide a key after an edit, and the recovery of nodes of 0.3.0. In the last, nodes of 0.1.2 acknowledged fewer than four transfers in 60 s, before their upgrade.",
   harm: "usability",
   evidence: {
     kind: "code",
