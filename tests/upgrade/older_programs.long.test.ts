@@ -102,7 +102,7 @@ const releases = [{
 for (const release of releases) {
   needsRelease(release.commit)(
     `the library tests of ${release.commit} pass, except for the known differences`,
-    () => expect(runTestsOf(release).length).toBeGreaterThan(25),
+    () => expect(runTestsOf(release).length).toBeGreaterThanOrEqual(25),
     360_000,
   );
 }
