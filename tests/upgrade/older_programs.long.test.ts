@@ -2,7 +2,6 @@
  * Programs written for an earlier release keep working: its own tests of the library, with the source of today. Tests that
  * look at more than the library offers are left out.
  */
-import { expect } from "bun:test";
 import { sample } from "../harness/exhaustive.ts";
 import { needsRelease } from "../harness/older_release.ts";
 import { runTestsOf } from "./older_tests.ts";
@@ -102,7 +101,7 @@ const releases = [{
 for (const release of releases) {
   needsRelease(release.commit)(
     `the library tests of ${release.commit} pass, except for the known differences`,
-    () => expect(runTestsOf(release).length).toBeGreaterThanOrEqual(25),
+    () => runTestsOf(release, 25),
     360_000,
   );
 }

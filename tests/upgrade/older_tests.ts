@@ -24,8 +24,8 @@ const movedModules: Readonly<Record<string, string>> = {
   "services/call/duration": "services/call/arguments/duration",
 };
 
-/** Returns the names of the tests that passed. Fails if any test failed that is not a known difference. */
-export function runTestsOf({ commit, tests, different }: OlderTests): string[] {
+/** Fails if fewer than `passesMin` tests pass, or if one fails that is not a known difference. */
+export function runTestsOf({ commit, tests, different }: OlderTests, passesMin: number): void {
   const files = tests.map((name) => `tests/${name}.test.ts`);
   const folder = mkdtempSync(join(tmpdir(), "carillon-older-tests-"));
   try {
@@ -53,7 +53,7 @@ export function runTestsOf({ commit, tests, different }: OlderTests): string[] {
     // Nor does a runner that crashes halfway.
     expect(output).toMatch(new RegExp(` tests? across ${files.length} files?\\.`));
     expect([...new Set(names("fail"))].filter((name) => !(name in different)), output).toEqual([]);
-    return names("pass");
+    expect(names("pass").length, output).toBeGreaterThanOrEqual(passesMin);
   } finally {
     rmSync(folder, { recursive: true, force: true });
   }
