@@ -338,7 +338,7 @@ const seeds: readonly Finding[] = [{
   name: "complete-erase-resumes",
   summary:
     "An erase that was `complete` was reported as running again by a node that had just restarted, while another node had lost its disk. No disk had its values then, which the oracle checks first. The cause is not traced, and the plan is not shrunk.",
-  harm: "transient",
+  harm: "wrong answer",
   evidence: {
     kind: "seed",
     message: /the erase of \S+ was complete, and now has .* earlier erasures have ended/,
@@ -388,8 +388,9 @@ const seeds: readonly Finding[] = [{
   harm: "wrong answer",
   evidence: {
     kind: "seed",
+    // Only the due time differs, by less than 100 s.
     message:
-      /the entry \{"state":"backing-off","tries":(\d+),[^}]*\} .* is impossible for \{"phase":"queued","tries":\1,/,
+      /the entry \{"state":"backing-off","tries":(\d+),"dueAtMs":(\d{8})\d{5},("lastError":"[^"]*"),[^}]*\} .* is impossible for \{"phase":"queued","tries":\1,"lease":\d+,"due":\[\2\d{5},\d+\],\3,/,
     counted: ["features: skew", "features: drift"],
     oracle: "job-listing",
     seen: {
