@@ -1,7 +1,11 @@
-/** The kill test of 0.1.0 gives each call 150 ms, so its writers make no progress on a busy machine. */
+/** The kill tests of 0.1.0 give a call 150 ms and a node's start 15 s, which a busy machine exceeds. */
 import { needsRelease } from "../harness/older_release.ts";
 import { runTestsOf } from "./older_tests.ts";
 
-needsRelease("d04397d")("programs of d04397d write exactly once while nodes are killed", () => {
-  runTestsOf({ commit: "d04397d", tests: ["chaos/once"], different: {} }, 1);
-}, 180_000);
+needsRelease("d04397d")(
+  "programs of d04397d write exactly once and miss no change while nodes are killed",
+  () => {
+    runTestsOf({ commit: "d04397d", tests: ["chaos/once", "chaos/watch"], different: {} }, 2);
+  },
+  240_000,
+);

@@ -47,8 +47,9 @@ const differentFrom030: Readonly<Record<string, string>> = {
 
 const releases = [{
   commit: "d04397d",
-  tests: ["edge/client", "edge/client_again", "edge/open", "chaos/watch"],
+  tests: ["edge/client", "edge/client_again", "edge/open"],
   different: differentFrom010,
+  passesMin: 24,
 }, {
   commit: "337f80f8",
   tests: sample(6, [
@@ -101,7 +102,7 @@ const releases = [{
 for (const release of releases) {
   needsRelease(release.commit)(
     `the library tests of ${release.commit} pass, except for the known differences`,
-    () => runTestsOf(release, 25),
+    () => runTestsOf(release, release.passesMin ?? 26),
     360_000,
   );
 }
