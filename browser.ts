@@ -19,10 +19,10 @@ export function open(
   urls: string | readonly string[],
   options: ClientOptions = {},
 ): Promise<CarillonHandle> {
-  checkConnectOptions(options);
-  return new Promise((resolve) =>
+  return new Promise((resolve) => {
+    checkConnectOptions(options);
     resolve(checked(connectWith(lazyParts, urls, options), async (credential) =>
       // The call that has created the credential has loaded this part.
-      (await import("./edge/client/management.ts")).grantWarnings(credential)))
-  );
+      (await import("./edge/client/management.ts")).grantWarnings(credential)));
+  });
 }

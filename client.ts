@@ -236,12 +236,14 @@ export { version } from "./edge/version.ts";
 
 /**
  * Connects to running nodes; nothing is sent before the first call. Rejects with CarillonError `config` for an
- * invalid URL.
+ * invalid URL or option.
  */
 export function open(
   urls: string | readonly string[],
   options: ClientOptions = {},
 ): Promise<CarillonHandle> {
-  checkConnectOptions(options);
-  return new Promise((resolve) => resolve(checked(connect(urls, options), grantWarnings)));
+  return new Promise((resolve) => {
+    checkConnectOptions(options);
+    resolve(checked(connect(urls, options), grantWarnings));
+  });
 }

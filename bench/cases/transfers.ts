@@ -103,7 +103,7 @@ async function moved(admin: CarillonWithAdmin["admin"], started: Promise<unknown
 }
 
 function connect({ host, port, token }: Endpoint): Promise<CarillonWithAdmin> {
-  return open(`http://${host}:${port}`, { token: token! });
+  return open(`http://${host}:${port}`, token === undefined ? {} : { token });
 }
 
 async function measure(

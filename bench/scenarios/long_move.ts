@@ -27,7 +27,7 @@ export async function moveAndTransfer(
   const system = await startWideCarillon(network, { ...options, driver: "auto", config: twoGroups });
   try {
     const { host, port, token } = system.endpoints[0]!;
-    await using client = await open(`http://${host}:${port}`, { token: token! });
+    await using client = await open(`http://${host}:${port}`, token === undefined ? {} : { token });
     await callAll(megabytes * 1e6 / value.byteLength, (n) => client.kv.put(`data/${n}`, value, patient));
     // The first change stores the configuration.
     await client.place("empty/", "far", patient);

@@ -1,10 +1,13 @@
-/** Warns about the options of `open(url)` that a client would ignore. */
+/** Refuses the options of `open(url)` that a client would ignore. */
 import type { Known } from "../../services/operations/options.ts";
 import type { ConnectOptions } from "./remote.ts";
 import { checkOptions } from "../util/warnings.ts";
 
 const connect: Known<ConnectOptions> = {
-  token: true,
+  token: (value, call) =>
+    value === undefined || value === null
+      ? `${call} got token: ${value}; is an environment variable unset? To connect without a token, leave the option out`
+      : null,
   ca: true,
   quietMs: true,
   send: true,

@@ -2,9 +2,10 @@
  * What `open` returns: each call checks its options against its operation's record, and continues with copies of its
  * arguments. The same for an embedded node and a client. The calls that Carillon makes internally are not checked.
  */
+import { CarillonError } from "../../core/errors.ts";
 import type * as api from "../../services/api.ts";
-import { refuseIdempotencyKey, unusableKey } from "../../services/call/idempotency/idempotency.ts";
-import { refuseUndefined } from "../../services/machines/destructive.ts";
+import { unusableKey } from "../../services/call/idempotency/idempotency.ts";
+import { missingLimit, unclearArgument } from "../../services/machines/destructive.ts";
 import { carillonOperations } from "../../services/operations/carillon.ts";
 import { bounds, InvokedKv, kvOperations } from "../../services/operations/kv.ts";
 import {
@@ -21,26 +22,33 @@ import {
   optionsIn,
   type Signature,
 } from "../../services/operations/operation.ts";
-import { call, type Known, type Names } from "../../services/operations/options.ts";
-import { type StepSignature, stepSignatures as steps } from "../../services/operations/steps.ts";
+import { call, idempotent, type Known } from "../../services/operations/options.ts";
+import { stepSignatures as steps } from "../../services/operations/steps.ts";
+import { tenantOperations } from "../../services/operations/tenants.ts";
 import type { Admin, CarillonWithAdmin } from "../admin/api.ts";
 import type { grantWarnings } from "../security/credentials/grant_warnings.ts";
-import { asksForDryRun, checkOptions, refuseIgnored, warnOfMonths, warnOnce } from "../util/warnings.ts";
+import { checkOptions, warnOnce } from "../util/warnings.ts";
 import { copyOfOperand, copyOfOptions } from "./copies.ts";
 import { settingExitCode } from "./exit_code.ts";
-import { transactRefusesKey } from "./transact.ts";
 import type { CarillonHandle } from "./handle.ts";
 
 /** The methods that return a handle, and take no options. */
 const handles = {
   log: { label: "log", method: "log", parameters: ["other"], options: {} },
   consumer: { label: "log.consumer", method: "consumer", parameters: ["other"], options: {} },
+  session: { label: "session", method: "session", parameters: ["other"], options: {} },
   txn: { label: "txn", method: "txn", parameters: [], options: {} },
 } satisfies Record<string, Signature>;
 
 const status: Signature = { label: "status", method: "status", parameters: [], options: call };
-const transact: Signature = { label: "transact", method: "transact", parameters: ["other"], options: call };
+const transact: Signature = {
+  label: "transact",
+  method: "transact",
+  parameters: ["other"],
+  options: idempotent,
+};
 const commit: Signature = { ...carillonOperations.commit, label: "txn.commit", parameters: [] };
+const backoff: Known<NonNullable<api.WorkOptions["backoff"]>> = { firstMs: true, maxMs: true };
 
 type Credential = Parameters<typeof grantWarnings>[0];
 type WarningsOf = (credential: Credential) => readonly string[] | Promise<readonly string[]>;
@@ -50,23 +58,23 @@ export function checked(
   carillon: CarillonWithAdmin & api.Extensions,
   warningsOf: WarningsOf = () => [],
 ): CarillonHandle {
-  const checker = new Checker(carillon, null);
+  const checker = new Checker(carillon);
   return {
     ...checkedSession(carillon),
-    session: (token) => checkedSession(carillon.session(token)),
+    session: (...args) => checkedSession(checkedCall(carillon, handles.session, args)),
     deliveries: (...args) => checker.invoke(carillonOperations.deliveries, args),
-    usage: (...args) => carillon.usage(...args),
-    largest: (...args) => carillon.largest(...args),
-    queues: (...args) => carillon.queues(...args),
-    status: (...args) => checkedCall(carillon, status, args),
+    usage: (...args) => checker.invoke(tenantOperations.usage, args),
+    largest: (...args) => checker.invoke(tenantOperations.largest, args),
+    queues: (...args) => checker.invoke(tenantOperations.queues, args),
+    status: (...args) => checkedPromise(carillon, status, args),
     async place(...args) {
-      const placed = await carillon.place(...args);
+      const placed = await checker.invoke(tenantOperations.place, args);
       for (const { text } of placed.warnings ?? []) warnOnce(text);
       return placed;
     },
-    locate: (...args) => carillon.locate(...args),
-    erasure: (...args) => carillon.erasure(...args),
-    erase: (...args) => carillon.erase(...args),
+    locate: (...args) => checker.invoke(tenantOperations.locate, args),
+    erasure: (...args) => checker.invoke(tenantOperations.erasure, args),
+    erase: (...args) => checker.invoke(tenantOperations.erase, args),
     admin: checkedAdmin(carillon.admin, warningsOf),
     fetch: carillon.fetch,
     close: () => carillon.close(),
@@ -91,30 +99,20 @@ function checkedAdmin(admin: Admin, warningsOf: WarningsOf): Admin {
 function checkedSession(
   carillon: api.Session,
 ): Pick<api.Queues, "log"> & api.JobCalls & api.Session & api.Purging {
-  const checker = new Checker(carillon, null);
+  const checker = new Checker(carillon);
   return {
-    kv: bound(new InvokedKv(new Checker(carillon.kv, null)), kvOperations),
+    kv: bound(new InvokedKv(new Checker(carillon.kv)), kvOperations),
     log(...args) {
-      const refusal = deferredRefusal(handles.log, args);
-      const log = new CheckedLog(checkedCall(carillon, handles.log, args), refusal);
+      const log = new CheckedLog(checkedCall(carillon, handles.log, args));
       return bound(bound(log, logOperations), { consumer: handles.consumer, work: workSignature });
     },
-    txn(...args: []) {
-      const refusal = deferredRefusal(handles.txn, args);
-      return checkedTxn(checkedCall(carillon, handles.txn, args), refusal) as never;
-    },
+    txn: (...args: []) => checkedTxn(checkedCall(carillon, handles.txn, args)) as never,
     logs: (...args) => checker.invoke(carillonOperations.logs, args),
     append: (...args) => checker.invoke(carillonOperations.append, args),
     multicast: (...args) => checker.invoke(carillonOperations.multicast, args),
-    async transact<T>(
-      body: (tx: api.JobTransaction) => T | Promise<T>,
-      options?: api.CallOptions,
-    ): Promise<T> {
-      // The function may delete.
-      refuseIgnored(transact.label, options, transact.options);
-      refuseIdempotencyKey(options, ...transactRefusesKey);
+    transact<T>(body: (tx: api.JobTransaction) => T | Promise<T>, ...rest: unknown[]): Promise<T> {
       const run = typeof body === "function" ? (tx: api.Transaction) => body(checkedTransaction(tx)) : body;
-      return await checkedCall(carillon, transact, [run, options]);
+      return checkedPromise(carillon, transact, [run, ...rest]);
     },
     sessionToken: () => carillon.sessionToken(),
   };
@@ -130,29 +128,23 @@ function bound<T extends object>(object: T, names: Partial<Record<keyof T, unkno
 
 class Checker implements Invoker {
   readonly #target: object;
-  readonly #deferred: Error | null;
 
-  /** `deferred`: the `deferredRefusal` of the calls that returned the target. */
-  constructor(target: object, deferred: Error | null) {
+  constructor(target: object) {
     this.#target = target;
-    this.#deferred = deferred;
   }
 
   invoke<Args extends unknown[], Result>(operation: Operation<Args, Result>, args: Args): Result {
-    const { deletes, effect, refusesKey } = operation;
-    if (deletes || effect !== "read" && effect !== "ongoing" && asksForDryRun(optionsIn(operation, args))) {
-      const refusal = refusalOf(operation, args) ?? this.#deferred;
-      if (refusal !== null) return Promise.reject(refusal) as Result;
+    try {
+      const { refusesKey } = operation;
+      if (refusesKey && optionsIn<api.IdempotentOptions>(operation, args)?.idempotencyKey !== undefined) {
+        throw unusableKey(...refusesKey);
+      }
+      const result = checkedCall<Result>(this.#target, operation, args);
+      return operation.warning === undefined ? result : withWarning(operation, result) as Result;
+    } catch (error) {
+      if (operation.isStream) throw error;
+      return Promise.reject(error) as Result;
     }
-    // Before the warning that the option is ignored, which it is not.
-    if (
-      refusesKey &&
-      (optionsIn(operation, args) as api.IdempotentOptions | undefined)?.idempotencyKey !== undefined
-    ) {
-      return Promise.reject(unusableKey(...refusesKey)) as Result;
-    }
-    const result = checkedCall<Result>(this.#target, operation, args);
-    return operation.warning === undefined ? result : withWarning(operation, result) as Result;
   }
 }
 
@@ -165,37 +157,34 @@ async function withWarning(operation: Operation, pending: unknown): Promise<unkn
 
 class CheckedLog extends InvokedLog {
   readonly #log: api.Log;
-  readonly #deferred: Error | null;
 
-  constructor(log: api.Log, deferred: Error | null) {
-    super(log.name, new Checker(log, deferred));
+  constructor(log: api.Log) {
+    super(log.name, new Checker(log));
     this.#log = log;
-    this.#deferred = deferred;
   }
 
   consumer(...args: [name: string]): api.Consumer {
-    const refusal = deferredRefusal(handles.consumer, args);
     const consumer = checkedCall<api.Consumer>(this.#log, handles.consumer, args);
-    const checker = new Checker(consumer, this.#deferred ?? refusal);
-    return bound(new InvokedConsumer(consumer.name, checker), consumerOperations);
+    return bound(new InvokedConsumer(consumer.name, new Checker(consumer)), consumerOperations);
   }
 
   work(...args: Parameters<api.Queue["work"]>): api.Worker {
+    checkOptions("log.work (backoff)", args[2]?.backoff, backoff);
     const worker = checkedCall<api.Worker>(this.#log, workSignature, args);
     return args[2]?.onError === undefined ? settingExitCode(worker) : worker;
   }
 }
 
-function checkedTxn(txn: api.Txn, deferred: Error | null): api.NewTxn {
-  let hasDeletion = false;
+function checkedTxn(txn: api.Txn): api.NewTxn {
   let isCommitted = false;
-  const add = (step: StepSignature, args: unknown[]): never => {
-    if (isCommitted) warnOnce(`${step.label} has no effect after commit(); add all steps before it`);
-    if (step.deletes) refuseAllIgnored(step, args);
-    const refusal = step.writes ? deferredRefusal(step, args) : null;
-    hasDeletion ||= step.deletes === true;
+  const add = (step: Signature, args: unknown[]): never => {
+    if (isCommitted) {
+      throw new CarillonError(
+        "bad-request",
+        `Cannot use ${step.label} after commit(), which does not include it: add all steps first, or start a new txn()`,
+      );
+    }
     checkedCall(txn, step, args);
-    deferred ??= refusal;
     return checked as never;
   };
   const checked: api.JobTxn = {
@@ -216,9 +205,13 @@ function checkedTxn(txn: api.Txn, deferred: Error | null): api.NewTxn {
     delete: (...args: unknown[]) => add(steps.delete, args),
     deleteRange: (...args: unknown[]) => add(steps.deleteRange, args),
     commit(...args) {
-      const refusal = hasDeletion || asksForDryRun(args[0]) ? refusalOf(commit, args) ?? deferred : null;
-      isCommitted ||= refusal === null;
-      return refusal === null ? checkedCall(txn, commit, args) : Promise.reject(refusal);
+      try {
+        const result = checkedCall<Promise<never>>(txn, commit, args);
+        isCommitted = true;
+        return result;
+      } catch (error) {
+        return Promise.reject(error);
+      }
     },
   };
   return checked;
@@ -228,28 +221,19 @@ const scanned: Known<api.TransactionScan> = { ...bounds, limit: true, reverse: t
 const getMany: Signature = { ...steps.get, label: "txn.getMany", method: "getMany" };
 const scan: Signature = { label: "txn.scan", method: "scan", parameters: [], options: scanned };
 
-/**
- * A write refuses what it would ignore, such as a condition. A deletion also refuses an earlier scan that may have returned
- * more than was meant.
- */
+/** A write is refused after a scan that may have returned more than was meant. */
 function checkedTransaction(tx: api.Transaction): api.JobTransaction {
-  let unclearScan: Error | null = null;
+  let lostBound: string | undefined;
   const write = (step: Signature) => (...args: unknown[]): void => {
-    refuseAllIgnored(step, args);
-    if (unclearScan !== null) {
-      if (step.deletes) throw unclearScan;
-      warnOnce(
-        `${step.label} follows a scan with an undefined bound or an unknown option, which does not limit it`,
-      );
-    }
+    if (lostBound !== undefined) throw missingLimit(lostBound, "undefined");
     checkedCall(tx, step, args);
   };
   return {
-    get: (...args) => checkedCall(tx, steps.get, args),
-    getMany: (...args) => checkedCall(tx, getMany, args),
+    get: (...args) => checkedPromise(tx, steps.get, args),
+    getMany: (...args) => checkedPromise(tx, getMany, args),
     scan(...args) {
-      unclearScan ??= refusalOfScan(args);
-      return checkedCall(tx, scan, args);
+      lostBound ??= lostBoundOf(Object(args[0]));
+      return checkedPromise(tx, scan, args);
     },
     put: write(steps.put),
     delete: write(steps.delete),
@@ -262,90 +246,45 @@ function checkedTransaction(tx: api.Transaction): api.JobTransaction {
   };
 }
 
-/** For a scan that an unknown option or an undefined bound has left open. It may also name no range at all. */
-function refusalOfScan(args: readonly unknown[]): Error | null {
-  const parts = args.filter((one) => typeof one === "object" && !Array.isArray(one));
-  const range: api.TransactionScan = Object.assign({}, ...parts.reverse());
+/** The bound that leaves a scan open, because it is undefined. */
+function lostBoundOf(range: api.TransactionScan): string | undefined {
   const { prefix, start, end, limit, reverse } = range;
-  if (prefix?.length || start !== undefined && end !== undefined) return null;
-  try {
-    refuseIgnored(scan.label, range, scanned);
-    // The first of several pages has no key to continue from.
-    refuseUndefined(
-      range,
-      limit === undefined ? ["prefix", "start", "end"] : ["prefix", reverse ? "start" : "end"],
-    );
-    return null;
-  } catch (error) {
-    return error as Error;
-  }
+  if (prefix?.length || start !== undefined && end !== undefined) return undefined;
+  // The first of several pages has no key to continue from.
+  const needed = limit === undefined ? ["start", "end"] as const : [reverse ? "start" : "end"] as const;
+  return (["prefix", ...needed] as const).find((name) => name in range && range[name] === undefined);
 }
 
-/** Warns about the options that the method ignores, and calls it with copies of the arguments. */
+/** Throws if the method would ignore an argument or an option. Otherwise calls it with copies of the arguments. */
 function checkedCall<Result>(target: object, signature: Signature, args: unknown[]): Result {
-  if (args.length > signature.parameters.length + 1) args = withSurplus(signature, args);
+  const { label, parameters, options } = signature;
+  if (args.length > parameters.length + 1) args = withoutSurplus(signature, args);
   for (let at = 0; at < args.length; at++) {
-    const names = namesAt(signature, at);
-    if (names) checkOptions(signature.label, args[at], names);
-    else if (signature.parameters[at] === "moment") warnOfMonths(args[at], signature.label);
-    args[at] = names ? copyOfOptions(args[at], names) : copyOfOperand(args[at]);
+    const names = parameters[at] ?? options;
+    if (typeof names === "string") args[at] = copyOfOperand(args[at]);
+    else checkOptions(label, args[at] = copyOfOptions(args[at], names), names);
   }
   return callOn<Result>(target, signature, args);
 }
 
-/**
- * For arguments after the options. A scan or count has its range among its options, but is easily called like a watch, with
- * the two apart. Any other surplus is ignored.
- */
-function withSurplus({ label, parameters, options }: Signature, args: unknown[]): unknown[] {
-  const [given, surplus] = args.slice(parameters.length);
-  if (surplus === undefined || surplus === null || isCallback(args)) return args;
-  if (
-    "prefix" in options && typeof (given ?? {}) === "object" && typeof surplus === "object" &&
-    !(surplus instanceof AbortSignal)
-  ) {
-    // The range comes last, so that shared options cannot widen it.
-    return [{ ...copyOfOptions(surplus, options), ...copyOfOptions(given as object, options) }];
-  }
-  warnOnce(`${label} ignores argument ${parameters.length + 2}; pass all options in one object`);
-  return args;
-}
-
-/** `keys.map(kv.delete)` also passes an index and the array; `forEach` of a set, the key again and the set. */
-function isCallback(args: readonly unknown[]): boolean {
-  return typeof args[1] === "number" && Array.isArray(args[2]) || args[2] instanceof Set;
-}
-
-/** The known fields of an argument. Null if it is no such object, and undefined if it follows the options. */
-function namesAt({ parameters, options }: Signature, at: number): Names | null | undefined {
-  if (at >= parameters.length) return at === parameters.length ? options : undefined;
-  const parameter = parameters[at]!;
-  return typeof parameter === "string" ? null : parameter;
-}
-
-/**
- * For a call that only prepares others. An option that it ignores, such as a condition on `txn.put`, may be meant to limit
- * a later deletion, which then fails with the returned error. A dry run is refused immediately.
- */
-function deferredRefusal(signature: Signature, args: readonly unknown[]): Error | null {
-  const options = optionsIn(signature, args);
-  if (asksForDryRun(options)) refuseAllIgnored(signature, args);
-  return options === undefined ? null : refusalOf(signature, args);
-}
-
-function refusalOf(signature: Signature, args: readonly unknown[]): Error | null {
+/** Not `async`, so that the promise is the method's own: a transaction handles the failure of a read that is not awaited. */
+function checkedPromise<Result>(target: object, signature: Signature, args: unknown[]): Promise<Result> {
   try {
-    refuseAllIgnored(signature, args);
-    return null;
+    return checkedCall(target, signature, args);
   } catch (error) {
-    return error as Error;
+    return Promise.reject(error);
   }
 }
 
-function refuseAllIgnored(signature: Signature, args: readonly unknown[]): void {
-  const count = isCallback(args) ? 1 : args.length;
-  for (let at = 0; at < count; at++) {
-    const names = namesAt(signature, at);
-    if (names !== null) refuseIgnored(signature.label, args[at], names ?? {});
-  }
+function withoutSurplus({ label, parameters }: Signature, args: unknown[]): unknown[] {
+  // `keys.map(kv.get)` also passes an index and the array; `forEach` of a set, the key again and the set.
+  const isCallback = typeof args[1] === "number" && Array.isArray(args[2]) || args[2] instanceof Set;
+  if (isCallback && parameters.length <= 1) return [args[0]];
+  const count = parameters.length + 1;
+  const surplus = args.findIndex((one, at) => at >= count && one !== undefined);
+  if (surplus === -1) return args.slice(0, count);
+  throw unclearArgument(
+    `argument ${surplus + 1}`,
+    `${label} would ignore it; pass all options in one object`,
+  );
 }

@@ -1,9 +1,8 @@
-/**
- * Finds the options that a library call would silently ignore. Most calls warn about them and continue. A call that
- * deletes refuses them, because they may have been meant to limit it.
- */
+/** Refuses the options that a library call would ignore, and prints the library's warnings. */
+import type { CarillonError } from "../../core/errors.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import { durationWarnings } from "../../services/call/arguments/duration.ts";
-import { refuseUndefined, unclearArgument } from "../../services/machines/destructive.ts";
+import { unclearArgument } from "../../services/machines/destructive.ts";
 import type { Known, Names, Rule } from "../../services/operations/options.ts";
 import { printable } from "./escape.ts";
 import { suggest } from "./suggest.ts";
@@ -56,77 +55,38 @@ export function warnOfMonths(value: unknown, place: string): void {
   warnOnce(`the unit M in ${place} means minutes, not months; write m for minutes, or d for days`);
 }
 
-/** `call` names the function in warnings, such as "kv.put". */
+/**
+ * Throws `bad-request`, or `config` for `open`. `call` names the function, such as "kv.put". An unknown name is refused even
+ * if its value is undefined, so that a misspelling shows in the first run.
+ */
 export function checkOptions(call: string, options: unknown, known: Names): void {
   if (options === undefined || options === null) return;
-  if (typeof options !== "object") {
-    const names = Object.keys(known).join(", ");
-    return warnOnce(
-      `${call} got a ${typeof options} in place of an options object; its options are ${names}`,
-    );
+  const kind = Object.prototype.toString.call(options);
+  if (kind !== "[object Object]") {
+    const edit = options instanceof AbortSignal && "signal" in known ? "pass { signal }" : listed(known);
+    const given = typeof options === "object" ? kind.slice(8, -1) : typeof options;
+    throw refusal(call, "options", `${call} expects an object, and got a value of type ${given}; ${edit}`);
   }
-  if (options instanceof AbortSignal) return warnOnce(`${call} ignores a bare AbortSignal; pass { signal }`);
   for (const name in options) {
     const rule = known[name];
     if (rule === true) continue;
-    if (!Object.hasOwn(known, name)) warnUnknown(call, name, known);
-    else {
-      const problem = rule!((options as Record<string, unknown>)[name], call, options);
-      if (problem !== null) warnOnce(problem);
-    }
+    const problem = Object.hasOwn(known, name)
+      ? rule!((options as Record<string, unknown>)[name], call, options)
+      : `${call} has no such option (${advice(call, name, known)})`;
+    if (problem !== null) throw refusal(call, name, problem);
   }
 }
 
-/** Options of other calls that cannot limit a deletion. Programs often share one options object between calls. */
-const harmless: ReadonlySet<string> = new Set([
-  "signal",
-  "timeout",
-  "timeoutMs",
-  "strict",
-  "idempotencyKey",
-  "consistency",
-  "maxStalenessMs",
-  "ttlMs",
-  "keysOnly",
-  "reverse",
-]);
-
-/** Throws `bad-request` where `checkOptions` would warn, unless the option cannot have been meant as a limit. */
-export function refuseIgnored(call: string, options: unknown, known: Names): void {
-  // `false` comes from `condition && { … }`.
-  if (options === undefined || options === null || options === false || options instanceof AbortSignal) {
-    return;
-  }
-  if (typeof options !== "object") {
-    throw unclearArgument(String(options), `${call} expects an object there; ${listed(known)}`);
-  }
-  for (const name in options) {
-    if (Object.hasOwn(known, name) || harmless.has(name)) continue;
-    if (name === "after" && "consistency" in options) continue;
-    if (name === "dryRun" && !asksForDryRun(options)) continue;
-    throw unclearArgument(name, `${call} has no such option (${advice(call, name, known)})`);
-  }
-  if (!("ifEntry" in options)) refuseUndefined(options, ["ifVersion"]);
-}
-
-export function asksForDryRun(options: unknown): boolean {
-  return Boolean((options as { readonly dryRun?: unknown } | null | undefined)?.dryRun);
+function refusal(call: string, name: string, text: string): CarillonError {
+  if (!call.startsWith("open")) return unclearArgument(name, text);
+  const parameter = name.slice(0, 64);
+  return errorFrom("config", { action: `use ${JSON.stringify(parameter)}`, text }, { facts: { parameter } });
 }
 
 function listed(known: Names): string {
   const names = Object.keys(known);
   return names.length === 0 ? "it takes no options" : `its options are ${names.join(", ")}`;
 }
-
-function warnUnknown(call: string, name: string, known: Names): void {
-  // A repeated mistake must not pay for the search again.
-  const id = `${call} ${name}`;
-  if (searched.has(id) || warned.size >= warningsMax) return;
-  searched.add(id);
-  warnOnce(`${call} ignores the unknown option ${JSON.stringify(name)}; ${advice(call, name, known)}`);
-}
-
-const searched = new Set<string>();
 
 function advice(call: string, name: string, known: Names): string {
   if (call === "open" && /^(urls?|endpoints?|servers)$/i.test(name)) {

@@ -31,8 +31,6 @@ export interface Signature {
   readonly parameters: readonly Parameter[];
   /** They follow the parameters. */
   readonly options: Names;
-  /** It rejects options that it would ignore, since they may have been meant to limit it. */
-  readonly deletes?: boolean;
 }
 
 export interface Operation<Args extends unknown[] = unknown[], Result = unknown> extends Signature {
@@ -58,6 +56,8 @@ export interface Operation<Args extends unknown[] = unknown[], Result = unknown>
    * `ongoing` operation consists of other calls, and keeps making them after it has returned.
    */
   readonly effect: "read" | "write" | "repeatable" | "ongoing";
+  /** It deletes or discards data. */
+  readonly deletes?: boolean;
   /** It returns a stream rather than a promise. */
   readonly isStream?: boolean;
   /** A write that is one command, after which nothing can throw. Its errors need no correction. */

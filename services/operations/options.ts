@@ -20,7 +20,7 @@ export const read: Known<ReadOptions> = {
     return value !== undefined && isIgnored
       ? `${call} got after with ${
         consistency === "local" ? 'consistency "local"' : "maxStalenessMs"
-      }, so it may not wait for that position; pass only consistency "session" with it`
+      }, so it would not wait for that position; pass only consistency "session" with it`
       : null;
   },
   maxStalenessMs: true,
@@ -33,7 +33,7 @@ export const moment: Rule = (value, call) => durationWarnings(value, call)[0] ??
 /** The usual reason in `Operation.refusesKey`. */
 export const isIdempotent = "the operation is already idempotent";
 
-/** For an option whose absence changes what the call means, and which is easily undefined by accident. */
+/** For a condition, a credential or a bound, which a failed lookup must not remove. Elsewhere, undefined means "not given". */
 export function defined(consequence: string): Rule {
   return (value, call) => value === undefined ? `${call} got ${consequence}` : null;
 }

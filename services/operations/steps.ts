@@ -2,41 +2,35 @@
 import type { CheckOptions, JobOptions, JobTxn, PutOptions } from "../api.ts";
 import { bounds, deletedRange } from "./kv.ts";
 import type { Parameter, Signature } from "./operation.ts";
-import type { Known, Names } from "./options.ts";
-
-export interface StepSignature extends Signature {
-  readonly writes: boolean;
-}
+import { defined, type Known, type Names } from "./options.ts";
 
 const ttl: Known<Omit<PutOptions, "keepTtl">> = { ttlMs: true };
 const timing: Known<JobOptions> = { delayMs: true, dueAt: true, id: true };
-const unrenewed: Known<CheckOptions> = { unrenewedSince: true };
-
-export const stepSignatures: Readonly<Record<Exclude<keyof JobTxn, "commit">, StepSignature>> = {
-  check: step("check", "reads", ["key", "other"], unrenewed),
-  checkValue: step("checkValue", "reads", ["key", "value"]),
-  checkRange: step("checkRange", "reads", [bounds, "version"], unrenewed),
-  get: step("get", "reads", ["key"]),
-  list: step("list", "reads", ["key", "other"]),
-  put: step("put", "writes", ["key", "value"], { ...ttl, keepTtl: true }),
-  add: step("add", "writes", ["key", "value"], { ...ttl, suffix: true }),
-  increment: step("increment", "writes", ["key", "by"], ttl),
-  sum: step("sum", "writes", ["key", "by"], ttl),
-  min: step("min", "writes", ["key", "by"]),
-  max: step("max", "writes", ["key", "by"]),
-  append: step("append", "writes", ["other", "value"], timing),
-  cancel: step("cancel", "deletes", ["other", "other"]),
-  done: step("done", "writes", ["other"]),
-  delete: step("delete", "deletes", ["key"]),
-  deleteRange: step("deleteRange", "deletes", [deletedRange]),
+const unrenewed: Known<CheckOptions> = {
+  unrenewedSince: defined(
+    "unrenewedSince: undefined, which would check nothing; pass a position, or leave the option out",
+  ),
 };
 
-function step(
-  method: keyof JobTxn,
-  effect: "reads" | "writes" | "deletes",
-  parameters: readonly Parameter[],
-  options: Names = {},
-): StepSignature {
-  const label = `txn.${method}`;
-  return { label, method, parameters, options, writes: effect !== "reads", deletes: effect === "deletes" };
+export const stepSignatures: Readonly<Record<Exclude<keyof JobTxn, "commit">, Signature>> = {
+  check: step("check", ["key", "other"], unrenewed),
+  checkValue: step("checkValue", ["key", "value"]),
+  checkRange: step("checkRange", [bounds, "version"], unrenewed),
+  get: step("get", ["key"]),
+  list: step("list", ["key", "other"]),
+  put: step("put", ["key", "value"], { ...ttl, keepTtl: true }),
+  add: step("add", ["key", "value"], { ...ttl, suffix: true }),
+  increment: step("increment", ["key", "by"], ttl),
+  sum: step("sum", ["key", "by"], ttl),
+  min: step("min", ["key", "by"]),
+  max: step("max", ["key", "by"]),
+  append: step("append", ["other", "value"], timing),
+  cancel: step("cancel", ["other", "other"]),
+  done: step("done", ["other"]),
+  delete: step("delete", ["key"]),
+  deleteRange: step("deleteRange", [deletedRange]),
+};
+
+function step(method: keyof JobTxn, parameters: readonly Parameter[], options: Names = {}): Signature {
+  return { label: `txn.${method}`, method, parameters, options };
 }
