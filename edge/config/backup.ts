@@ -18,7 +18,9 @@ export interface BackupSettings {
   readonly every?: string;
   /** The number of complete backups to keep. Default 24. */
   readonly keep?: number;
-  /** Public keys of age. Default: backups are not encrypted. */
+  /** Also keeps the first complete backup of each of this many days (UTC). Default 7. */
+  readonly keepDays?: number;
+  /** Public keys of age. Required for S3, where `[]` stores the backups unencrypted. */
   readonly recipients?: readonly string[];
   /** The URL of the S3 server. There is no default. */
   readonly endpoint?: string;
@@ -30,8 +32,9 @@ export interface BackupSettings {
   readonly credentials?: BackupCredentials | (() => BackupCredentials);
 }
 
-export const defaultBackup = { every: "1h", keep: 24 } as const;
+export const defaultBackup = { every: "1h", keep: 24, keepDays: 7 } as const;
 export const backupKeep = between(1, 10_000);
+export const backupKeepDays = between(0, 10_000);
 /** A backup's name has its time in seconds. */
 export const backupEvery = refined(name, (value) => {
   const ms = /[a-z]/i.test(value) ? readDuration(value, { minMs: 1_000, maxMs: 31 * 86_400_000 }) : null;

@@ -6,6 +6,7 @@ import {
   type BackupCredentials,
   backupEvery,
   backupKeep,
+  backupKeepDays,
   type BackupSettings,
   defaultBackup,
 } from "./backup.ts";
@@ -18,9 +19,10 @@ export function backupOf(values: Values, home: string | undefined): { readonly b
   if (to === null && regions === null) return {};
   const [endpoint, s3Region] = [values.get("backup.endpoint"), values.get("backup.s3Region")];
   const ca = values.get("backup.ca");
-  const recipients = values.get("backup.recipients") ?? [];
+  // A flag or a variable cannot be an empty list.
+  const recipients = values.get("backup.recipients")?.filter((key) => key !== "none");
   // `config show` would print a private key.
-  if (!recipients.every((key) => key.startsWith("age1"))) {
+  if (recipients?.some((key) => !key.startsWith("age1"))) {
     refuse(
       `${values.place("backup.recipients")}: each must be an age public key (age1…), never a private one`,
     );
@@ -39,7 +41,8 @@ export function backupOf(values: Values, home: string | undefined): { readonly b
     ...regions !== null && { regions: Object.fromEntries(regions.map(entryOf)) },
     every: values.get("backup.every"),
     keep: values.get("backup.keep"),
-    recipients,
+    keepDays: values.get("backup.keepDays"),
+    ...recipients && { recipients },
     ...endpoint !== null && { endpoint },
     ...s3Region !== null && { s3Region },
     ...ca !== null && { ca },
@@ -66,6 +69,13 @@ export function backupPlanOf(given: BackupSettings): BackupPlan {
   if (all.some(isS3) && credentials === undefined) {
     refuse("backup.to: S3 needs backup.accessKeyId and backup.secretAccessKey");
   }
+  // A directory is as private as the data directory, but a bucket's provider can read it.
+  if (all.some(isS3) && !given.recipients) {
+    refuse(
+      "backup.to: S3 needs backup.recipients. Set it to the public key from age-keygen, " +
+        'or to [] ("none" in a flag or variable) to store the backups unencrypted',
+    );
+  }
   return {
     locationOf(region) {
       const text = Object.hasOwn(regions, region) ? regions[region] : to;
@@ -74,6 +84,7 @@ export function backupPlanOf(given: BackupSettings): BackupPlan {
     },
     everyMs: readDuration(read(backupEvery, given.every ?? defaultBackup.every, "backup.every")) as number,
     keep: read(backupKeep, given.keep ?? defaultBackup.keep, "backup.keep"),
+    keepDays: read(backupKeepDays, given.keepDays ?? defaultBackup.keepDays, "backup.keepDays"),
     recipients: [given.recipients ?? []].flat(),
     credentials: typeof credentials === "function" ? credentials : () => credentials!,
     ca,

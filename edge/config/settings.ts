@@ -5,7 +5,7 @@
  */
 import { parseDuration, readDuration } from "../../services/call/arguments/duration.ts";
 import { integer, number, prepared, refined, reject, rule, type Schema, unchecked } from "../util/schema.ts";
-import { backupEvery, backupKeep, defaultBackup } from "./backup.ts";
+import { backupEvery, backupKeep, backupKeepDays, defaultBackup } from "./backup.ts";
 import {
   address,
   anyNumber,
@@ -175,10 +175,15 @@ export const settingsByKey = {
     "interval of scheduled backups, the same at all nodes (default: 1h)",
   ),
   "backup.keep": setting(numeric(backupKeep), defaultBackup.keep, "complete backups to keep (default: 24)"),
+  "backup.keepDays": setting(
+    numeric(backupKeepDays),
+    defaultBackup.keepDays,
+    "days of which the first complete backup is kept too (default: 7)",
+  ),
   "backup.recipients": setting(
     nameList,
     null,
-    "age public keys that backups are encrypted to (default: no encryption)",
+    "age public keys that backups are encrypted to, or none (required for S3)",
   ),
   "backup.endpoint": setting(
     text,

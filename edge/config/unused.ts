@@ -43,7 +43,7 @@ export function unusedSettings(values: Values, listed: NodeInput | undefined, ha
       'it is for UDP, and link.driver is "h2"',
     ],
     [
-      ["backup.every", "backup.keep", "backup.recipients", ...ofS3],
+      ["backup.every", "backup.keep", "backup.keepDays", "backup.recipients", ...ofS3],
       destinations.length === 0,
       "no backups are made without backup.to",
     ],

@@ -112,6 +112,7 @@ const known: Known<NodeOptions> = {
     regions: true,
     every: true,
     keep: true,
+    keepDays: true,
     recipients: true,
     endpoint: true,
     s3Region: true,
