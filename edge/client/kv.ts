@@ -14,6 +14,7 @@ import type {
   Kv,
   KvReadOptions,
   LastingOptions,
+  LiveReadOptions,
   Lock,
   LockOptions,
   Page,
@@ -35,8 +36,10 @@ import { refuseIdempotencyKey, whyNotDeleteNothing } from "../../services/call/i
 import { momentText } from "../../services/call/arguments/moment.ts";
 import { parseAfter } from "../../services/call/arguments/parse.ts";
 import { requiredVersion } from "../../services/kv/condition.ts";
-import { getMany } from "../../services/kv/get_many.ts";
+import { splitCursor } from "../../services/kv/cursor.ts";
+import { getTogether } from "../../services/kv/get_many.ts";
 import { list } from "../../services/kv/list.ts";
+import { isLive } from "../../services/kv/live.ts";
 import { OverwrittenEntry } from "../../services/kv/overwritten.ts";
 import { defaultServiceLimits } from "../../services/limits.ts";
 import { parseBound, parseErased, parseKey, parseRange } from "../../services/machines/keys.ts";
@@ -114,8 +117,8 @@ class RemoteKv implements PurgingKv {
     return rejecting(() => this.#read(key, options, (entry) => entry));
   }
 
-  getMany(keys: readonly Key[], options?: KvReadOptions): Promise<(Entry | null)[]> {
-    return this.#transport.together(() => getMany(this, keys, options, this.#transport));
+  getMany(keys: readonly Key[], options?: LiveReadOptions): Promise<(Entry | null)[]> {
+    return this.#transport.together(() => getTogether(this, keys, options, this.#transport));
   }
 
   read(
@@ -332,6 +335,12 @@ class RemoteKv implements PurgingKv {
   }
 
   async scan(options: ScanOptions = {}): Promise<Page> {
+    if (options.live !== undefined) {
+      // A cursor without a position continues live, so no parameter is sent, which an earlier release would refuse.
+      const { live: _, ...rest } = options;
+      const [cursor] = isLive(options) ? splitCursor(options.cursor) : [options.cursor];
+      options = cursor === undefined ? rest : { ...rest, cursor };
+    }
     return await this.#readRange(kvOperations.scan, "/v1/kv", pageType(options), options, (page) => ({
       entries: documentsOf(page, "entries").map(entryOfDocument),
       cursor: page.cursor === null ? null : textOf(page, "cursor"),

@@ -33,6 +33,7 @@ const allFields: readonly (readonly [name: string, fills: string, kind: Kind])[]
   ["limit", "limit", "count"],
   ["cursor", "cursor", "text"],
   ["reverse", "reverse", "flag"],
+  ["live", "live", "flag"],
   ["keysOnly", "keysOnly", "flag"],
   ["ifVersion", "ifVersion", "condition"],
   ["json", "value", "value"],

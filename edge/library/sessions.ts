@@ -9,7 +9,7 @@ import { parseAfter } from "../../services/call/arguments/parse.ts";
 import type { Pausing } from "../../services/call/pacing/rate_pacer.ts";
 import { isStrictRead, tightened } from "../../services/call/arguments/strict_read.ts";
 import type { TakeSnapshot } from "../../services/dispatch/gather/snapshot.ts";
-import { getMany } from "../../services/kv/get_many.ts";
+import { getTogether } from "../../services/kv/get_many.ts";
 import { list } from "../../services/kv/list.ts";
 import { carillonOperations } from "../../services/operations/carillon.ts";
 import { InvokedKv } from "../../services/operations/kv.ts";
@@ -222,9 +222,9 @@ class TrackedKv extends InvokedKv {
     return this.read(key, options).then(({ entry }) => entry);
   }
 
-  override getMany(keys: readonly api.Key[], options?: api.KvReadOptions): Promise<(api.Entry | null)[]> {
+  override getMany(keys: readonly api.Key[], options?: api.LiveReadOptions): Promise<(api.Entry | null)[]> {
     if (isOutside(options)) return super.getMany(keys, options);
-    return this.#callers.together(() => getMany(this, keys, options, this.#pausing));
+    return this.#callers.together(() => getTogether(this, keys, options, this.#pausing));
   }
 
   override list(options?: api.ScanOptions): AsyncIterable<api.Entry> {

@@ -169,10 +169,21 @@ export interface KvReadOptions extends ReadOptions {
   readonly at?: Version;
 }
 
-export interface ScanOptions extends KvReadOptions, KeyBounds {
+export interface LiveReadOptions extends KvReadOptions {
+  /**
+   * Reads each page, or each key of `getMany`, at its own moment. That needs no history, but the result may show part
+   * of a transaction. Cannot be combined with `at`.
+   */
+  readonly live?: boolean;
+}
+
+export interface ScanOptions extends LiveReadOptions, KeyBounds {
   /** Entries per page: default 1 000, at most 10 000. */
   readonly limit?: number;
-  /** The `cursor` of the previous page. */
+  /**
+   * The `cursor` of the previous page. The page is read at that one's position, unless it is `live`, is a weak read, or
+   * explicitly has `consistency: "linearizable"`. Throws `compacted` if the history no longer reaches back that far.
+   */
   readonly cursor?: string;
   /** Scans in descending key order. */
   readonly reverse?: boolean;
@@ -184,9 +195,7 @@ export interface Page {
   readonly entries: readonly Entry[];
   /** Pass it as `cursor` to get the next page. Null on the last page. */
   readonly cursor: string | null;
-  /**
-   * The position of the snapshot that this page shows. Pass it as `at` to read later pages from the same one.
-   */
+  /** The position of the snapshot that this page shows. */
   readonly position: Version;
 }
 
@@ -289,10 +298,10 @@ export interface Kv {
   /** Returns the entry, or null if the key does not exist. */
   get(key: Key, options?: KvReadOptions): Promise<Entry | null>;
   /**
-   * Returns the entries of up to 1 000 keys, in the same order, with null for a missing key. Each key is read as by
-   * `get`, so the entries are one snapshot only with `at`.
+   * Returns the entries of up to 1 000 keys, in the same order, with null for a missing key. They are one
+   * snapshot, unless the read is `live` or weak.
    */
-  getMany(keys: readonly Key[], options?: KvReadOptions): Promise<(Entry | null)[]>;
+  getMany(keys: readonly Key[], options?: LiveReadOptions): Promise<(Entry | null)[]>;
   /** Like `get`, but also returns the position of the read, even if the key does not exist. */
   read(
     key: Key,
@@ -347,8 +356,8 @@ export interface Kv {
   /** Reads one page of a key range, in byte order of the keys. */
   scan(options?: ScanOptions): Promise<Page>;
   /**
-   * Iterates over all pages of a scan. Each page is read when it is needed, so the result is a point-in-time
-   * snapshot only if `at` is given.
+   * Iterates over all pages of a scan. They are one snapshot, unless the read is `live` or weak. Throws `compacted`
+   * if the history of that snapshot is evicted before the last page.
    */
   list(options?: ScanOptions): AsyncIterable<Entry>;
   /** Counts the entries of a range at one position, without reading their values. */

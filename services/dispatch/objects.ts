@@ -9,14 +9,16 @@ import type { Context } from "../call/context.ts";
 import { Partitions, partitionsOf } from "../call/partitions.ts";
 import { passedByAll } from "../call/ordering/strict.ts";
 import { tightened } from "../call/arguments/strict_read.ts";
-import { asOf, pageAsOf, positionAt } from "../kv/as_of.ts";
+import { asOf, positionAt } from "../kv/as_of.ts";
 import { deleteRange } from "./gather/delete_range.ts";
 import { KvEntry } from "../kv/entry.ts";
+import { listingPage } from "./gather/listing.ts";
 import { purge } from "./gather/purge.ts";
 import { gatherCount, gatherPage } from "./gather/reads.ts";
 import { revert } from "./gather/revert.ts";
 import { watch } from "./gather/watch.ts";
-import { getMany } from "../kv/get_many.ts";
+import { getTogether } from "../kv/get_many.ts";
+import { list } from "../kv/list.ts";
 import { takeLock } from "../kv/lock.ts";
 import { parseScan } from "../kv/scan.ts";
 import { parseConsumer, parseLogName } from "../log/names.ts";
@@ -90,8 +92,8 @@ class DispatchedKv extends InvokedKv {
     return asOf(this.#context, options, (options) => super.read(key, options));
   }
 
-  override getMany(keys: readonly api.Key[], options?: api.KvReadOptions): Promise<(api.Entry | null)[]> {
-    return getMany(this, keys, options);
+  override getMany(keys: readonly api.Key[], options?: api.LiveReadOptions): Promise<(api.Entry | null)[]> {
+    return getTogether(this, keys, options);
   }
 
   override deleteRange(range: api.DeletedRange, options?: api.DeleteRangeOptions): Promise<api.RangeDeleted> {
@@ -134,8 +136,9 @@ class DispatchedKv extends InvokedKv {
   }
 
   override scan(options?: api.ScanOptions): Promise<api.Page> {
-    if (options?.at === undefined && options?.cursor === undefined) return this.#scan(options);
-    return pageAsOf(this.#context, options, (options) => this.#scan(options));
+    // The configuration group's readers are internal, and need no snapshot.
+    if (this.#partitions !== partitionsOf(this.#context.orderer.topology)) return this.#scan(options);
+    return listingPage(this.#context, options ?? {}, (options) => this.#scan(options));
   }
 
   async #scan(options?: api.ScanOptions): Promise<api.Page> {
@@ -155,13 +158,8 @@ class DispatchedKv extends InvokedKv {
     };
   }
 
-  override async *list(options?: api.ScanOptions): AsyncIterable<api.Entry> {
-    let cursor = options?.cursor;
-    do {
-      const page: api.Page = await this.scan(cursor === undefined ? options : { ...options, cursor });
-      yield* page.entries;
-      cursor = page.cursor ?? undefined;
-    } while (cursor !== undefined);
+  override list(options?: api.ScanOptions): AsyncIterable<api.Entry> {
+    return list(this, options);
   }
 
   override async count(options?: api.CountOptions): Promise<api.Counted> {

@@ -8,7 +8,7 @@ import { formatPosition, parsePosition, type Position } from "../../core/positio
 import { extended, substituted } from "../../core/reasons.ts";
 import type { Leap, Times } from "../../core/timekeeper.ts";
 import { toleranceMicros } from "../../core/witnesses.ts";
-import type { KvReadOptions, Moment, Page, ScanOptions, Version } from "../api.ts";
+import type { KvReadOptions, Moment, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { isPosition, momentText, parseMoment, timeText, unusableMoment } from "../call/arguments/moment.ts";
 import { checkTimed, stampBefore, unixMs } from "../call/time.ts";
@@ -71,19 +71,6 @@ export function asOf<O extends KvReadOptions, T>(
   return (async () => await read({ ...options!, at: positionAt(context, at) }))().catch((error: unknown) => {
     throw withReach(context, error);
   });
-}
-
-/** "10m ago" is another position for each page, so the cursor of a scan as of a time carries the first page's. */
-export async function pageAsOf(
-  context: Context,
-  options: ScanOptions,
-  scan: (options: ScanOptions | undefined) => Promise<Page>,
-): Promise<Page> {
-  const [, cursor, pinned] = /^(.*)\.([0-9a-f]{20})$/.exec(options.cursor ?? "") ?? [];
-  const isTimed = options.at !== undefined && !isPosition(options.at);
-  const own = cursor === undefined ? options : { ...options, cursor, ...isTimed && { at: pinned! } };
-  const page = await asOf(context, own, scan);
-  return isTimed && page.cursor !== null ? { ...page, cursor: `${page.cursor}.${page.position}` } : page;
 }
 
 /** Adds to a `compacted` error the time from which history is retained. Other errors are returned unchanged. */

@@ -1,6 +1,6 @@
 /**
- * The cursor of a scan: its direction and the last key returned, in base64url. It is opaque to users and
- * valid on every node.
+ * The cursor of a scan: its direction and the last key returned, in base64url, and the position of its listing
+ * unless that is live. It is opaque to users and valid on every node.
  */
 import { CarillonError } from "../../core/errors.ts";
 import { binaryBytes, binaryString } from "../memory/bytes.ts";
@@ -12,6 +12,12 @@ const backward = "\x02";
 /** `last`: the last key returned, as a binary string. */
 export function formatCursor(reverse: boolean, last: string): string {
   return toBase64Url(binaryBytes((reverse ? backward : forward) + last));
+}
+
+/** Returns the cursor without its position, and the position. */
+export function splitCursor(cursor: string | undefined): [string | undefined, string | undefined] {
+  const parts = typeof cursor === "string" ? /^(.*)\.([0-9a-f]{20})$/.exec(cursor) : null;
+  return parts === null ? [cursor, undefined] : [parts[1], parts[2]];
 }
 
 /**

@@ -10,6 +10,7 @@ const range: Known<api.WatchRange> = { ...bounds, key: true };
 export const deletedRange: Known<api.DeletedRange> = { ...range, everything: true };
 
 const kvRead: Known<api.KvReadOptions> = { ...read, at: moment };
+const liveRead: Known<api.LiveReadOptions> = { ...kvRead, live: true };
 const expiring: Known<api.LastingOptions> = { ...idempotent, ttlMs: true };
 const watching: Known<api.RenewalWatchOptions> = {
   after: moment,
@@ -27,7 +28,7 @@ const conditional: Known<api.WriteOptions> = {
   ifEntry: true,
 };
 const scan: Known<api.ScanOptions> = {
-  ...kvRead,
+  ...liveRead,
   ...bounds,
   limit: true,
   cursor: true,
@@ -42,7 +43,7 @@ const puts = { ...writes, scope: "key", isOneCommand: true } as const;
 export const kvOperations: Operations<Kv> = operationsOf<Kv>("kv.", {
   get: { ...reads, scope: "key", parameters: ["key"], options: kvRead },
   // It consists of gets, which are authorized and dispatched separately.
-  getMany: { ...reads, scope: () => ({}), parameters: ["other"], options: kvRead },
+  getMany: { ...reads, scope: () => ({}), parameters: ["other"], options: liveRead },
   read: { ...reads, verb: "get", scope: "key", parameters: ["key"], options: kvRead },
   put: { ...puts, verb: "put", parameters: ["key", "value"], options: { ...conditional, ...expiring } },
   insert: { ...puts, verb: "insert", parameters: ["key", "value"], options: expiring },

@@ -24,11 +24,11 @@ import { keysPrefix, unstamped } from "../machines/kv/etcd_layout.ts";
 import { compactedError } from "../machines/kv/historical_entries.ts";
 import type { History } from "../machines/kv/history.ts";
 import type { Stored } from "../machines/kv/outcome.ts";
+import { Holds } from "../kv/holds.ts";
 import { binaryBytes } from "../memory/bytes.ts";
 import type { Content } from "../memory/content.ts";
 import { type Attachment, EtcdKey } from "./etcd.ts";
 import { hasDeadline, lastDeadline } from "./expiry.ts";
-import { hold, release } from "./holds.ts";
 import { stepKeysMax } from "./steps.ts";
 
 export interface Plan {
@@ -98,11 +98,14 @@ const lockEntry = /\.lock\/[0-9a-f]{20}$/;
 /** The etcd adapter's records of leases and revisions, which must never go back. See its layout.ts. */
 const etcdRecord = /^etcd\/(leases\/|(compacted|counter)$)/;
 
+/** A revert's own writes would evict the history that it reads. A hold outlasts an interruption, so that it can be repeated. */
+const holds = new Holds(600_000);
+
 /** Holds the history after `to`. Throws `compacted` if that is too late. */
 export const holdCall: PeerCall<Part & Pick<Plan, "name" | "to" | "guarded">, null> = peerCall(
   "revert.hold",
   async (context, { group, range, name, to, guarded }, options) => {
-    hold(context, group, name, parseAfter(to), guarded);
+    holds.hold(context, group, name, parseAfter(to), guarded);
     const scan = { ...range, limit: 1, reverse: false, keysOnly: true };
     if ((await scanGroup(context, group, scan, { ...options, at: to })).entries.length > 0) return null;
     if ((await scanGroup(context, group, scan, options)).entries.length === 0) return null;
@@ -142,7 +145,7 @@ export const nextCall: PeerCall<Part & { readonly plan: Plan }, string | null> =
 export const releaseCall: PeerCall<{ readonly group: GroupId; readonly name: string }, null> = peerCall(
   "revert.release",
   (context, { group, name }) => {
-    release(context, group, name);
+    holds.release(context, group, name);
     return Promise.resolve(null);
   },
 );
@@ -150,7 +153,7 @@ export const releaseCall: PeerCall<{ readonly group: GroupId; readonly name: str
 export const compareCall: PeerCall<Part & { readonly plan: Plan; readonly room: Room }, Compared> = peerCall(
   "revert.compare",
   async (context, { group, range, plan, room }, options) => {
-    hold(context, group, plan.name, parseAfter(plan.to), plan.guarded);
+    holds.hold(context, group, plan.name, parseAfter(plan.to), plan.guarded);
     const differences: Difference[] = [];
     let rest: string | null = range.from;
     for (let pages = 0; rest !== null && pages < pagesPerCall; pages++) {

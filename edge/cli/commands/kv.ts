@@ -1,6 +1,7 @@
 /** Commands for keys and locks. */
 import { CarillonError } from "../../../core/errors.ts";
-import type { Entry, Refused, WriteResult } from "../../../services/api.ts";
+import type { Entry, Refused, ScanOptions, WriteResult } from "../../../services/api.ts";
+import { nextPage } from "../../../services/kv/list.ts";
 import { parseOperandText } from "../../../services/machines/txn/numbers.ts";
 import { entryData, keyData } from "../../formats/documents.ts";
 import type { Command, Flag } from "../command.ts";
@@ -203,6 +204,7 @@ export const kvCommands: readonly Command[] = [
       { name: "limit", short: "n", value: "N", help: "list at most N keys" },
       { name: "reverse", short: "r", help: "list in reverse order" },
       { name: "keys-only", help: "omit the values" },
+      { name: "live", help: "read each page at its own moment, not all as one snapshot" },
       at,
       consistency,
       after,
@@ -350,7 +352,7 @@ async function list({ kv, operands: [prefix], options, output }: Connected): Pro
   const rowOf = (entry: Entry): string[] =>
     keysOnly ? [entry.key] : [entry.key, entry.version, preview(entry.bytes())];
   const documents: unknown[] = [];
-  let scanned = { ...options, prefix };
+  let scanned: ScanOptions = { ...options, prefix };
   for (let left = options.limit ?? Infinity; left > 0;) {
     const { entries, cursor } = await kv.scan({ ...scanned, limit: Math.min(left, 1_000) });
     if (output.format === "json") documents.push(...entries.map(documentOf));
@@ -359,7 +361,7 @@ async function list({ kv, operands: [prefix], options, output }: Connected): Pro
     } else await output.table(keysOnly ? ["KEY"] : ["KEY", "VERSION", "VALUE"], entries.map(rowOf));
     if (cursor === null) break;
     left -= entries.length;
-    scanned = { ...scanned, cursor };
+    scanned = nextPage(scanned, cursor);
   }
   if (output.format === "json") await output.json(documents);
 }

@@ -39,6 +39,7 @@ export function optionsOf(call: Call): DataOptions {
     end: call.text("end"),
     limit: call.number("limit", { min: 1 }),
     reverse: call.on("reverse") || undefined,
+    live: call.on("live") || undefined,
     keysOnly: call.on("keys-only") || undefined,
     group: call.text("group"),
     retention: retentionOf(call),

@@ -338,7 +338,7 @@ test("pages of any size, in either direction, across partitions, make the whole 
   }));
 });
 
-test("a page ends at its last entry, so what is written in between is seen once or not at all", async () => {
+test("a live page ends at its last entry, so what is written in between is seen once or not at all", async () => {
   const { services: [a] } = cluster({ nodes: 1 });
   for (const key of ["a", "c", "e"]) await a!.kv.put(key, key);
   const page = await a!.kv.scan({ limit: 2 });
@@ -348,7 +348,7 @@ test("a page ends at its last entry, so what is written in between is seen once 
     a!.kv.put("d", "d"),
     a!.kv.delete("c"),
   ]);
-  const rest = await a!.kv.scan({ limit: 10, cursor: page.cursor! });
+  const rest = await a!.kv.scan({ limit: 10, cursor: page.cursor!, live: true });
   expect([page.entries, rest.entries].map((entries) => entries.map(({ key }) => key))).toEqual([["a", "c"], [
     "c\0",
     "d",

@@ -48,20 +48,21 @@ test("a compacted position is rejected, with the oldest readable one", async () 
   }
 });
 
-test("pages of two groups that follow a position show one state, and those that do not are as new as they can be", async () => {
+test("pages of two groups show one state, and live ones are as new as they can be", async () => {
   const { services: [a] } = cluster({ nodes: 1, topology: twoGroups });
   for (const key of ["a", "b", "y", "z"]) await a!.kv.put(key, "old");
   const first = await a!.kv.scan({ limit: 1 });
   const cursor = first.cursor!;
   for (const key of ["a", "b", "y", "z"]) await a!.kv.put(key, "new");
-  const texts = async (options: { at?: string; limit?: number }): Promise<string[]> =>
+  const texts = async (options: { at?: string; limit?: number; live?: true }): Promise<string[]> =>
     (await a!.kv.scan({ cursor, ...options })).entries.map((entry) => `${entry.key}=${entry.text()}`);
   expect(await texts({ at: first.position })).toEqual(["b=old", "y=old", "z=old"]);
-  expect(await texts({})).toEqual(["b=new", "y=new", "z=new"]);
-  expect(await texts({ limit: 1 })).toEqual(["b=new"]);
+  expect(await texts({})).toEqual(["b=old", "y=old", "z=old"]);
+  expect(await texts({ live: true })).toEqual(["b=new", "y=new", "z=new"]);
+  expect(await texts({ limit: 1, live: true })).toEqual(["b=new"]);
 });
 
-test("a page that one group fills asks no other, if it follows a cursor", async () => {
+test("a live page that one group fills asks no other, if it follows a cursor", async () => {
   const { services: [a], orderers: [orderer] } = cluster({ nodes: 1, topology: twoGroups });
   for (const key of ["a", "b", "c", "y"]) await a!.kv.put(key, key);
   const { cursor } = await a!.kv.scan({ limit: 1 });
@@ -71,6 +72,8 @@ test("a page that one group fills asks no other, if it follows a cursor", async 
     asked.push(...groups);
     return confirm.call(orderer!, subscription, groups, ...rest);
   };
-  expect((await a!.kv.scan({ cursor: cursor!, limit: 1 })).entries.map(({ key }) => key)).toEqual(["b"]);
+  expect((await a!.kv.scan({ cursor: cursor!, limit: 1, live: true })).entries.map(({ key }) => key)).toEqual(
+    ["b"],
+  );
   expect(new Set(asked).size).toBe(1);
 });

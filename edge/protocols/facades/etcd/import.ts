@@ -148,7 +148,7 @@ async function verify(
   { onProgress }: ImportOptions,
 ): Promise<string> {
   const { position } = await carillon.kv.read(compactedKey);
-  const copies = carillon.kv.list({ prefix: keysPrefix })[Symbol.asyncIterator]();
+  const copies = carillon.kv.list({ prefix: keysPrefix, live: true })[Symbol.asyncIterator]();
   const differs = ({ key }: m.KeyValue): CarillonError => {
     const name = JSON.stringify(binaryText(binaryString(key)));
     return new CarillonError(

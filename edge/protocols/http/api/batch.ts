@@ -53,6 +53,7 @@ const call = object({
   "limit?": count(`With ${having("limit")}: the maximum number of entries or records.`),
   "cursor?": text("With `scan`: the cursor of the previous page."),
   "reverse?": { type: "boolean", description: "With `scan`: in descending order." },
+  "live?": { type: "boolean", description: "With `scan`: reads the current state, not that of the cursor." },
   "keysOnly?": { type: "boolean", description: "With `scan`: without values." },
   "consumer?": text("With `take` and `settle`: the name of the consumer."),
   "lease?": duration(`With ${having("lease")}: how long the records are leased.`),

@@ -112,14 +112,17 @@ export const kvRoutes: Routes = {
     runs: kvOperations.scan,
     details: "Returns a page as JSON or CBOR, or all entries as a stream. " +
       "With `key64`, returns the value of that one entry, like `/v1/kv/{key}`." +
-      "\n\nEach page is a snapshot of all its groups at `position`, except with `consistency=local` or " +
+      "\n\nAll pages are one snapshot of all their groups at `position`, except with `live`, `consistency=local` or " +
       "`max-staleness`. `cursor` is null on the last page.",
     query: {
       ...parameter.range,
       limit: parameter.pageLimit("Entries"),
       cursor: parameter.text(
-        "The `cursor` of the previous page. Pass that page's `position` as `at` to read the same snapshot.",
+        "The `cursor` of the previous page. The page is read at that one's position, unless it has `live` or `consistency=linearizable`.",
         "",
+      ),
+      live: parameter.flag(
+        "Read each page at its own moment. That needs no history, but may show part of a transaction.",
       ),
       reverse: parameter.flag("List in descending order."),
       "keys-only": parameter.filling("keysOnly", parameter.flag("Omit types and values.")),

@@ -8,6 +8,7 @@ import type {
   WatchRange,
 } from "../../../../services/api.ts";
 import { readWithin, roomOf, valueBytesOf } from "../../../../services/call/memory/stream_room.ts";
+import { nextPage } from "../../../../services/kv/list.ts";
 import { entryData, revertedData } from "../../../formats/documents.ts";
 import { badRequest } from "../../../formats/problems.ts";
 import { mediaTypeOf, streamItems } from "../negotiate.ts";
@@ -30,6 +31,7 @@ const rangeParameters = [
   "cursor",
   "reverse",
   "keys-only",
+  "live",
   "everything",
 ];
 /** Entries that a stream reads at a time. */
@@ -83,7 +85,7 @@ async function streamScan(call: RouteCall, options: Mutable<ScanOptions>): Promi
         while (pieces.length > 0) yield encoded(pieces.shift()!);
         left -= length;
         if (cursor === null || left <= 0) return;
-        const next = { ...options, cursor, limit: Math.min(left, streamPageEntries), signal };
+        const next = { ...nextPage(options, cursor), limit: Math.min(left, streamPageEntries), signal };
         pages.push(await readWithin(roomOf(signal), () => kv.scan(next), bytesOf));
       }
     },
