@@ -267,16 +267,19 @@ export interface Stall {
 /**
  * An event of a watch. One write can change several keys at the same position; all but the last of those
  * changes have `more: true`. Resume only from a change without `more`, or the rest are missed.
+ *
+ * `skipped`: earlier values of this key were left out, because they were gone before the watch's token existed.
  */
 export type Change =
   /** The key was written. The position of the change is `entry.version`. */
-  | { readonly kind: "put"; readonly entry: Entry; readonly more?: true }
+  | { readonly kind: "put"; readonly entry: Entry; readonly more?: true; readonly skipped?: true }
   | {
     readonly kind: "delete";
     readonly key: string;
     readonly keyBytes: Uint8Array;
     readonly position: Version;
     readonly more?: true;
+    readonly skipped?: true;
   }
   /**
    * All changes up to `position` have been delivered. The first such event covers every write completed

@@ -33,7 +33,7 @@ const start: Flag = { name: "start", value: "KEY", help: "start at this key", ma
 const end: Flag = { name: "end", value: "KEY", help: "stop before this key" };
 const destructiveRange: readonly Flag[] = [
   { name: "prefix", value: "PREFIX", help: "all keys with this prefix" },
-  { ...start, maybeEmpty: "if-written", help: "all keys at or after this key" },
+  { name: "start", value: "KEY", help: "all keys at or after this key" },
   { ...end, help: "all keys before this key" },
   { name: "everything", help: "all keys" },
 ];
