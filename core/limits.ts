@@ -38,8 +38,8 @@ export interface Limits {
   readonly fetchBytes: number;
   /**
    * One in this many instances gets a sparse index entry, and so does the first after this many
-   * bytes of all groups together. Positions are looked up in the index, and the log is trimmed only
-   * to an indexed instance.
+   * bytes of all groups together. Positions are looked up in the index, and a busy log is trimmed
+   * only to an indexed instance.
    */
   readonly sparseIndexEvery: number;
   readonly sparseIndexBytes: number;

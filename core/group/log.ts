@@ -52,7 +52,7 @@ export class Log {
   #trimmedEnd: Pick<Summary, "stamp" | "slots"> = { stamp: 0, slots: 0 };
   /**
    * One instance in `#indexEvery` is indexed, and so is the first one after `#indexBytes` of all
-   * groups together. The log is trimmed to indexed instances.
+   * groups together.
    */
   readonly #indexEvery: number;
   readonly #indexBytes: number;
@@ -326,29 +326,33 @@ export class Log {
   }
 
   /**
-   * Trims entries up to `upTo`, except the newest, which are retained. It trims to an indexed
-   * instance, so that the log's first position is known. Entries up to `idle` may be evicted for
-   * this. Returns whether anything was trimmed.
+   * Trims entries up to `upTo`, except the newest, which are retained. It trims only to an instance
+   * that is indexed or in memory, so that the log's first position is known. Entries up to `idle` may
+   * be evicted for this. Returns whether anything was trimmed.
    */
   trim(
     upTo: Instance,
     idle: Instance,
     { retainBytes, retainEntries }: Pick<Limits, "retainBytes" | "retainEntries">,
   ): boolean {
-    const end = Math.min(upTo, Math.max(idle, this.#first - 1)) + 1;
+    const end = Math.min(upTo, Math.max(idle, this.#first - 1));
+    // The journal is shared, so each entry that a quiet group retains can pin a whole segment.
+    const expiredVolume = this.#volume.bytes - 4 * retainBytes;
     let kept: SizedIndexEntry | null = null;
     for (const indexEntry of this.#sparseIndex) {
+      if (indexEntry.instance > end + 1) break;
       const few = this.#bytesEver - indexEntry.bytes < retainBytes &&
         this.last - indexEntry.instance < retainEntries;
-      // A quiet group would otherwise pin everything that other groups have since written to the
-      // shared journal.
-      if (few && this.#volume.bytes - indexEntry.volume < 4 * retainBytes || indexEntry.instance > end) break;
+      if (few && (kept?.volume ?? 0) > expiredVolume) break;
       kept = indexEntry;
     }
-    if (kept === null || kept.instance - 1 <= this.#trimmed) return false;
-    this.evict(kept.instance - 1, -1, 0);
-    this.#trimmed = kept.instance - 1;
-    this.#trimmedEnd = { stamp: kept.stamp - 1, slots: kept.slotBase };
+    // The entries that follow an indexed one are as old as it is, give or take `#indexBytes`.
+    const isExact = (kept?.volume ?? 0) <= expiredVolume && end >= this.#first - 1;
+    const trimmed = isExact ? end : (kept?.instance ?? 1) - 1;
+    if (trimmed <= this.#trimmed) return false;
+    this.evict(trimmed, -1, 0);
+    this.#trimmed = trimmed;
+    this.#trimmedEnd = isExact ? this.#evicted : { stamp: kept!.stamp - 1, slots: kept!.slotBase };
     this.#trimIndex();
     return true;
   }

@@ -113,10 +113,17 @@ export class Trimmer {
       while (this.#purges.length > 0 && this.#purges[0]! <= allowed) this.cut(this.#purges.shift()!);
     }
     const retained = context.full ? { retainBytes: 0, retainEntries: 0 } : context.limits;
-    if (upTo <= log.trimmed || !log.trim(upTo, learner.delivered, retained)) return;
+    if (upTo <= log.trimmed || !log.trim(upTo, this.#idle, retained)) return;
     node.forgetting();
     repeats.trim(log.trimmed);
     context.out.trim({ group: id, upTo: log.trimmed });
+  }
+
+  /** Entries up to here may leave memory. A cursor needs the last delivered one only until a checkpoint covers it. */
+  get #idle(): Instance {
+    const { learner } = this.#group;
+    const last = learner.delivered + 1;
+    return last <= Math.min(this.safe, learner.durable) && !learner.isAwaited(last) ? last : last - 1;
   }
 
   /** According to the nodes' reports, no replica will request entries up to here again. */

@@ -79,8 +79,25 @@ test("of small entries so many stay in memory, and so many are kept at all", () 
   // Up to the last index entry that leaves that many.
   expect(log.trimmed).toBe(768);
   expect(log.trim(900, 0, few)).toBe(false);
-  log.trim(3_000, 0, { retainBytes: 0, retainEntries: 2_000 });
+  log.trim(1_999, 0, { retainBytes: 0, retainEntries: 2_000 });
   expect(log.trimmed).toBe(1_792);
+});
+
+test("a quiet log is trimmed beyond its last indexed entry, once the journal has grown past it", () => {
+  const volume = { bytes: 0 };
+  const log = new Log(256, 10_000, volume);
+  const few = { retainBytes: 10_000, retainEntries: 8_000 };
+  log.install(1, 0, 1, 0, run(1, 5, 1));
+  log.decide(5);
+  expect(log.trim(4, 5, few)).toBe(false);
+  volume.bytes += 40_000;
+  const { stamp, slots } = log.summary(4)!;
+  expect(log.trim(4, 5, few)).toBe(true);
+  expect([log.trimmed, log.first, log.trimmedEnd.stamp, log.trimmedEnd.slots]).toEqual([4, 5, stamp, slots]);
+  log.append(entry(6, 1));
+  log.decide(6);
+  log.trim(6, 6, few);
+  expect([log.trimmed, log.first]).toEqual([5, 6]);
 });
 
 test("large entries are trimmed one by one, not by the hundred", () => {
@@ -105,7 +122,7 @@ test("a group in which little happens gives up what others have long since writt
   }
   log.decide(100);
   log.trim(100, 90, few);
-  expect([log.trimmed, log.first, log.last]).toEqual([63, 64, 100]);
+  expect([log.trimmed, log.first, log.last]).toEqual([64, 65, 100]);
   volume.bytes += 1_000_000;
   log.trim(100, 90, few);
   expect([log.trimmed, log.first, log.last]).toEqual([90, 91, 100]);

@@ -460,12 +460,6 @@ const cluster: readonly Finding[] = [{
   harm: "lasting",
   evidence: { kind: "code", file: "tests/world/check/shards.ts", quote: "without a spare vote`" },
 }, {
-  name: "short-runs-fill-journal",
-  summary:
-    "If a node restarts again and again with few writes in between, its logs are not trimmed, and its journal reaches the limit. It then refuses writes, in one trial even after 20 minutes and another restart. No remedy is known. Reproduced with the default sizes divided by 256. At full size, 30 such restarts do not grow the journal. The likely cause is that a log is trimmed only at an entry of its sparse index, and short runs add none.",
-  harm: "lasting",
-  evidence: { kind: "test", file: "tests/edge/node/shared_journal.test.ts" },
-}, {
   name: "disk-fills-before-reserve",
   summary:
     "A new node creates its reserve a second after its start. If its journal has taken nearly the whole disk by then, it stays full after the data is deleted: the peers' checkpoint, with its history, is larger than the data files that it would replace. In a trial in which the peers dropped more history, the node installed it, but its journal did not shrink. Seen in one of about 1 000 simulated runs, with a disk of eight segments.",

@@ -167,6 +167,8 @@ export class Checkpoints {
       limits: this.#limits,
       fileBytes: () => Math.max(0, ...this.#tracked.map((tracked) => tracked.fileBytes)),
       unwrittenBytes: () => this.#data.unwrittenBytes,
+      askPeers: () =>
+        this.#tracked.forEach((one) => this.#exchange.askForNewer(one.replica.name, one.members)),
       log: options.log,
     });
     this.#exchange = new Exchange({
@@ -399,6 +401,7 @@ export class Checkpoints {
       now: clock.now().mono,
       journalBytes: node.journalBytesWritten(),
       isThrottled: this.#journal.isThrottled,
+      isLong: this.#journal.isLong,
       keepsUp: this.#data.keepsUp,
       isQuiet: this.#journal.isQuiet,
       awaitsLevel: this.#options.awaitsLevel?.() === true,
@@ -533,7 +536,7 @@ export class Checkpoints {
     const isOld = holdsBack(tracked) && clock.now().mono - tracked.madeAt >= this.#limits.everyMs;
     if (
       tracked.head !== null && !isOld && !tracked.isStale && sameEnds(tracked.head.groups, cursor.groups) &&
-      !isDueAgain(tracked, this.#limits, this.#journal.isQuiet) && !this.#freesSpace(tracked)
+      !isDueAgain(tracked, this.#limits, this.#journal) && !this.#freesSpace(tracked)
     ) {
       snapshot.close();
       return;

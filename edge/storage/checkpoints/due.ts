@@ -14,6 +14,8 @@ export interface Circumstances {
   readonly journalBytes: number;
   /** The journal is longer than it gets while checkpoints keep up. */
   readonly isThrottled: boolean;
+  /** The journal is close to its limit, or beyond it. */
+  readonly isLong: boolean;
   /** No full data file waits for another one to be written. */
   readonly keepsUp: boolean;
   /** Almost nothing has been written to the journal for a while. */
@@ -27,12 +29,15 @@ export function isDue(
   limits: CheckpointLimits,
   circumstances: Circumstances,
 ): boolean {
-  const { now, journalBytes, isThrottled, keepsUp, isQuiet, awaitsLevel } = circumstances;
+  const { now, journalBytes, isThrottled, isLong, keepsUp, isQuiet, awaitsLevel } = circumstances;
   const restedMs = now - tracked.madeAt;
   if (awaitsLevel && !isThrottled && restedMs < levelWaitMs) return false;
   const rested = restedMs >= limits.restMs || isQuiet && restedMs >= limits.reclaimMs;
   if (restedMs >= limits.everyMs || tracked.wanted && restedMs >= limits.wantedMs) return true;
   if (tracked.isStale && rested) return true;
+  // Time and bytes count from the start of the process, so in a series of short runs no checkpoint would become due.
+  // It takes two to release the log, and no more bytes arrive once writes are refused.
+  if (isLong && tracked.made < 2 || isThrottled && restedMs >= limits.reclaimMs) return true;
   const { filled, newest } = tracked.replica.files;
   const isFilling = filled > tracked.filled;
   const isCheap = newest.liveBytes <= cheapBytes;
@@ -43,13 +48,17 @@ export function isDue(
   // While files are filling, wait for the next cheap moment. Otherwise most values would be written twice.
   const graceBytes = isFilling && !isCheap && !isQuiet ? limits.everyBytes : 0;
   return journalBytes - tracked.bytesBefore >= dueBytes(limits, tracked.fileBytes, rested) + graceBytes ||
-    (rested || isThrottled) && isDueAgain(tracked, limits, isQuiet);
+    (rested || isThrottled) && isDueAgain(tracked, limits, circumstances);
 }
 
 /**
  * Whether a checkpoint is due only so that the log between the two newest can be trimmed. Without new commands that
  * log would be kept forever, and if it is too long, new commands are rejected.
  */
-export function isDueAgain(tracked: TrackedReplica, limits: CheckpointLimits, isQuiet: boolean): boolean {
-  return tracked.spanBytes > dueBytes(limits, tracked.fileBytes, isQuiet) && holdsBack(tracked);
+export function isDueAgain(
+  tracked: TrackedReplica,
+  limits: CheckpointLimits,
+  { isQuiet, isLong }: Pick<Circumstances, "isQuiet" | "isLong">,
+): boolean {
+  return (isLong || tracked.spanBytes > dueBytes(limits, tracked.fileBytes, isQuiet)) && holdsBack(tracked);
 }

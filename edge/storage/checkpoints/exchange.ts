@@ -111,6 +111,11 @@ export class Exchange {
     return best !== null || enough ? { best } : null;
   }
 
+  /** A member that is asked repeatedly without a transfer writes a newer checkpoint. */
+  askForNewer(replica: string, members: readonly NodeId[]): void {
+    void this.#offers(members, (node) => this.#puller.seek(node, replica + formatSuffix));
+  }
+
   /** Records that the fetched file was damaged. It is fetched from these nodes again only if no other is offered. */
   distrust(replica: string, { position, sources }: Found): void {
     // Equal states may have different data files, and therefore different checkpoints, each of which may be intact.

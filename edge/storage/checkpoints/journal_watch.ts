@@ -12,16 +12,22 @@ export interface JournalWatchOptions {
   readonly fileBytes: () => number;
   /** Full data files that are not on the disk yet. */
   readonly unwrittenBytes: () => number;
+  /** Asks the peers for newer checkpoints. Trimming needs a majority's, and those with short journals are in no hurry. */
+  readonly askPeers: () => void;
   readonly log: (message: string) => void;
 }
 
 /** A rebase itself writes a few sectors, which must not trigger another rebase. */
 const rebaseBytesMin = 64 << 10;
+/** The rest of the limit is for the writes that arrive while the journal is being shortened. */
+const longPart = 3 / 4;
 
 export class JournalWatch {
   readonly #options: JournalWatchOptions;
   /** The journal is longer than it gets while checkpoints keep up. */
   #throttled = false;
+  #isLong = false;
+  #askAt: Millis = Infinity;
   /** Why new commands are rejected, or null if they are accepted. */
   #reason: string | null = null;
   /** Bytes written to the journal when the current checkpoint started, or null if none is being written. */
@@ -56,6 +62,11 @@ export class JournalWatch {
 
   get isThrottled(): boolean {
     return this.#throttled;
+  }
+
+  /** The journal is close to its limit, or beyond it. */
+  get isLong(): boolean {
+    return this.#isLong;
   }
 
   /** Whether writes are refused for lack of a checkpoint, or the one being written is heading for that. */
@@ -108,13 +119,15 @@ export class JournalWatch {
    * bytes written to the journal.
    */
   #poll(): number {
-    const { node, clock, limits, fileBytes, unwrittenBytes, log } = this.#options;
+    const { node, clock, limits, fileBytes, unwrittenBytes, askPeers, log } = this.#options;
     const { bytes, bytesWritten, segments, baseSegment } = node.journalStats();
     if (bytesWritten - this.#active.bytes > limits.everyBytes / 16) {
       this.#active = { at: clock.now().mono, bytes: bytesWritten };
     }
     const part = this.#throttled ? 0.9 : 1;
-    const throttled = bytes > part * journalBytesMax(limits, fileBytes());
+    const bytesMax = journalBytesMax(limits, fileBytes());
+    const throttled = bytes > part * bytesMax;
+    this.#isLong = bytes > longPart * bytesMax;
     // This can come and go with every file, so it is not logged.
     const isBacklogged = unwrittenBytes() > limits.unwrittenBytes;
     // A small checkpoint only waits for a few syncs, which does not justify rejecting writes.
@@ -128,11 +141,15 @@ export class JournalWatch {
           : `Writes are accepted again: ${size}`,
       );
     }
+    const now = clock.now().mono;
+    const asks = throttled && now >= this.#askAt;
+    if (asks || !this.#throttled) this.#askAt = now + limits.answerMs;
+    if (asks) askPeers();
     this.#throttled = throttled;
     // A rebase leaves the rest of a segment unused.
     const grown = Math.max(bytesWritten, (baseSegment - this.#firstBase) * bytes / Math.max(1, segments));
-    // What earlier processes wrote counts only at the limit, so that a restart does not cost readers the newest entries.
-    if (throttled) this.#inherited = Math.max(this.#inherited, bytes - grown);
+    // What earlier processes wrote counts only near the limit, so that a restart does not cost readers the newest entries.
+    if (this.#isLong) this.#inherited = Math.max(this.#inherited, bytes - grown);
     this.#report(this.#inherited + grown);
     if ((throttled || late || isBacklogged) !== (this.#reason !== null)) {
       this.#reason = throttled || late

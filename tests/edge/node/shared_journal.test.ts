@@ -1,22 +1,29 @@
 /** What a quiet group retains must not fill the journal that it shares with a busy one. */
 import { expect } from "bun:test";
-import { parseTopology } from "../../../core/topology.ts";
+import { parseTopology, type TopologyInput } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster } from "../../harness/cluster.ts";
-import { expectedFailure } from "../../harness/expected_failure.ts";
 import { slow } from "../../harness/slow.ts";
 
 /** The default sizes, divided by 256. Sectors keep theirs. */
 const segmentBytes = 64 << 10;
 
-function start(): Promise<Cluster> {
-  const groups = [{ name: "busy", keys: [{ from: "", to: "q" }] }, { name: "quiet", keys: [{ from: "q" }] }];
-  return Cluster.start(withMeta(parseTopology({ nodes: [{ name: "n1" }], groups })), {
+const busyAndQuiet = {
+  nodes: [{ name: "n1" }],
+  groups: [{ name: "busy", keys: [{ from: "", to: "q" }] }, { name: "quiet", keys: [{ from: "q" }] }],
+};
+
+function start(topology: TopologyInput = busyAndQuiet, slackSegments = () => 12): Promise<Cluster> {
+  return Cluster.start(withMeta(parseTopology(topology)), {
     durability: "sync",
     hasPageCache: true,
     segmentBytes,
     limits: { retainBytes: 2 * segmentBytes, sparseIndexBytes: segmentBytes / 4 },
-    options: () => ({ checkpoints: { everyBytes: segmentBytes, slackBytes: 12 * segmentBytes, restMs: 0 } }),
+    // Peers keep the default sizes, or the sectors that an idle node writes would make their checkpoints due.
+    options: (name) =>
+      name === "n1"
+        ? { checkpoints: { everyBytes: segmentBytes, slackBytes: slackSegments() * segmentBytes, restMs: 0 } }
+        : {},
   });
 }
 
@@ -61,31 +68,69 @@ slow.test("the unused ends of segments count too, which each rebase leaves", asy
   expect(most).toBeLessThanOrEqual(13);
 });
 
-slow.test("writes resume for good if restarts have kept a quiet group's entries until the journal is at its limit", async () => {
-  await using cluster = await start();
-  await cluster.ready();
-  while (refusals(cluster).length === 0) {
+async function runBriefly(cluster: Cluster, runs: number, puts: number): Promise<void> {
+  for (let run = 0; run < runs; run++) {
     await cluster.restart(["n1"]);
     await cluster.ready();
-    // The writes of an idle node would release the entries too, but only after about 25 s.
-    await write(cluster, 50, 5);
+    await write(cluster, puts);
   }
-  const refused = refusals(cluster).length;
+}
+
+for (const puts of [10, 50]) {
+  slow.test(`no write is refused in many short runs of ${puts} writes`, async () => {
+    await using cluster = await start();
+    await cluster.ready();
+    await runBriefly(cluster, 30, puts);
+    expect(refusals(cluster)).toEqual([]);
+  });
+}
+
+slow.test("a journal that is beyond its limit at the start shrinks without any write", async () => {
+  let slackSegments = 1_000;
+  await using cluster = await start(busyAndQuiet, () => slackSegments);
+  await cluster.ready();
+  const segments = (): number => cluster.running("n1").checkpointing.journalStats().segments;
+  while (segments() < 30) await runBriefly(cluster, 1, 10);
+  slackSegments = 12;
+  await cluster.restart(["n1"]);
+  await cluster.ready();
+  await cluster.sleep(5_000);
+  expect(refusals(cluster)).toHaveLength(1);
+  expect(segments()).toBeLessThan(10);
   // Enough to fill the journal again, unless its growth counts from there.
-  await write(cluster, 600);
-  expect(refusals(cluster)).toHaveLength(refused);
+  await write(cluster, 600, 1);
+  expect(refusals(cluster)).toHaveLength(1);
   expect((await cluster.node("n1").kv.get("busy"))?.text()).toBe("599");
 });
 
-slow.test(
-  "writes resume if many short runs have filled the journal",
-  expectedFailure("short-runs-fill-journal", /a checkpoint has to be written first/, async () => {
-    await using cluster = await start();
-    await cluster.ready();
-    for (let run = 0; run < 30; run++) {
-      await cluster.restart(["n1"]);
-      await cluster.ready();
-      await write(cluster, 10);
-    }
-  }),
-);
+slow.test("the last entries of many quiet groups do not pin a segment each", async () => {
+  const names = Array.from({ length: 26 }, (_, at) => `q${String.fromCharCode(97 + at)}`);
+  const quiet = names.map((name, at) => ({ name, keys: [{ from: name, to: names[at + 1] ?? "r" }] }));
+  const busy = { name: "busy", keys: [{ from: "", to: "qa" }, { from: "r" }] };
+  await using cluster = await start({ nodes: [{ name: "n1" }], groups: [busy, ...quiet] });
+  await cluster.ready();
+  const { kv } = cluster.node("n1");
+  for (const name of names) {
+    await kv.put(name, "last");
+    for (let put = 0; put < 16; put++) await kv.put("busy", `${put}`);
+    await cluster.sleep(2_000);
+  }
+  expect(refusals(cluster)).toEqual([]);
+  await cluster.restart(["n1"]);
+  await cluster.ready();
+  const entries = await cluster.node("n1").kv.getMany(names);
+  expect(entries.map((entry) => entry?.text())).toEqual(names.map(() => "last"));
+});
+
+slow.test("a node at its journal's limit gets idle peers to write their checkpoints", async () => {
+  const [busy, quiet] = busyAndQuiet.groups;
+  await using cluster = await start({
+    nodes: [{ name: "n1" }, { name: "n2" }, { name: "n3" }],
+    groups: [{ ...busy!, acceptors: ["n1"], learners: ["n1"] }, quiet!],
+  });
+  await cluster.ready();
+  // Each put is retried for 30 s, and the peers' own checkpoints are due after ten minutes.
+  await write(cluster, 400);
+  expect(refusals(cluster)).not.toEqual([]);
+  expect((await cluster.node("n1").kv.get("busy"))?.text()).toBe("399");
+});

@@ -90,7 +90,14 @@ test.each([[1, 1], [20, 3], [120, 9]])(
       fileBytes: mebibytes << 20,
       otherBytes: mebibytes << 20,
     };
-    const busy = { now: 1, isThrottled: false, keepsUp: true, isQuiet: false, awaitsLevel: false };
+    const busy = {
+      now: 1,
+      isThrottled: false,
+      isLong: false,
+      keepsUp: true,
+      isQuiet: false,
+      awaitsLevel: false,
+    };
     while (!isDue(tracked, defaultCheckpointLimits, { ...busy, journalBytes: files.filled << 24 })) {
       files
         .filled++;
