@@ -6,17 +6,17 @@
  * import { honoApp } from "@carillon/carillon/server";
  * import { Hono } from "hono";
  *
- * const carillon = await open({ data: "./data" });
+ * const carillon = await open({ data: "./data", token: process.env.CARILLON_TOKEN! });
  *
  * const app = new Hono();
- * app.route("/carillon", honoApp(carillon, { hosts: ["app.example"] })); // GET /carillon/v1/kv/hello
+ * app.route("/carillon", honoApp(carillon)); // GET /carillon/v1/kv/hello
  * export default app;
  * ```
  *
  * `fetchHandler` and `nodeHandler` do the same for other servers.
  *
- * Any client that reaches the API may read and write everything, unless the node has a `token` or the server lets only
- * some requests through. `hosts` lists the server's names, which keeps out other sites' pages that use DNS rebinding.
+ * A request has only the rights of its own token, unless the option `authorize` admits it. A node without tokens serves
+ * only admitted requests.
  *
  * @module
  */

@@ -3,29 +3,40 @@ import { CarillonError } from "../core/errors.ts";
 import type { Carillon } from "../services/api.ts";
 import type { Known } from "../services/operations/options.ts";
 import { asCarillonError } from "./formats/problems.ts";
-import { hostOf, isAddress, nameOf } from "./protocols/http/guard.ts";
+import { hostOf, isAddress, mountMarks, nameOf } from "./protocols/http/guard.ts";
 import { mountable } from "./protocols/http/mountable.ts";
 import { problemReply } from "./protocols/http/reply.ts";
-import { withUrl } from "./requests/whole_body.ts";
+import { copyOf, isCrossOrigin, lendToken } from "./requests/next_hop.ts";
 import { answerWith } from "./runtime/fetch_adapter.ts";
-import { afterHost, malformed, smugglesPath, withSentPath } from "./runtime/sent_path.ts";
-import { checkOptions, warnOnce } from "./util/warnings.ts";
+import { afterHost, malformed, smugglesPath } from "./runtime/sent_path.ts";
+import { checkOptions } from "./util/warnings.ts";
 
 export interface MountOptions {
   /** The prefix before `/v1` in request paths, such as "/carillon". Default: none. */
   readonly path?: string;
   /**
+   * Admits a request by returning `true`; any other result, or an exception, does not. An admitted request without a token
+   * gets the rights of the handle, and others have only those of their own token. A node without tokens serves only admitted
+   * requests. It must not read the body. `context` is Hono's context, or the request of Express or `node:http`.
+   */
+  // deno-lint-ignore no-explicit-any
+  readonly authorize?: (request: Request, context: any) => boolean | Promise<boolean>;
+  /**
    * The host names under which clients reach this server, such as `["app.example"]`. Requests for any other name get 403,
    * which keeps out web pages that point their own name at the server (DNS rebinding). `localhost` and IP addresses are
-   * always accepted, so `[]` is enough for those. `["*"]` accepts every name; so does leaving this out, with a warning.
+   * always accepted, so `[]` is enough for those. `["*"]` accepts every name. Required with `authorize`.
    */
   readonly hosts?: readonly string[];
 }
 
-const known: Known<MountOptions> = { path: true, hosts: true };
+const known: Known<MountOptions> = { path: true, authorize: true, hosts: true };
 
-/** Null: any name. */
-type Hosts = readonly string[] | null;
+interface Mount {
+  readonly carillon: Api;
+  readonly authorize: MountOptions["authorize"];
+  /** Null: any name. */
+  readonly hosts: readonly string[] | null;
+}
 
 /** What `open` returns, for a node in this process or for a cluster. */
 export type Api = Pick<Carillon, "fetch">;
@@ -38,20 +49,23 @@ export function fetchHandler(
   carillon: Api,
   options: MountOptions = {},
 ): (request: Request) => Promise<Response> {
-  const hosts = hostsOf("fetchHandler", options, known);
+  const mount = mountOf("fetchHandler", carillon, options, known);
   const prefix = prefixOf(options.path ?? "");
-  return (request) => serve(carillon, request, hosts, prefix, prefix);
+  return (request) => serve(mount, request, prefix, prefix);
 }
 
 /**
- * Returns a Hono app for `app.route("/carillon", honoApp(carillon, { hosts }))`. It serves the paths of the API below
+ * Returns a Hono app for `app.route("/carillon", honoApp(carillon))`. It serves the paths of the API below
  * that prefix, and leaves all others to the rest of the server. The result has the type of the caller's own `Hono`,
  * since this package does not depend on one version of it.
  */
 // deno-lint-ignore no-explicit-any
-export function honoApp<App = any>(carillon: Api, options: Pick<MountOptions, "hosts"> = {}): App {
-  const hosts = hostsOf("honoApp", options, { hosts: true });
-  return mountable((request, prefix) => serve(carillon, request, hosts, prefix, prefix)) as App;
+export function honoApp<App = any>(
+  carillon: Api,
+  options: Pick<MountOptions, "authorize" | "hosts"> = {},
+): App {
+  const mount = mountOf("honoApp", carillon, options, { authorize: true, hosts: true });
+  return mountable((request, prefix, context) => serve(mount, request, prefix, prefix, context)) as App;
 }
 
 /** What `nodeHandler` needs of the request of `node:http`, `node:http2`, Express or Connect. */
@@ -70,21 +84,21 @@ export interface NodeResponse {
 
 /**
  * Returns a handler for Express, Connect, and `createServer` of `node:http`. `app.use("/carillon",
- * nodeHandler(carillon, { hosts }))` needs no `path`, because Express strips it. Middleware that reads bodies, such as
+ * nodeHandler(carillon))` needs no `path`, because Express strips it. Middleware that reads bodies, such as
  * `express.json()`, must come after it.
  */
 export function nodeHandler(
   carillon: Api,
   options: MountOptions = {},
 ): (request: NodeRequest, response: NodeResponse) => void {
-  const hosts = hostsOf("nodeHandler", options, known);
+  const mount = mountOf("nodeHandler", carillon, options, known);
   const prefix = prefixOf(options.path ?? "");
   return (incoming, outgoing) => {
     // The prefix that Express has stripped.
     const { baseUrl = "" } = incoming as { readonly baseUrl?: string };
     const bodyIsGone = incoming.readableEnded && !["GET", "HEAD"].includes(incoming.method ?? "GET");
     const handle = answerWith((request) =>
-      bodyIsGone ? refusal(bodyWasRead()) : serve(carillon, request, hosts, prefix, baseUrl + prefix)
+      bodyIsGone ? refusal(bodyWasRead()) : serve(mount, request, prefix, baseUrl + prefix, incoming)
     );
     const [first, second] = [incoming, outgoing] as unknown as Parameters<typeof handle>;
     handle(first, second);
@@ -93,16 +107,19 @@ export function nodeHandler(
 
 /** `prefix` is stripped from the request's path, and `shown` is prepended to paths in the response. */
 async function serve(
-  carillon: Api,
+  mount: Mount,
   request: Request,
-  hosts: Hosts,
   prefix: string,
   shown: string,
+  context?: unknown,
 ): Promise<Response> {
   if (smugglesPath(request.headers.get("host"))) return malformed();
   try {
-    checkHost(request, hosts);
-    const response = await carillon.fetch(withoutPrefix(request, prefix));
+    checkHost(request, mount);
+    const path = pathAfter(prefix, request);
+    const forward = await admits(mount, request, context) ? forwardAdmitted : forwardRestricted;
+    if (request.bodyUsed) throw bodyWasRead();
+    const response = await forward(mount.carillon, copyOf(request, path));
     const location = response.headers.get("location");
     if (shown === "" || location === null || !location.startsWith("/")) return response;
     const headers = new Headers(response.headers);
@@ -113,16 +130,47 @@ async function serve(
   }
 }
 
-function hostsOf<T extends Pick<MountOptions, "hosts">>(call: string, options: T, known: Known<T>): Hosts {
-  checkOptions(call, options, known);
-  const { hosts } = options;
-  if (hosts === undefined) {
-    warnOnce(
-      'the mounted API accepts every host name, so any web page can reach it by DNS rebinding; pass { hosts: ["your.host.name"] } ' +
-        "to fetchHandler or nodeHandler, or { hosts: [] } for localhost and IP addresses only",
-    );
-    return null;
+async function admits({ authorize }: Mount, request: Request, context: unknown): Promise<boolean> {
+  try {
+    return await authorize?.(request, context) === true;
+  } catch {
+    return false;
   }
+}
+
+/** Any web page can make a browser send a cross-origin request, with the cookies that `authorize` looks for. */
+function forwardAdmitted(carillon: Api, request: Request): Response | Promise<Response> {
+  const hasToken = request.headers.has("authorization") ||
+    new URL(request.url).searchParams.has("access_token");
+  return carillon.fetch(hasToken || isCrossOrigin(request) ? request : lendToken(request));
+}
+
+/** Only the node that gets a request knows whether it checks tokens. If it does not, it refuses a marked request. */
+async function forwardRestricted(carillon: Api, request: Request): Promise<Response> {
+  const { url, headers, signal } = request;
+  if (new URL(url).searchParams.has("node")) {
+    // A node does not forward a marked request to another, so ask first.
+    const probe = await carillon.fetch(
+      new Request(new URL("/v1/whoami", url), { headers: mountMarks, signal }),
+    );
+    if (probe.status !== 401) return probe;
+    await probe.body?.cancel();
+  } else for (const [name, value] of Object.entries(mountMarks)) headers.set(name, value);
+  return await carillon.fetch(request);
+}
+
+function mountOf<T extends MountOptions>(call: string, carillon: Api, options: T, known: Known<T>): Mount {
+  checkOptions(call, options, known);
+  const { authorize, hosts } = options;
+  if (authorize !== undefined && (typeof authorize !== "function" || hosts === undefined)) {
+    throw new CarillonError(
+      "config",
+      `Cannot use authorize in ${call}: it must be a function, and needs the server's names against DNS rebinding; ` +
+        'pass { authorize: (request) => …, hosts: ["app.example"] }, or hosts: [] for localhost and IP addresses only',
+    );
+  }
+  // A page that rebinds its name has no token, so it gains nothing without `authorize`.
+  if (hosts === undefined) return { carillon, authorize, hosts: null };
   if (
     !Array.isArray(hosts) ||
     !hosts.every((host) => typeof host === "string" && /^(\*|[\w.:\[\]-]+)$/.test(host))
@@ -134,11 +182,11 @@ function hostsOf<T extends Pick<MountOptions, "hosts">>(call: string, options: T
       } in ${call}: it is a list of names in ASCII, such as ["app.example"], or ["*"]`,
     );
   }
-  return hosts.includes("*") ? null : ["localhost", ...hosts.map((host) => nameOf(host.toLowerCase()))];
+  const names = ["localhost", ...hosts.map((host) => nameOf(host.toLowerCase()))];
+  return { carillon, authorize, hosts: hosts.includes("*") ? null : names };
 }
 
-/** Checked before the request is forwarded, since a gateway adds its own token. */
-function checkHost({ url }: Request, hosts: Hosts): void {
+function checkHost({ url }: Request, { hosts }: Mount): void {
   const name = nameOf(hostOf(url));
   if (hosts === null || isAddress(name) || hosts.includes(name)) return;
   throw new CarillonError(
@@ -150,11 +198,8 @@ function checkHost({ url }: Request, hosts: Hosts): void {
   );
 }
 
-function withoutPrefix(request: Request, prefix: string): Request {
-  if (prefix === "") return request;
-  const { url } = request;
-  const from = afterHost(url);
-  const path = url.slice(from);
+function pathAfter(prefix: string, { url }: Request): string {
+  const path = url.slice(afterHost(url));
   const rest = path.slice(prefix.length);
   if (!path.startsWith(prefix) || !/^([/?]|$)/.test(rest)) {
     throw new CarillonError(
@@ -162,8 +207,7 @@ function withoutPrefix(request: Request, prefix: string): Request {
       `Cannot serve ${JSON.stringify(path)}: on this server, the paths of Carillon begin with ${prefix}/v1`,
     );
   }
-  const inner = rest.startsWith("/") ? rest : `/${rest}`;
-  return withSentPath(withUrl(request, url.slice(0, from) + inner), inner);
+  return rest.startsWith("/") ? rest : `/${rest}`;
 }
 
 /** "/carillon" for "carillon/" and the like; "" for "/". */
@@ -176,7 +220,7 @@ function bodyWasRead(): CarillonError {
   return new CarillonError(
     "internal",
     "Cannot read the request: this server has read its body before Carillon could; " +
-      "call nodeHandler before express.json() and other middleware that reads bodies",
+      "mount it before express.json() and other middleware that reads bodies, and do not read one in authorize",
   );
 }
 

@@ -132,7 +132,7 @@ export interface Carillon extends AsyncDisposable {
   ): AsyncIterable<DeliveryEvent>;
   /** Returns one node's view of the cluster: its nodes, groups, lag and readiness. */
   status(options?: CallOptions): Promise<ClusterStatus>;
-  /** The whole HTTP API as a fetch handler. */
+  /** The whole HTTP API as a fetch handler. A request needs its own `Authorization` header: the handle adds none. */
   readonly fetch: (request: Request) => Response | Promise<Response>;
   /** Releases locks, ends job leases, and stops all pending calls, streams and timers. */
   close(): Promise<void>;

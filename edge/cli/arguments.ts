@@ -34,6 +34,10 @@ export const clientFlags: readonly Flag[] = [
   },
   { name: "token", value: "TOKEN", help: "access token (default: $CARILLON_TOKEN)" },
   {
+    name: "allow-http",
+    help: "also send the token to an http:// URL that is not internal (default: $CARILLON_ALLOW_HTTP)",
+  },
+  {
     name: "ca",
     value: "FILE",
     help: "CA to trust for https:// URLs (default: $CARILLON_CA, else tls.ca, else the runtime's)",
@@ -96,7 +100,8 @@ export function parseCommandLine(commands: readonly Command[], argv: readonly st
   }
   const called = `carillon ${command.words.join(" ")}`;
   const { operands, flags } = parseFlags(flagsOf(command), argv, `${called} --help`, command.insteadOf);
-  if (isDestructive(command)) checkUnambiguous(command, argv, `${called} --help`);
+  // Commands that write local files are often wrapped, with defaults that later flags override.
+  if (command.client && isDestructive(command)) checkUnambiguous(command, argv, `${called} --help`);
   const own = operands.slice(command.words.length);
   if (flags.get("help") !== true) checkOperands(command, own, called);
   return { command, operands: own, flags };
@@ -116,23 +121,13 @@ function isDestructive({ flags = [] }: Command): boolean {
   return flags.some(({ name }) => destructiveFlags.includes(name));
 }
 
-/** The parser keeps only the last of several values, and takes `--everything=no` and `--everything=` for yes. */
+/** The parser keeps only the last of several values. */
 function checkUnambiguous(command: Command, argv: readonly string[], next: string): void {
   const { options } = splitArguments(flagsOf(command), argv);
-  const typed = argv.includes("--") ? argv.slice(0, argv.indexOf("--")) : argv;
-  for (const { name, value, many, maybeEmpty } of command.flags ?? []) {
+  for (const { name, many } of command.flags ?? []) {
     const given = new Set(options.filter((option) => option.split("=")[0] === `--${name}`));
-    // Commands that write local files are often wrapped, with defaults that later flags override.
-    if (command.client && !many && given.size > 1) {
+    if (!many && given.size > 1) {
       throw new UsageError(`Cannot use --${name} twice with different values: give one`, next);
-    }
-    const isBare = (word: string, at: number): boolean => word === `--${name}` && typed[at + 1] !== "";
-    if (maybeEmpty === "if-written" && given.has(`--${name}`) && typed.some(isBare)) {
-      throw new UsageError(`Cannot use --${name}: it needs a value, ${value}`, next);
-    }
-    const unclear = typed.find((word) => word.startsWith(`--${name}=`) && !/=(true|1|yes|false)$/.test(word));
-    if (value === undefined && unclear !== undefined) {
-      throw new UsageError(`Cannot use ${unclear}: write --${name}, or leave it out`, next);
     }
   }
 }
@@ -220,7 +215,8 @@ export function splitArguments(flags: readonly Flag[], argv: readonly string[]):
   const add = ({ name, value }: Flag, attached: string | undefined): void => {
     const takesNext = value !== undefined && rest.length > 0 && !isFlag(rest[0]!);
     const text = attached ?? (takesNext ? rest.shift()! : "");
-    options.push(text === "" ? `--${name}` : `--${name}=${text}`);
+    const isBare = value === undefined ? attached === undefined : text === "";
+    options.push(isBare ? `--${name}` : `--${name}=${text}`);
   };
   const addShort = (word: string): void => {
     for (let at = 1; at < word.length; at++) {
@@ -252,6 +248,13 @@ function parseFlags(
   insteadOf: Command["insteadOf"] = {},
 ): Omit<Parsed, "command"> {
   const { options, words, literal } = splitArguments(flags, argv);
+  // The parser takes `--yes=no` and `--yes=` for yes.
+  for (const { name, value } of flags) {
+    const unclear = options.find((one) => one.startsWith(`--${name}=`) && !/=(true|1|yes|false)$/.test(one));
+    if (value === undefined && unclear !== undefined) {
+      throw new UsageError(`Cannot use ${unclear}: write --${name}, or leave it out`, next);
+    }
+  }
   const namesOf = (some: readonly Flag[]): string[] => some.map((flag) => flag.name);
   const raw: Record<string, unknown> = parseArgs([...options], {
     string: namesOf(flags.filter((flag) => flag.value !== undefined)),
@@ -275,7 +278,7 @@ function parseFlags(
     );
     if (value === undefined || value === false || (Array.isArray(value) && value.length === 0)) continue;
     if (
-      flag.value !== undefined && !flag.maybeEmpty &&
+      flag.value !== undefined && flag.maybeEmpty !== true &&
       (value === "" || (Array.isArray(value) && value.includes("")))
     ) {
       throw new UsageError(`Cannot use --${flag.name}: it needs a value, ${flag.value}`, next);
@@ -285,7 +288,8 @@ function parseFlags(
   return { operands: [...words, ...literal], flags: found };
 }
 
-const neverEmpty: readonly string[] = ["NODE", "GROUP", "FILE"];
+/** An unset shell variable expands to an empty operand. The commands check keys and prefixes themselves. */
+const maybeEmpty: readonly string[] = ["KEY", "PREFIX", "VALUE", "RECORD", "WORD", "COMMAND"];
 
 function checkOperands(command: Command, operands: readonly string[], called: string): void {
   const wanted = command.operands ?? [];
@@ -293,8 +297,9 @@ function checkOperands(command: Command, operands: readonly string[], called: st
   if (missing !== undefined) {
     throw new UsageError(`Cannot run "${called}": ${missing.name} is missing`, `${called} --help`);
   }
-  // An unset shell variable expands to an empty operand. Keys, prefixes and values may be empty.
-  const empty = wanted.find(({ name }, index) => operands[index] === "" && neverEmpty.includes(name));
+  const empty = wanted.find(({ name, many }, index) =>
+    operands.slice(index, many ? undefined : index + 1).includes("") && !maybeEmpty.includes(name)
+  );
   if (empty !== undefined) {
     throw new UsageError(`Cannot run "${called}": ${empty.name} is empty`, `${called} --help`);
   }

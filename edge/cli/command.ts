@@ -17,7 +17,7 @@ export interface Flag {
   readonly value?: string;
   /** May be given several times. */
   readonly many?: boolean;
-  /** `--name=` gives an empty value; without this it is an error. `if-written`: a bare `--name` still is. */
+  /** `--name=` gives an empty value; without this it is an error. */
   readonly maybeEmpty?: true | "if-written";
   readonly help: string;
 }
@@ -38,7 +38,7 @@ export interface Command {
   readonly flags?: readonly Flag[];
   /** Advice for flags that it lacks, but that users know from similar commands. */
   readonly insteadOf?: Readonly<Record<string, string>>;
-  /** Connects to a node, and therefore also accepts `--url`, `--token`, `--ca` and `--timeout`. */
+  /** Connects to a node, and therefore also accepts `--url`, `--token`, `--allow-http`, `--ca` and `--timeout`. */
   readonly client?: boolean;
   /** As typed, without `carillon `. A comment may follow after two spaces and `#`. */
   readonly examples: readonly string[];

@@ -4,6 +4,7 @@ import { extended } from "../../core/reasons.ts";
 import type { Value } from "../../services/api.ts";
 import type { Extensions } from "../../services/api.ts";
 import type { Admin, CarillonWithAdmin, ClusterConfig } from "../admin/api.ts";
+import { refuseExposed } from "../client/clear_text.ts";
 import { fewRanges, isAbridged } from "../cluster/document/range_lists.ts";
 import { isLoopback } from "../config/read.ts";
 import { connectFromHere } from "../open.ts";
@@ -54,12 +55,15 @@ export async function withNode<T>(
   headers?: Outgoing["headers"],
 ): Promise<T> {
   const token = tokenOf(call);
+  const allowHttp = call.on("allow-http") || /^(1|true)$/.test(call.environment.CARILLON_ALLOW_HTTP ?? "");
+  if (token && !allowHttp) refuseExposed(urls, "--allow-http (or set CARILLON_ALLOW_HTTP=1)");
   const ca = await authoritiesOf(call, urls);
   await using carillon = await connectFromHere(
     urls,
-    { ca, ...token === undefined ? {} : { token } },
+    { ca, allowHttp, ...token === undefined ? {} : { token } },
     call.runtime,
-    { waitsForRate: true, headers },
+    // `carillon.fetch` adds no token, and a command's requests are all its own.
+    { waitsForRate: true, headers: token ? { ...headers, authorization: `Bearer ${token}` } : headers },
   );
   try {
     return await work(carillon);
@@ -155,10 +159,11 @@ export function timeoutOf(call: Call): { readonly timeoutMs?: number } {
   return timeoutMs === undefined ? {} : { timeoutMs: Math.min(timeoutMs, timeoutMsMax) };
 }
 
-/** For a command that `--timeout` does not end. Scripts pass the flag to all commands, so it is not an error. */
-export async function warnOfTimeout(call: Call, instead: string): Promise<void> {
-  if (call.text("timeout") === undefined) return;
-  await call.output.note(`warning: --timeout does not end this command; use ${instead}`);
+/** For a command that `--timeout` would not end. */
+export function refuseTimeout(call: Call, instead: string): void {
+  if (call.text("timeout") !== undefined) {
+    call.fail(`--timeout would not end it; leave it out, or use ${instead}`);
+  }
 }
 
 /**

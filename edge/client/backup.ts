@@ -14,6 +14,7 @@ import {
   sumBytes,
 } from "../formats/backup_frame.ts";
 import { failureOf, problemOf, reasonOf } from "../requests/failure.ts";
+import { lendToken } from "../requests/next_hop.ts";
 import { forward } from "./passing.ts";
 import type { Transport } from "./transport.ts";
 
@@ -44,10 +45,12 @@ export async function* backupChunks(
   try {
     const response = await forward(
       transport,
-      new Request(`http://node/v1/backup${query && `?${query}`}`, {
-        headers: { "carillon-timeout": `${timeoutMs}ms`, [blocksHeader]: "J" },
-        signal: stop.signal,
-      }),
+      lendToken(
+        new Request(`http://node/v1/backup${query && `?${query}`}`, {
+          headers: { "carillon-timeout": `${timeoutMs}ms`, [blocksHeader]: "J" },
+          signal: stop.signal,
+        }),
+      ),
     );
     const { status, headers } = response;
     if (status !== 200 || headers.get("content-type") !== backupType) {

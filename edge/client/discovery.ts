@@ -3,6 +3,7 @@
  * or to another machine. So it gets calls, and with them the token, only once a probe has found the expected node there.
  */
 import type { Hint } from "../formats/hints.ts";
+import { isExposed } from "./clear_text.ts";
 import type { Nearest } from "./nearest.ts";
 import { isLocal, type Nodes } from "./nodes.ts";
 
@@ -52,6 +53,7 @@ export function acceptedUrl(advertised: string, given: readonly URL[]): string |
   const url = new URL(advertised);
   const allowsPlain = given.every(({ protocol }) => protocol === "http:");
   if (url.protocol !== "https:" && !(url.protocol === "http:" && allowsPlain)) return null;
+  if (isExposed(url) && !given.some(isExposed)) return null;
   if (isLocal(url) && !given.some(isLocal)) return null;
   return url.origin + url.pathname.replace(/\/+$/, "");
 }

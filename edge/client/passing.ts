@@ -2,22 +2,28 @@
 import { CarillonError } from "../../core/errors.ts";
 import { isAmbiguous, pathOf } from "../formats/path.ts";
 import { cancelled, closed } from "../requests/failure.ts";
-import { forNode } from "../requests/next_hop.ts";
+import { forNode, isTokenLent } from "../requests/next_hop.ts";
 import { checkWhole, watchBody } from "../requests/whole_body.ts";
 import { untilAborted } from "./abandoning.ts";
+import { refuseExposed } from "./clear_text.ts";
 import type { Closing } from "./closing.ts";
 import type { Transport } from "./transport.ts";
 
-export async function forward(transport: Transport, request: Request): Promise<Response> {
+export async function forward(
+  transport: Transport,
+  request: Request,
+  guardedUrls: readonly string[] = [],
+): Promise<Response> {
   if (transport.closed) throw closed("none");
   const path = pathOf(request.url);
   if (isAmbiguous(path)) throw ambiguous(path);
   const { pathname, search } = new URL(request.url);
+  if (request.headers.has("authorization") || search.includes("access_token=")) refuseExposed(guardedUrls);
   const { clock } = transport;
   watchBody(request);
   const { method, signal } = request;
   const isWrite = method !== "GET" && method !== "HEAD";
-  const token = await transport.tokenFor(request);
+  const token = isTokenLent(request) ? await transport.ownToken(signal) : null;
   const body = isWrite && await untilAborted(clock, signal, request.arrayBuffer()).catch((error) => {
     throw signal.aborted ? cancelled("none", error) : error;
   });

@@ -21,6 +21,7 @@ import { tracked } from "../../services/call/effects.ts";
 import { carillonOperations } from "../../services/operations/carillon.ts";
 import type { Admin, CarillonWithAdmin } from "../admin/api.ts";
 import { abandoning } from "./abandoning.ts";
+import { refuseExposed } from "./clear_text.ts";
 import { follow } from "./follow.ts";
 import {
   contentOf,
@@ -52,6 +53,11 @@ export interface ConnectOptions<Token extends string | TokenFunction = string> {
    * connection of a stream, in the caller's context, and again if a node refuses its token. It should cache the token.
    */
   readonly token?: Token;
+  /**
+   * Also send tokens to http:// URLs other than those of loopback, private addresses and internal names, such as `n1` or
+   * `n1.internal`. Default: false.
+   */
+  readonly allowHttp?: boolean;
   /**
    * The CAs to trust for https:// URLs: the path of a PEM file, or its content. Default: the runtime's CAs. Not available
    * with `send`, or in `@carillon/carillon/client`.
@@ -101,7 +107,7 @@ export interface Path {
 
 /**
  * Creates a client without connecting. `pass` sends the requests given to `fetch`. Throws CarillonError `config` for
- * an invalid URL or token.
+ * an invalid URL or token, or for a token that would travel unencrypted.
  */
 export function connectWith(
   parts: Parts,
@@ -125,6 +131,7 @@ export function connectWith(
       "Cannot use discover with nearest: false, which keeps the client at its first URL; leave one of them out",
     );
   }
+  if (options.token && options.allowHttp !== true) refuseExposed(bases);
   const hasSend = options.send !== undefined;
   const isObserved = (): boolean => hasSend || pass === undefined && isFetchWrapped();
   return new RemoteCarillon(parts, bases, options, pass ?? passByFetch(), {
@@ -146,6 +153,8 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Extens
   readonly erase: Extensions["erase"];
   readonly #transport: Transport;
   readonly #parts: Parts;
+  /** The URLs to check before a caller's token is forwarded. */
+  readonly #guardedUrls: readonly string[];
   readonly #onClose: (() => Promise<void>) | undefined;
   #closing: Promise<void> | null = null;
 
@@ -190,6 +199,7 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Extens
     super(calls, path.platform, "client");
     this.#transport = transport;
     this.#parts = parts;
+    this.#guardedUrls = options.allowHttp === true ? [] : bases;
     const { place, locate, erasure, erase, prefixUsage, largest, queues, ...admin } = managementMethods(
       transport,
       parts,
@@ -253,9 +263,13 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Extens
     return document as unknown as ClusterStatus;
   }
 
-  /** Sends a request to a node, whatever host its URL names. */
+  /** Sends a request to a node, whatever host its URL names. It has only the rights of its own token. */
   readonly fetch = (request: Request): Promise<Response> =>
-    this.#parts.passing.use(this.#transport, {}, ({ forward }) => forward(this.#transport, request));
+    this.#parts.passing.use(
+      this.#transport,
+      {},
+      ({ forward }) => forward(this.#transport, request, this.#guardedUrls),
+    );
 
   close(): Promise<void> {
     return this.#closing ??= this.#close();

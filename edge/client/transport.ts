@@ -328,9 +328,9 @@ export class Transport {
     }
   }
 
-  /** The token for a request that is forwarded. */
-  tokenFor({ headers, signal }: Request): Promise<string | null> | string | null {
-    return this.#tokenFunction === null || headers.has("authorization")
+  /** The token for a forwarded request to which it is lent. */
+  ownToken(signal: AbortSignal): Promise<string | null> | string | null {
+    return this.#tokenFunction === null
       ? this.#token
       : askForToken(this.clock, this.#tokenFunction, { signal }, this.#closing);
   }

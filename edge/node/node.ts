@@ -29,6 +29,7 @@ import { keyText } from "../network/link/keys/key.ts";
 import { type App, createApp } from "../protocols/http/app.ts";
 import type { HttpOptions } from "../protocols/http/context.ts";
 import { type HttpServer, type Runtime, wallMicros } from "../runtime.ts";
+import { isTokenLent } from "../requests/next_hop.ts";
 import { rootName, type TokenCredential } from "../security/credentials/record.ts";
 import { Checkpoints } from "../storage/checkpoints/checkpoints.ts";
 import { sleep } from "../util/timer.ts";
@@ -334,6 +335,8 @@ export class LocalNode implements LocalCarillon, Extensions {
   /** The HTTP API, for a program that serves it itself, under any host name. */
   readonly fetch = (request: Request): Response | Promise<Response> => {
     this.#app ??= this.#newApp(this.#access);
+    const token = isTokenLent(request) ? this.#security.ownToken : undefined;
+    if (token) request.headers.set("authorization", `Bearer ${token}`);
     return this.#app.fetch(request);
   };
 

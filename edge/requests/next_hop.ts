@@ -1,4 +1,6 @@
-/** The headers of a request that is forwarded to a node. */
+/** A request that is forwarded to a node: its headers, and whose token it carries. */
+import { afterHost, withSentPath } from "../runtime/sent_path.ts";
+import { withUrl } from "./whole_body.ts";
 
 /** Headers for the next hop only (RFC 9110 7.6.1), and those that `fetch` writes itself. */
 const hopByHop: readonly string[] = [
@@ -22,18 +24,35 @@ export function forNextHop(headers: Headers): Headers {
   return kept;
 }
 
-/**
- * Returns the headers that a gateway sends. It adds its own `token`, except to cross-origin requests, which any web
- * page can make a browser send.
- */
-export function forNode({ url, headers }: Request, token: string | null): Headers {
-  const kept = forNextHop(headers);
+/** A copy whose headers can be changed. `path` includes the query. */
+export function copyOf(request: Request, path: string): Request {
+  return withSentPath(withUrl(request, request.url.slice(0, afterHost(request.url)) + path), path);
+}
+
+/** Not a header, so that no caller can set it. Registered, since a program may load two copies of this module. */
+const lent = Symbol.for("carillon.lendsToken");
+
+/** Makes `carillon.fetch` add the token of its handle to this request. */
+export function lendToken(request: Request): Request {
+  return Object.assign(request, { [lent]: true });
+}
+
+export function isTokenLent(request: Request): boolean {
+  return lent in request;
+}
+
+export function isCrossOrigin({ url, headers }: Request): boolean {
   const origin = headers.get("origin");
-  const foreign = origin !== null && !(URL.canParse(origin) && new URL(origin).host === new URL(url).host);
+  return origin !== null && !(URL.canParse(origin) && new URL(origin).host === new URL(url).host);
+}
+
+/** Returns the headers that a gateway sends. `token`: the one that it lends. */
+export function forNode(request: Request, token: string | null): Headers {
+  const kept = forNextHop(request.headers);
   // A node compares `Origin` with its own `Host`, which differs from the gateway's. It only needs to see foreign
   // origins.
-  if (!foreign) kept.delete("origin");
-  if (token !== null && !foreign && !kept.has("authorization")) kept.set("authorization", `Bearer ${token}`);
+  if (!isCrossOrigin(request)) kept.delete("origin");
+  if (token !== null) kept.set("authorization", `Bearer ${token}`);
   // Otherwise `fetch` may request a compressed response and decompress it, but keep its Content-Encoding header.
   kept.set("accept-encoding", "identity");
   return kept;

@@ -13,10 +13,10 @@ interface Gateway {
 }
 
 const http = { host: "127.0.0.1", port: 0 } as const;
-const hosts = ["App.example:8080"];
+const options = { hosts: ["App.example:8080"], authorize: () => true };
 
 async function listenOnNode(carillon: Carillon): Promise<Gateway> {
-  const server = createServer(nodeHandler(carillon, { hosts }));
+  const server = createServer(nodeHandler(carillon, options));
   await new Promise<void>((resolve) => server.listen(http.port, http.host, resolve));
   return {
     port: (server.address() as AddressInfo).port,
@@ -42,7 +42,7 @@ const token = "a-token-of-the-node";
 export function gateways(runtime: Runtime): void {
   const kinds: Readonly<Record<string, (carillon: Carillon) => Promise<Gateway>>> = {
     nodeHandler: listenOnNode,
-    fetchHandler: (carillon) => runtime.serveHttp(http, fetchHandler(carillon, { hosts })),
+    fetchHandler: (carillon) => runtime.serveHttp(http, fetchHandler(carillon, options)),
   };
   for (const [name, listen] of Object.entries(kinds)) {
     const story = (

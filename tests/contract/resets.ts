@@ -87,7 +87,7 @@ export function resets(runtime: Runtime): void {
   const isDeno = runtime.name === "deno";
   /** As an application would start it. */
   const serve = async (carillon: Carillon, path: string, copies: boolean = false): Promise<Entrance> => {
-    const mounted = fetchHandler(carillon, { hosts, path });
+    const mounted = fetchHandler(carillon, { hosts, path, authorize: () => true });
     const fetch = (request: Request) => mounted(copies ? new Request(request.url, request) : request);
     if (isDeno) {
       const stop = new AbortController();
@@ -101,7 +101,7 @@ export function resets(runtime: Runtime): void {
       const server = Bun.serve({ hostname: http.host, port: 0, http2: true, fetch });
       return { port: server.port!, prefix: path, close: () => server.stop(true) };
     }
-    const server = createServer(nodeHandler(carillon, { hosts, path }));
+    const server = createServer(nodeHandler(carillon, { hosts, path, authorize: () => true }));
     await once(server.listen(0, http.host), "listening");
     return { port: (server.address() as AddressInfo).port, prefix: path, close: () => server.close() };
   };

@@ -143,25 +143,22 @@ test("an empty prefix does not contradict everything", async () => {
   expect(await other.kv.deleteRange({ prefix: "", everything: true } as never)).toMatchObject({ deleted: 1 });
 });
 
-test.each(["start=&end=m", "start64=&end=m", "prefix=a&start=", "prefix=&start=a&end=m"])(
-  "HTTP deletes the range %s",
-  async (query) => {
-    await using other = await open();
-    await other.txn().put("a", "").put("z", "").commit();
-    await other.fetch(new Request(`http://localhost/v1/kv?${query}`, { method: "DELETE" }));
-    expect((await other.kv.scan()).entries.map(({ key }) => key)).toEqual(["z"]);
-  },
-);
-
-test("a range on the command line may start at the empty key", () => {
-  for (const start of [["--start="], ["--start", ""]]) {
-    expect(parseCommandLine(commands, ["kv", "del", ...start, "--end", "m"]).flags.get("start")).toBe("");
-  }
-});
-
 const requests: [string, RequestInit][] = [
   ["DELETE /v1/kv?prefix=&end=u", {}],
   ["DELETE /v1/kv?start=", {}],
+  ["DELETE /v1/kv?start=&end=u", {}],
+  ["DELETE /v1/kv?start64=&end=u", {}],
+  ["DELETE /v1/kv?prefix=&start=a&end=u", {}],
+  ["DELETE /v1/kv?everything=", {}],
+  ["DELETE /v1/kv?%65verything=&paged", {}],
+  ["POST /v1/purge?everything=", {}],
+  ["POST /v1/purge?prefix=&end=u", {}],
+  ["POST /v1/purge?prefix=tmp&insist=", {}],
+  ["POST /v1/purge?prefix=tmp/", { body: '{"dryRun":true}' }],
+  ["POST /v1/revert?to=1h+ago&everything=", {}],
+  ["POST /v1/increment?key=n", { body: '{"by":5}' }],
+  ["PUT /v1/kv/a", { body: "1", headers: { "if-unmodified-since": new Date(0).toUTCString() } }],
+  ["POST /v1/txn", { body: '{"ops":[{"delete":"a"}]}', headers: { "carillon-expect-offset": "7" } }],
   ["POST /v1/purge", {}],
   ["POST /v1/purge?prefix=", {}],
   ["POST /v1/purge?prefix=tmp/&dry-run", {}],
@@ -214,6 +211,10 @@ test("a body without a length, as in HTTP/2, is refused unless it is blank", asy
 
 test.each([
   "kv del --start --end m",
+  "kv del --start= --end m",
+  "kv purge --prefix a --insist=",
+  "start --insecure=no",
+  "kv get a --allow-http=0",
   "kv del --everything=no",
   "kv del --everything=",
   "kv del --prefix a/b --prefix a",
@@ -222,6 +223,18 @@ test.each([
   "nodes remove n1 --dry-run --dry-run=false",
 ])("the command line refuses %s", (line) => {
   expect(() => parseCommandLine(commands, line.split(" "))).toThrow("Cannot use --");
+});
+
+test.each(["queue replay jobs ", "queue cancel jobs ", "log move main ", "nodes remove n1 "])(
+  "the command line refuses an empty operand after %s",
+  (line) => expect(() => parseCommandLine(commands, line.split(" "))).toThrow("is empty"),
+);
+
+test("a flag without a value is on", async () => {
+  await using other = await open();
+  await other.kv.put("a", "");
+  await other.fetch(new Request("http://localhost/v1/kv?everything", { method: "DELETE" }));
+  expect(await other.kv.get("a")).toBeNull();
 });
 
 test("deleteRange asks again without `paged`, which a node of 0.3.0 refuses", async () => {

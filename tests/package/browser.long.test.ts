@@ -31,7 +31,7 @@ async function visit(
     "/client.js",
     ["text/javascript", await client!.text()],
   ]]);
-  const api = fetchHandler(carillon, { path: "/data", hosts: [] });
+  const api = fetchHandler(carillon, { path: "/data", hosts: [], authorize: () => true });
   const serve = async (incoming: IncomingMessage, outgoing: ServerResponse): Promise<void> => {
     const [type, text] = files.get(incoming.url!) ?? [];
     if (type !== undefined) return void outgoing.setHeader("content-type", type).end(text);

@@ -177,7 +177,8 @@ describe("the types", () => {
 
 test("the gateways of docs/building/embedding.md run as they are printed", async () => {
   const blocks = blocksOf(readFileSync(join(root, "docs/building/embedding.md"), "utf8"), "ts");
-  await using node = await open({ http: { host: "127.0.0.1", port: 0 } });
+  const token = crypto.randomUUID();
+  await using node = await open({ http: { host: "127.0.0.1", port: 0 }, token });
   await node.kv.put("hello", "world");
   using folder = new Folder({ "package.json": module });
   await folder.must("npm", "install", tarball, "express@5", "hono@4");
@@ -190,7 +191,9 @@ test("the gateways of docs/building/embedding.md run as they are printed", async
     const running = Bun.spawn([runtime, `${framework}.js`], { cwd: folder.path, stdout: "ignore" });
     try {
       const url = `http://127.0.0.1:${port}/data/v1/kv/hello`;
-      const answer = await until("the gateway responds", () => fetch(url).catch(() => undefined));
+      const refusal = await until("the gateway responds", () => fetch(url).catch(() => undefined));
+      expect(refusal.status).toBe(401);
+      const answer = await fetch(url, { headers: { authorization: `Bearer ${token}` } });
       expect([framework, await answer.text()]).toEqual([framework, "world"]);
     } finally {
       running.kill();

@@ -184,10 +184,10 @@ test("its API is a part of an Express app and of a Hono app", async () => {
 
     const carillon = await open();
     const hono = new Hono();
-    const api = fetchHandler(carillon, { path: "/data", hosts: [] });
+    const api = fetchHandler(carillon, { path: "/data", hosts: [], authorize: () => true });
     hono.all("/data/*", (context) => api(context.req.raw));
     const servers = [
-      express().use("/data", nodeHandler(carillon, { hosts: [] })).listen(0, "127.0.0.1"),
+      express().use("/data", nodeHandler(carillon, { hosts: [], authorize: () => true })).listen(0, "127.0.0.1"),
       serve({ fetch: hono.fetch, port: 0, hostname: "127.0.0.1" }),
     ];
     for (const server of servers) {

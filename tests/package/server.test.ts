@@ -6,6 +6,8 @@ import { Hono } from "hono";
 import { type LocalCarillon, open } from "../../mod.ts";
 import { fetchHandler, nodeHandler } from "../../edge/mount.ts";
 
+const everyone = { hosts: ["*"], authorize: () => true };
+
 let carillon: LocalCarillon;
 beforeAll(async () => {
   carillon = await open();
@@ -16,7 +18,7 @@ afterAll(() => carillon.close());
 const keys = ["a\\b", "50% off/ä?#", "tenants/../mail"];
 
 test("under a path of a Hono app, every key is the one that the client means", async () => {
-  const api = fetchHandler(carillon, { path: "/carillon" });
+  const api = fetchHandler(carillon, { ...everyone, path: "/carillon" });
   const app = new Hono();
   app.all("/carillon/*", (context) => api(context.req.raw));
   app.get("/", (context) => context.text("the app"));
@@ -37,7 +39,7 @@ test("under a path of a Hono app, every key is the one that the client means", a
 });
 
 test("it serves nothing outside its path", async () => {
-  const api = fetchHandler(carillon, { path: "carillon/" });
+  const api = fetchHandler(carillon, { ...everyone, path: "carillon/" });
   await carillon.kv.put("k", "v");
   const statuses = ["/carillon/v1/kv/k", "/v1/kv/k", "/carillon2/v1/kv/k", "/"].map(async (path) => {
     const answer = await api(new Request(`http://any${path}`));
@@ -72,7 +74,7 @@ async function serveAsExpress(
 }
 
 test("under a path of an Express app", async () => {
-  const { url, server } = await serveAsExpress(nodeHandler(carillon));
+  const { url, server } = await serveAsExpress(nodeHandler(carillon, everyone));
   try {
     await using client = await open(url);
     for (const key of keys) {
@@ -88,7 +90,7 @@ test("under a path of an Express app", async () => {
 });
 
 test("a body that other middleware has read gives a clear error instead of a hang", async () => {
-  const handle = nodeHandler(carillon);
+  const handle = nodeHandler(carillon, everyone);
   const { url, server } = await serveAsExpress((request, response) => {
     request.resume().on("end", () => handle(request, response));
   });
@@ -100,7 +102,7 @@ test("a body that other middleware has read gives a clear error instead of a han
       status: 500,
       code: "internal",
       detail: "Cannot read the request: this server has read its body before Carillon could; " +
-        "call nodeHandler before express.json() and other middleware that reads bodies",
+        "mount it before express.json() and other middleware that reads bodies, and do not read one in authorize",
       outcome: "none",
       retryable: false,
     }]);

@@ -12,7 +12,7 @@ import {
 } from "../../runtime/program.ts";
 import { hostName, processId } from "../../runtime/system.ts";
 import { type Call, exits } from "../command.ts";
-import { warnOfTimeout, withNode } from "../connect.ts";
+import { refuseTimeout, withNode } from "../connect.ts";
 import { word } from "../failure.ts";
 
 /** When the lock is lost, the next holder may already be running, so the usual grace time is too long. */
@@ -23,7 +23,7 @@ export async function lock(call: Call): Promise<number> {
   const ttlMs = call.duration("ttl", lockTtlRange);
   const waitMs = call.duration("wait", { maxMs: Infinity });
   const killAfterMs = call.duration("kill-after", killAfterRange);
-  if (waitMs === undefined) await warnOfTimeout(call, "--wait");
+  if (waitMs === undefined) refuseTimeout(call, "--wait");
   const waiting = new AbortController();
   let program: Program | undefined;
   let stoppedBy: StopSignal | undefined;

@@ -2,7 +2,7 @@
 import type { Carillon, Stall } from "../../../services/api.ts";
 import { sleep } from "../../util/timer.ts";
 import { type Call, exits } from "../command.ts";
-import { warnOfTimeout, withNode } from "../connect.ts";
+import { refuseTimeout, withNode } from "../connect.ts";
 
 export interface Stream<T> {
   open(carillon: Carillon, signal: AbortSignal): AsyncIterable<T>;
@@ -14,7 +14,7 @@ export interface Stream<T> {
 /** Resolves to the exit code. */
 export function printStream<T>(call: Call, { open, show, counts }: Stream<T>): Promise<number> {
   return withNode(call, async (carillon) => {
-    await warnOfTimeout(call, "--count, or the program timeout");
+    refuseTimeout(call, "--count, or the program timeout");
     let left = call.number("count", { min: 1 }) ?? Infinity;
     const stop = new AbortController();
     let code: number = exits.fine;

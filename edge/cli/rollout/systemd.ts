@@ -228,7 +228,7 @@ echo ${await this.#digest()} > ${record}.digest`;
     script: string,
     { isAttached = false, stream }: ExecOptions = {},
   ): Promise<Ran> {
-    const setUp = `export PATH=${programs}:$PATH CARILLON_TOKEN CARILLON_URL
+    const setUp = `export PATH=${programs}:$PATH CARILLON_TOKEN CARILLON_URL CARILLON_ALLOW_HTTP=1
 CARILLON_URL=$(cat ${startedPath}/${node.name}.url 2>/dev/null) || CARILLON_URL=${quote(this.#urlOf(node))}
 ca=$(cat ${startedPath}/${node.name}.ca 2>/dev/null) || ca=${
       this.#workspace.plan.shipsCertificates ? tls.ca : ""

@@ -5,7 +5,7 @@ import type { Access } from "../../access/access.ts";
 import type { Session } from "../../access/session.ts";
 import { isAmbiguous, pathOf } from "../../formats/path.ts";
 import { Histogram } from "../../util/histogram.ts";
-import { type Check, checkOf, ignoresBody } from "./api/check.ts";
+import { type Check, checkOf } from "./api/check.ts";
 import type { Exchange } from "./exchange.ts";
 import { LargeResponses } from "./large_responses.ts";
 import { defaultHttpLimits, type HttpLimits } from "./limits.ts";
@@ -126,7 +126,7 @@ export class ServerContext {
       isBatch,
       runs: declared.runs,
       check: checkOf(method, name, declared),
-      ignoresBody: ignoresBody(method, name, declared),
+      ignoresBody: method !== "GET" && declared.body === undefined,
       handle: (request, query, session) =>
         declared.serve(new RouteCall(this, declared, request, query, session)),
     });

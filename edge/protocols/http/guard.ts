@@ -16,8 +16,11 @@ import type { HttpOptions, ServerContext } from "./context.ts";
 export const hopHeader = "carillon-hop";
 /** Marks a forwarded request whose caller may lack rights. It can only make the receiver refuse the request. */
 export const restrictedHeader = "carillon-restricted";
+/** Marks a request that a mounted API has not admitted. No node has such a name. */
+export const mountMarks = { [hopHeader]: "(mount)", [restrictedHeader]: "true" } as const;
 
 const tokenField = "header `Authorization: Bearer …`";
+const notAdmitted = 'the server that mounts this API has not admitted it with the option "authorize"';
 
 /** `received`: the server's own object, if `request` is a copy. Throws `unauthenticated` or `forbidden`. */
 export function authenticate(
@@ -29,15 +32,27 @@ export function authenticate(
   if (!requiresToken) checkHostAndOrigin(options, request);
   const token = bearerToken(request);
   if (!requiresToken && request.headers.has(hopHeader) && request.headers.has(restrictedHeader)) {
-    throw cannotRestrict(access.nodeName);
+    throw isFromMount(request) ? cannotMount() : cannotRestrict(access.nodeName);
   }
   const isRestore = request.headers.has(restoreHeader);
   return access.authenticate({
     token,
-    tokenField,
+    tokenField: token === null && isFromMount(request) ? `${tokenField}, and ${notAdmitted}` : tokenField,
     isRestore,
     address: () => clientAddress(received),
   });
+}
+
+function isFromMount({ headers }: Request): boolean {
+  return headers.get(hopHeader) === mountMarks[hopHeader];
+}
+
+function cannotMount(): CarillonError {
+  return new CarillonError(
+    "forbidden",
+    `Cannot serve this request: the node has no tokens to check, and ${notAdmitted}; nothing was done, ` +
+      "so mount it with { authorize: (request) => …, hosts }, or give the node a token",
+  );
 }
 
 /** A node without a token lets every caller do everything, which would widen the rights of a scoped credential. */

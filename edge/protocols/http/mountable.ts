@@ -5,7 +5,7 @@ import { publicPaths } from "./public_paths.ts";
 import { operations } from "./routes.ts";
 
 /** `prefix`: the part of the request's path that belongs to the other app, as it was sent. */
-type Handler = (request: Request, prefix: string) => Promise<Response>;
+type Handler = (request: Request, prefix: string, context: unknown) => Promise<Response>;
 
 /** Requests whose first segment after the prefix is not one of the API's fall through to the app's later routes. */
 export function mountable(handler: Handler): Hono {
@@ -16,6 +16,8 @@ export function mountable(handler: Handler): Hono {
     // pattern may contain slashes.
     const depth = c.req.routePath.replace(/\{[^}]*\}/g, "").split("/").length - 1;
     const segments = pathOf(c.req.raw.url).split("/");
-    return roots.has(segments[depth] ?? "") ? handler(c.req.raw, segments.slice(0, depth).join("/")) : next();
+    return roots.has(segments[depth] ?? "")
+      ? handler(c.req.raw, segments.slice(0, depth).join("/"), c)
+      : next();
   });
 }

@@ -34,9 +34,14 @@ export const none: Query = new Map();
 
 /**
  * The query of a URL. Throws `bad-request` for an unknown, repeated or undecodable parameter. `headers`: those that the
- * route supports, in lower case.
+ * route supports, in lower case. `flags`: the parameters that are on if they have no `=`.
  */
-export function queryOf(url: string, known: readonly string[], headers: readonly string[] = []): Query {
+export function queryOf(
+  url: string,
+  known: readonly string[],
+  headers: readonly string[] = [],
+  flags: readonly string[] = [],
+): Query {
   const from = url.indexOf("?");
   if (from === -1) return none;
   const hash = url.indexOf("#");
@@ -57,7 +62,7 @@ export function queryOf(url: string, known: readonly string[], headers: readonly
     if (query.has(name)) {
       throw badRequest(`Cannot use query parameter "${name}": it is given twice`, { parameter: name });
     }
-    query.set(name, equals === -1 ? "" : decodeQuery(pair.slice(equals + 1)));
+    query.set(name, equals !== -1 ? decodeQuery(pair.slice(equals + 1)) : flags.includes(name) ? "1" : "");
   }
   return query;
 }
@@ -149,10 +154,10 @@ export function wholeNumber(text: string, name: string, least: number, most: num
   return value;
 }
 
-/** On for `?flag`, `?flag=1` and `?flag=true`; off for `0` and `false`. */
+/** On for `1` and `true`; off for `0` and `false`. An empty value, as from an unset variable, is neither. */
 export function isOn(text: string, name: string): boolean {
   if (text === "0" || text === "false") return false;
-  if (text === "" || text === "1" || text === "true") return true;
+  if (text === "1" || text === "true") return true;
   throw badRequest(`Cannot use ${name} ${quote(text)}: it must be 1 or 0`, { parameter: name });
 }
 

@@ -16,9 +16,11 @@ export type Check = (request: Request) => Query;
 export function checkOf(method: string, path: string, operation: Operation): Check {
   const known = [...Object.keys(operation.query ?? {}), ...(isGuarded(path) ? ["node"] : [])];
   const supported = Object.keys(operation.headers ?? {});
-  if (method === "GET") return ({ url }) => queryOf(url, known, supported);
+  const flags = known.filter((name) => operation.query?.[name]?.schema["type"] === "boolean");
+  if (method === "GET") return ({ url }) => queryOf(url, known, supported, flags);
   const refused = Object.entries(operation.refuses ?? {});
-  const isStrict = isDestructive(method, path, operation);
+  // The prefix of a new key is no limit.
+  const limiting = path === "/v1/add" ? [] : limits.filter((name) => known.includes(name));
   const ignored = conditions.filter((header) => !supported.includes(header) && !operation.refuses?.[header]);
   return ({ url, headers }) => {
     refuseUnsupportedHeaders(headers, supported);
@@ -27,8 +29,16 @@ export function checkOf(method: string, path: string, operation: Operation): Che
         throw badRequest(`Cannot use the header "${header}" here: ${why}`, { header });
       }
     }
-    const query = queryOf(url, known, supported);
-    if (isStrict) refuseIgnored(headers, query, ignored, operation.body !== undefined);
+    const query = queryOf(url, known, supported, flags);
+    const header = ignored.find((name) => headers.has(name));
+    if (header !== undefined) {
+      throw unclearArgument(header, "this route cannot check that header; leave it out");
+    }
+    const empty = limiting.find((name) => query.get(name) === "");
+    if (empty !== undefined) throw missingLimit(empty, "empty");
+    if (operation.body === undefined && Number(headers.get("content-length")) > blankBytesMax) {
+      throw unreadBody();
+    }
     return query;
   };
 }
@@ -41,30 +51,9 @@ const conditions = [
   "carillon-generation",
   "carillon-expect-offset",
 ];
-const limits = ["prefix", "prefix64"];
+const limits = ["prefix", "prefix64", "start", "start64"];
 /** Some clients send `{}` or `null` with every request. */
 const blankBytesMax = 4;
-
-function refuseIgnored(headers: Headers, query: Query, ignored: readonly string[], readsBody: boolean): void {
-  const header = ignored.find((name) => headers.has(name));
-  if (header !== undefined) {
-    throw unclearArgument(header, "this route cannot check that header; leave it out");
-  }
-  const empty = limits.find((name) => query.get(name) === "");
-  const hasBothEnds = ["start", "end"].every((name) => query.has(name) || query.has(`${name}64`));
-  if (empty !== undefined && !hasBothEnds) throw missingLimit(empty, "empty");
-  if (!readsBody && Number(headers.get("content-length")) > blankBytesMax) throw unreadBody();
-}
-
-function isDestructive(method: string, path: string, { query = {} }: Operation): boolean {
-  return method === "DELETE" || "dry-run" in query ||
-    method !== "GET" && /\/(trim|retention|seek|recovery)$/.test(path);
-}
-
-/** Whether the route needs `refuseBody`: arguments in a body would not limit what it changes. */
-export function ignoresBody(method: string, path: string, operation: Operation): boolean {
-  return isDestructive(method, path, operation) && operation.body === undefined;
-}
 
 /** Reads a body of unknown length, which `Check` cannot judge, and rejects unless it is blank. */
 export function refuseBody(request: Request): Promise<unknown> | undefined {

@@ -106,9 +106,9 @@ export function requestFor(
     ...ends,
     ...limit,
     // Most test nodes have no root token.
-    ...id === "createToken" && { "dry-run": "" },
-    ...id === "addGlobal" && { "dry-run": "" },
-    ...id === "revertEntries" && { "dry-run": "" },
+    ...id === "createToken" && { "dry-run": "1" },
+    ...id === "addGlobal" && { "dry-run": "1" },
+    ...id === "revertEntries" && { "dry-run": "1" },
     // The only region has no other to which its keys could move.
     ...id === "removeRegion" && additions.query?.["to"] === undefined && { "keep-group": "" },
     ...id === "removeGlobal" && { all: "" },
