@@ -110,8 +110,8 @@ export function requestFor(
     ...id === "addGlobal" && { "dry-run": "1" },
     ...id === "revertEntries" && { "dry-run": "1" },
     // The only region has no other to which its keys could move.
-    ...id === "removeRegion" && additions.query?.["to"] === undefined && { "keep-group": "" },
-    ...id === "removeGlobal" && { all: "" },
+    ...id === "removeRegion" && additions.query?.["to"] === undefined && { "keep-group": "1" },
+    ...id === "removeGlobal" && { all: "1" },
     ...additions.query,
   });
   const filled = path.replace(
