@@ -25,6 +25,7 @@ import {
   refuse,
   type Table,
 } from "./config/read.ts";
+import { checkExposure, type Spelling } from "./config/safety.ts";
 import { settings } from "./config/settings.ts";
 import type { ConfigSources, Origin } from "./config/sources.ts";
 import type { StoreSettings } from "./config/store.ts";
@@ -37,10 +38,11 @@ import {
   readNodes,
   readRegions,
 } from "./config/tables.ts";
-import { checkRootToken, readTokens, rootTokens } from "./config/tokens.ts";
+import { readTokens, rootTokens } from "./config/tokens.ts";
 import { parseToml } from "./config/toml.ts";
 import { unusedSettings } from "./config/unused.ts";
-import { unknownVariables, Values } from "./config/values.ts";
+import { Values } from "./config/values.ts";
+import { checkVariables } from "./config/variables.ts";
 import type { TokenCredential } from "./security/credentials/record.ts";
 import { regionWarnings } from "./cluster/regions/spelling.ts";
 import { grantWarnings } from "./security/credentials/grant_warnings.ts";
@@ -81,6 +83,8 @@ export interface Config {
   readonly pageOrigins?: readonly string[];
   /** Absent while Deno KV Connect is served. */
   readonly denoKv?: false;
+  /** A proxy or a private network protects the ports. Absent unless it is on. */
+  readonly plaintext?: true;
   /** Absent if none of them is set. */
   readonly tls?: TlsSettings;
   /** Null if the node has no peers and cannot be joined. */
@@ -129,6 +133,7 @@ export interface Config {
 export function loadConfig(sources: ConfigSources): Config {
   const file = ofCluster(readFile(sources.file), sources.own);
   const values = new Values(sources, file);
+  const unknown = checkVariables(sources.environment, values);
   const nodes = file.nodes === undefined ? [] : readNodes(file.nodes);
   const keys: NodeKeys = file.nodes === undefined ? new Map() : readKeys(file.nodes);
   const groups = file.groups === undefined ? undefined : readGroups(file.groups);
@@ -183,6 +188,7 @@ export function loadConfig(sources: ConfigSources): Config {
     ...origins !== null &&
       { pageOrigins: origins.map((text) => asOrigin(text, values.place("listen.origins"))) },
     ...values.get("listen.denoKv") === "off" && { denoKv: false },
+    ...values.get("listen.plaintext") === "on" && { plaintext: true },
     ...tlsOf(values),
     link,
     tokens: rootTokens(values.secrets("listen.token"), values.place("listen.token")),
@@ -201,7 +207,7 @@ export function loadConfig(sources: ConfigSources): Config {
     ...watches !== null && { watches },
     ...values.isGiven("node.cacheMb") && { cacheBytes: Math.round(values.get("node.cacheMb") * 2 ** 20) },
     ...storeOf(values),
-    ...backupOf(values, sources.home),
+    ...backupOf(values),
     stateCheckMs: values.get("node.stateCheck"),
     ...values.isGiven("node.slowRequest") && { slowRequestMs: values.get("node.slowRequest") },
     durability: values.get("durability.ack"),
@@ -209,14 +215,10 @@ export function loadConfig(sources: ConfigSources): Config {
     delays,
     origins: values.origins(),
     warnings: [
-      ...unknownVariables(sources.environment),
+      ...unknown,
       ...unusedSettings(values, listed, isLinked),
-      ...values.durationWarnings(),
       ...regionWarnings(topology),
       ...credentials?.flatMap(grantWarnings) ?? [],
-      ...sources.environment["CARILLON_LISTEN_TOKEN"] === "" && !values.isGiven("listen.token")
-        ? ["CARILLON_LISTEN_TOKEN is empty, so the node has no token and accepts every request"]
-        : [],
       ...addressWarnings(values, listed),
       ...servesTls(values) && listed?.http?.startsWith("http:")
         ? [
@@ -243,16 +245,18 @@ export function checkSafety(config: Config, insecure: boolean): void {
     });
   }
   checkJoins(config.keys, config.links.driver);
-  checkRootToken(config.tokens, config.credentials ?? []);
-  const ports = { http: config.http, etcd: config.tls?.etcdClientCa === undefined ? config.etcd : undefined };
-  for (const [name, port] of Object.entries(ports)) {
-    if (insecure || port === undefined || isLoopback(port.host) || config.tokens.length > 0) continue;
-    refuse(
-      `listen.${name} ${formatAddress(port)}: any client that reaches it could read and write all data; ` +
-        `set listen.token, listen on 127.0.0.1, or pass --insecure`,
-    );
-  }
+  checkExposure({ ...config, token: config.tokens, insecure }, settingSpelling);
 }
+
+const settingSpelling: Spelling = {
+  http: "listen.http",
+  etcd: "listen.etcd",
+  token: "listen.token",
+  tls: "tls.cert and tls.key",
+  insecure: "--insecure",
+  plaintext:
+    'set listen.plaintext = "on" or CARILLON_LISTEN_PLAINTEXT=on. In a generated deployment, "carillon deploy PLATFORM --force" does that',
+};
 
 /** One line per risky setting that an operator must not overlook. */
 export function riskWarnings(config: Config): string[] {
@@ -474,7 +478,7 @@ function addressWarnings(values: Values, self: NodeInput | undefined): string[] 
   }
   if (isLoopback(host) && !isLoopback(advertised.host)) {
     return [
-      `${where}, which only this machine could reach; unless a proxy forwards them, set listen.http = ":${port}" and listen.token`,
+      `${where}, which only this machine could reach; unless a proxy forwards them, set listen.http = ":${port}", listen.token and tls.cert`,
     ];
   }
   return [];

@@ -21,7 +21,7 @@ export type { LocalCarillon, NodeOptions, PublicKeys } from "./node/options.ts";
  * Connects to running nodes; nothing is sent before the first call. Throws CarillonError `config` for an invalid URL.
  */
 export function open(
-  urls: string | readonly string[],
+  urls: string | URL | readonly (string | URL)[],
   options?: ClientOptions,
 ): Promise<CarillonHandle>;
 /**
@@ -33,29 +33,33 @@ export function open(
 export function open(options?: NodeOptions): Promise<CarillonHandle & LocalCarillon>;
 export async function open(
   ...given: [
-    target?: string | readonly string[] | NodeOptions | undefined,
+    target?: string | URL | readonly (string | URL)[] | NodeOptions | undefined,
     options?: ClientOptions | undefined,
   ]
 ): Promise<CarillonHandle> {
-  const [target = {}, options = {}] = given;
-  if (typeof target === "string" || Array.isArray(target)) {
+  const [target, options = {}] = given;
+  if (typeof target === "string" || target instanceof URL || Array.isArray(target)) {
     checkConnectOptions(options);
-    return checked(await connectFromHere([target].flat(), options), grantWarnings);
+    return checked(await connectFromHere([target].flat().map(String), options), grantWarnings);
   }
   // Loaded lazily, so that client commands start faster.
-  const [{ openNode }, { checkNodeOptions, checkedValues }, { openShared }] = await Promise.all([
+  const [{ openNode }, { checkedOptions, checkPorts }, { openShared }] = await Promise.all([
     import("./node/open.ts"),
     import("./node/option_warnings.ts"),
     import("./node/shared_nodes.ts"),
   ]);
-  checkNodeOptions(given);
-  const start = (options: NodeOptions): Promise<LocalCarillon & Extensions> => openNode(options, runtime);
-  return await openShared(checkedValues(target as NodeOptions), { start, handleOf });
+  const nodeOptions = checkedOptions(given);
+  return await openShared(nodeOptions, {
+    start: (options): Promise<LocalCarillon & Extensions> => openNode(options, runtime),
+    handleOf: (node, close) =>
+      handleOf(node, close, (token) => checkPorts({ ...nodeOptions, token, credentials: [] })),
+  });
 }
 
 function handleOf(
   node: LocalCarillon & Extensions,
   close: () => Promise<void>,
+  checkTokens: (tokens: readonly string[]) => void,
 ): CarillonHandle & LocalCarillon {
   return {
     ...checked(node, grantWarnings),
@@ -70,7 +74,10 @@ function handleOf(
     },
     ready: (withinMs) => node.ready(withinMs),
     changeKeys: (keys) => node.changeKeys(keys),
-    changeTokens: (tokens, credentials) => node.changeTokens(tokens, credentials),
+    changeTokens(tokens, credentials) {
+      checkTokens(tokens);
+      node.changeTokens(tokens, credentials);
+    },
     tell: (event) => node.tell(event),
     close,
     [Symbol.asyncDispose]: close,

@@ -71,7 +71,7 @@ export async function deploy(call: Call, policies?: LivePolicies): Promise<numbe
     : await withIdOf(directory, configText(configured, { platform: name, token: platform.token }));
   // Run a node's startup checks before writing anything.
   const loaded = loadAsNode({ path: cluster.file?.path ?? joinPath(directory, configFile), text: config });
-  checkSafety(loaded, false);
+  checkSafety({ ...loaded, plaintext: true }, false);
   const program = await ownProgram();
   const image = call.text("image") ?? (name === "systemd" ? null : await imageIn(directory));
   const plan: Plan = {

@@ -10,11 +10,11 @@ import {
   type BackupSettings,
   defaultBackup,
 } from "./backup.ts";
-import { fromHome, name, read, refuse } from "./read.ts";
+import { name, read, refuse } from "./read.ts";
 import type { Values } from "./values.ts";
 
 /** Empty if no destination is set. Throws `config`. */
-export function backupOf(values: Values, home: string | undefined): { readonly backup?: BackupSettings } {
+export function backupOf(values: Values): { readonly backup?: BackupSettings } {
   const [to, regions] = [values.get("backup.to"), values.get("backup.regions")];
   if (to === null && regions === null) return {};
   const [endpoint, s3Region] = [values.get("backup.endpoint"), values.get("backup.s3Region")];
@@ -27,17 +27,19 @@ export function backupOf(values: Values, home: string | undefined): { readonly b
       `${values.place("backup.recipients")}: each must be an age public key (age1…), never a private one`,
     );
   }
+  const located = (key: "backup.to" | "backup.regions", text: string): string =>
+    text.includes("://") ? text : values.path(key, text);
   const entryOf = (text: string): [string, string] => {
     const [, region, location] = /^([\w.-]+)=(.+)$/.exec(text) ??
       refuse(`${values.place("backup.regions")}: each must look like "fra=s3://BUCKET/PREFIX"`);
-    return [region!, fromHome(location!, home)];
+    return [region!, located("backup.regions", location!)];
   };
   const secret = (key: `backup.${keyof BackupCredentials}`): string => {
     const [first, ...more] = values.secrets(key);
     return more.length === 0 ? first!.trim() : refuse(`${values.place(key)}: it must be one string`);
   };
   const backup: BackupSettings = {
-    ...to !== null && { to: fromHome(to, home) },
+    ...to !== null && { to: located("backup.to", to) },
     ...regions !== null && { regions: Object.fromEntries(regions.map(entryOf)) },
     every: values.get("backup.every"),
     keep: values.get("backup.keep"),

@@ -4,9 +4,6 @@ import { refuse } from "./read.ts";
 
 /** A shorter part of a random token could be guessed. */
 const strongTokenLengthMin = 16;
-/** What a script or template leaves behind when it has failed to look up the secret. */
-const placeholder =
-  /^(null|undefined|none|nil|false|["'[\]]+|<.*>|\$?\{.*\}|\$\(.*\)|\$[a-z_]+|error[: ].*)$/i;
 
 /**
  * Throws `config` if the new root tokens would protect the node less than the current ones. Addresses play no part: the
@@ -23,12 +20,6 @@ export function checkStillProtected(
     refuse(
       "a configuration without listen.token: the running node would accept every request; " +
         "add the setting again, or restart the node to run it without a token",
-    );
-  }
-  if (next.some((token) => placeholder.test(token) && !current.includes(token))) {
-    refuse(
-      "listen.token: it looks like a placeholder or an error message, not a secret; check the program that wrote it, " +
-        "or restart the node to use it anyway",
     );
   }
   const isStrong = ({ length }: string): boolean => length >= strongTokenLengthMin;

@@ -27,6 +27,9 @@ export function asOrigin(text: string, place: string): string {
   if (pathname.length > 1 || `${search}${hash}${username}` !== "") {
     refuse(`${place}: an origin has no path; write "${origin}", not ${JSON.stringify(text)}`);
   }
+  if (origin.includes("*") && !isPattern(origin)) {
+    refuse(`${place}: in "${origin}", a domain must follow the wildcard, as in "https://*.app.example"`);
+  }
   return origin;
 }
 

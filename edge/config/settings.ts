@@ -24,7 +24,6 @@ interface Kind<T> {
   readonly kind: "text" | "path" | "address" | "number" | "choice" | "secrets" | "names";
   readonly schema: Schema<T>;
   readonly choices?: readonly string[];
-  readonly isDuration?: true;
 }
 
 interface Described<T, Fallback = string | number | null> extends Kind<T> {
@@ -107,7 +106,11 @@ export const settingsByKey = {
     null,
     "machine that this node runs on; a group's replicas are spread over hosts (default: the node's name)",
   ),
-  "node.data": setting(path, "./data", "data directory (default: ./data)"),
+  "node.data": setting(
+    path,
+    "./data",
+    "data directory (default: ./data, beside the configuration file if there is one)",
+  ),
   "node.key": setting(path, null, "file with this node's private keys (default: node.key in node.data)"),
   "node.join": setting(
     path,
@@ -155,7 +158,7 @@ export const settingsByKey = {
     "megabytes of history on disk for watches, reads of the past and reverts, per partition (default: 64)",
   ),
   "store.history": setting(
-    { kind: "text", schema: history, isDuration: true },
+    { kind: "text", schema: history },
     null,
     "also retain all changes of this time, such as 24h, as far as memory and disk allow",
   ),
@@ -170,7 +173,7 @@ export const settingsByKey = {
     "destinations of single regions, as REGION=URL, instead of backup.to",
   ),
   "backup.every": setting(
-    { kind: "text", schema: backupEvery, isDuration: true },
+    { kind: "text", schema: backupEvery },
     defaultBackup.every,
     "interval of scheduled backups, the same at all nodes (default: 1h)",
   ),
@@ -211,6 +214,11 @@ export const settingsByKey = {
     "address for etcd v3 clients, such as 127.0.0.1:2379 (default: off)",
   ),
   "listen.token": setting(secrets, null, "access token that clients must send as `Authorization: Bearer …`"),
+  "listen.plaintext": setting(
+    oneOf("on", "off"),
+    "off",
+    "allow a token without TLS on a non-loopback address that a proxy or private network protects (default: off)",
+  ),
   "listen.hosts": setting(
     nameList,
     null,
@@ -265,7 +273,7 @@ export const settingsByKey = {
     "merge rr: slots per second that each group fills, with skips if it is idle (λ)",
   ),
   "cluster.skipIntervalMs": setting(
-    { ...numeric(millis), isDuration: true },
+    numeric(millis),
     5,
     "merge rr: milliseconds between skip proposals (Δ)",
   ),
@@ -306,7 +314,7 @@ function durationFrom(minMs: number): Kind<number> {
     const ms = parseDuration(value) === 0 ? 0 : readDuration(value, { minMs, maxMs: 7 * 86_400_000 });
     return typeof ms === "number" ? ms : reject(ms.trouble);
   });
-  return { kind: "text", schema, isDuration: true };
+  return { kind: "text", schema };
 }
 
 function numeric(schema: Schema<number>): Kind<number> {

@@ -12,6 +12,10 @@ export interface ConfigSources {
   readonly own?: NodeInput & { readonly keys?: readonly string[] };
   /** The expansion of a leading `~/`; absent if such paths are literal. */
   readonly home?: string;
+  /** Resolves a path that the file has, or a default one. Absent if they are used as written. */
+  readonly locate?: (path: string) => string;
+  /** The data directory, if the caller has had to choose between two. */
+  readonly data?: string;
   /** The text of the file named by a `file:` secret, without the line end; throws if it cannot be read. */
   readonly readSecret: (path: string) => string;
 }

@@ -34,10 +34,14 @@ export function rootTokens(given: string | readonly string[], place: string): re
 }
 
 /** A node without a root token accepts every request, so its credentials would only seem to protect it. */
-export function checkRootToken(tokens: readonly string[], credentials: readonly TokenCredential[]): void {
+export function checkRootToken(
+  tokens: readonly string[],
+  credentials: readonly TokenCredential[],
+  setting: string = "listen.token",
+): void {
   if (tokens.length > 0 || credentials.length === 0) return;
   refuse(
-    `credential "${credentials[0]!.name}": without a root token, every request is accepted; set listen.token`,
+    `credential "${credentials[0]!.name}": without a root token, every request is accepted; set ${setting}`,
   );
 }
 

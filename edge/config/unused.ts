@@ -1,6 +1,6 @@
 /** Finds settings that are valid, but have no effect in their combination (docs/design/security.md). */
 import { isS3 } from "../backups/destinations/location.ts";
-import { isPattern } from "./origins.ts";
+import { refuse } from "./read.ts";
 import type { SettingKey } from "./settings.ts";
 import type { NodeInput } from "./tables.ts";
 import type { Values } from "./values.ts";
@@ -14,14 +14,19 @@ const ofS3: readonly SettingKey[] = [
   "backup.sessionToken",
 ];
 
-/** `listed`: this node's entry in the file or in the stored configuration. */
+type Rule = readonly [keys: readonly SettingKey[], isUnused: boolean, why: string];
+
+/**
+ * Throws `config` for a setting that promises backups or protection. Returns warnings about the others, which nodes may share.
+ * `listed`: this node's entry in the file or in the stored configuration.
+ */
 export function unusedSettings(values: Values, listed: NodeInput | undefined, hasLink: boolean): string[] {
   const region = listed === undefined ? values.get("node.region") : listed.region ?? "local";
   const destinations = [
     values.get("backup.to") ?? [],
     values.get("backup.regions")?.map((entry) => entry.slice(entry.indexOf("=") + 1)) ?? [],
   ].flat();
-  const rules: readonly (readonly [keys: readonly SettingKey[], isUnused: boolean, why: string])[] = [
+  const harmless: readonly Rule[] = [
     [
       ["node.region"],
       values.get("node.region") !== region,
@@ -42,6 +47,8 @@ export function unusedSettings(values: Values, listed: NodeInput | undefined, ha
       hasLink && values.get("link.driver") === "h2",
       'it is for UDP, and link.driver is "h2"',
     ],
+  ];
+  const misleading: readonly Rule[] = [
     [
       ["backup.every", "backup.keep", "backup.keepDays", "backup.recipients", ...ofS3],
       destinations.length === 0,
@@ -55,28 +62,20 @@ export function unusedSettings(values: Values, listed: NodeInput | undefined, ha
     ],
     [["tls.etcdClientCa"], !values.isGiven("listen.etcd"), "it protects only listen.etcd, which is off"],
   ];
-  return [
-    ...rules.flatMap(([keys, isUnused, why]) =>
-      keys.filter((key) => isUnused && values.isGiven(key)).map((key) =>
-        `${values.place(key)} has no effect: ${why}`
-      )
-    ),
-    ...unusedHosts(values.get("listen.hosts") ?? [], values.place("listen.hosts")),
-    ...unusedOrigins(values.get("listen.origins") ?? [], values.place("listen.origins")),
-  ];
-}
-
-export function unusedHosts(names: readonly string[], place: string): string[] {
-  return names.filter((name) => name.includes("*"))
-    .map((name) =>
-      `${JSON.stringify(name)} in ${place} has no effect: there are no wildcards; list each name`
+  const found = (rules: readonly Rule[]): (readonly [place: string, why: string])[] =>
+    rules.flatMap(([keys, isUnused, why]) =>
+      keys.filter((key) => isUnused && values.isGiven(key)).map((key) => [values.place(key), why] as const)
     );
+  for (const [place, why] of found(misleading)) {
+    refuse(`${place}: ${why}; change that, or remove the setting`);
+  }
+  checkHosts(values.get("listen.hosts") ?? [], values.place("listen.hosts"));
+  return found(harmless).map(([place, why]) => `${place} has no effect: ${why}`);
 }
 
-export function unusedOrigins(origins: readonly string[], place: string): string[] {
-  return origins.filter((origin) => origin.includes("*") && !isPattern(origin)).map((origin) =>
-    `${
-      JSON.stringify(origin)
-    } in ${place} has no effect: a domain must follow the wildcard, as in "https://*.app.example"`
-  );
+export function checkHosts(names: readonly string[], place: string): void {
+  const pattern = names.find((name) => name.includes("*"));
+  if (pattern !== undefined) {
+    refuse(`${place}: "${pattern}" matches nothing, since there are no wildcards; list each name`);
+  }
 }

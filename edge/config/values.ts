@@ -1,11 +1,9 @@
 /** The single-valued settings of one configuration, each looked up as flag, variable, file entry, default. */
-import { durationWarnings } from "../../services/call/arguments/duration.ts";
 import { describeSystemError } from "../runtime/system_errors.ts";
 import { isPemText } from "../security/tls/pem.ts";
-import { didYouMean, suggest } from "../util/suggest.ts";
+import { didYouMean } from "../util/suggest.ts";
 import { fromHome, read, refuse, type Table } from "./read.ts";
 import {
-  clientVariables,
   type Setting,
   type SettingKey,
   settings,
@@ -45,9 +43,22 @@ export class Values {
     const { value } = this.#find(key);
     const { kind, schema } = settingsByKey[key];
     const valid = value === null ? null : read<unknown>(schema, value, this.place(key));
-    return (kind === "path" && valid !== null
-      ? fromHome(valid as string, this.#sources.home)
-      : valid) as ValueOf<Key>;
+    return (kind === "path" && valid !== null ? this.path(key, valid as string) : valid) as ValueOf<Key>;
+  }
+
+  /** Resolves a path in the value of `key`. Those of flags and variables stay relative to the working directory. */
+  path(key: SettingKey, text: string): string {
+    const { home, locate, data } = this.#sources;
+    const path = fromHome(text, home);
+    if (key === "node.data" && data !== undefined) return data;
+    return locate === undefined || isPemText(text) || /^(flag|env) /.test(this.#find(key).origin)
+      ? path
+      : locate(path);
+  }
+
+  /** The value before it is checked. */
+  written(key: SettingKey): unknown {
+    return this.#find(key).value;
   }
 
   /**
@@ -63,7 +74,7 @@ export class Values {
   /** The files that the secrets are read from. */
   secretFiles(key: SettingKey): readonly string[] {
     return this.#secretTexts(key).flatMap((text) =>
-      text.startsWith("file:") ? [fromHome(text.slice(5), this.#sources.home)] : []
+      text.startsWith("file:") ? [this.path(key, text.slice(5))] : []
     );
   }
 
@@ -76,16 +87,10 @@ export class Values {
     return origin === "default" || origin.startsWith("file") ? key : `${key} (${origin})`;
   }
 
-  durationWarnings(): string[] {
-    return settings.flatMap(({ key, isDuration }) =>
-      isDuration ? durationWarnings(this.#find(key).value, this.place(key)) : []
-    );
-  }
-
   origins(): Origin[] {
     return settings.map((setting) => {
       const { value, origin } = this.#find(setting.key);
-      return { key: setting.key, value: shown(setting, value, this.#sources.home), origin };
+      return { key: setting.key, value: shown(setting, value, this), origin };
     });
   }
 
@@ -110,10 +115,11 @@ export class Values {
       return this.#sources.environment[name] ?? refuse(`${key}: the variable ${name} is not set`);
     }
     if (!text.startsWith("file:")) return text;
+    const path = this.path(key, text.slice(5));
     try {
-      return this.#sources.readSecret(fromHome(text.slice(5), this.#sources.home));
+      return this.#sources.readSecret(path);
     } catch (error) {
-      refuse(`${key}: ${text.slice(5)} cannot be read (${describeSystemError(error)})`, error);
+      refuse(`${key}: ${path} cannot be read (${describeSystemError(error)})`, error);
     }
   }
 
@@ -131,29 +137,12 @@ export class Values {
   }
 }
 
-function shown(setting: Setting, value: unknown, home: string | undefined): string {
+function shown(setting: Setting, value: unknown, values: Values): string {
   if (value === null || value === undefined) return "-";
   if (setting.key.startsWith("tls.") && isPemText(String(value))) return "***";
-  if (setting.kind === "path") return fromHome(String(value), home);
+  if (setting.kind === "path") return values.path(setting.key, String(value));
   if (setting.kind !== "secrets") return String(value);
   return (Array.isArray(value) ? value : [value]).map((text) =>
     /^(file|env):/.test(String(text)) ? text : "***"
   ).join(", ");
-}
-
-/**
- * Warns about unknown `CARILLON_` variables. They are not errors, because Kubernetes sets CARILLON_PORT for
- * any service of that name.
- */
-export function unknownVariables(environment: ConfigSources["environment"]): string[] {
-  const known = [...settings.map((setting) => variableOf(setting.key)), ...clientVariables];
-  return Object.keys(environment)
-    .filter((name) => name.startsWith("CARILLON_") && !known.includes(name))
-    .map((name) => {
-      // Compared without the prefix that all share, which would make any two short names look alike.
-      const candidate = suggest(name.slice(9), known.map((other) => other.slice(9)));
-      return `the variable ${name} is unknown and ignored${
-        candidate === null ? "" : `; did you mean "CARILLON_${candidate}"?`
-      }`;
-    });
 }

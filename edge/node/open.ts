@@ -12,9 +12,8 @@ import type { NodeInfo } from "../cluster/changes/membership.ts";
 import { readSaved, type Saved } from "../cluster/store/config_file.ts";
 import { publicKeysOf } from "../cluster/document/document.ts";
 import type { BalanceTuning } from "../cluster/controllers/balancer/balancer.ts";
-import { type Address, read } from "../config/read.ts";
+import { read } from "../config/read.ts";
 import { clusterId as clusterIdSchema } from "../config/settings.ts";
-import { checkedTokens, checkRootToken } from "../config/tokens.ts";
 import { nameOf } from "../health/status.ts";
 import type { Identity } from "../network/link/keys/identity.ts";
 import type { Runtime } from "../runtime.ts";
@@ -74,10 +73,6 @@ export async function openNode(
 ): Promise<LocalNode> {
   if (runtime.copyPart !== undefined) copyWith(runtime.copyPart);
   checkDuration(Math.max(0, given.readyWithinMs ?? 0), "readyWithinMs", { maxMs: Infinity });
-  checkAddress("http", given.http === false ? undefined : given.http);
-  checkAddress("link", given.link);
-  checkAddress("etcd", given.etcd);
-  checkRootToken([given.token ?? []].flat(), checkedTokens(given.credentials ?? []));
   const { certificate, ca } = await tlsOf(given);
   const backups = given.backup ? await prepareBackups(given.backup) : null;
   const saved = await readIfThere(given, runtime) ?? more.invited ?? null;
@@ -236,15 +231,6 @@ async function tlsOf({ tls }: NodeOptions): Promise<{ certificate: ServedCertifi
     );
   }
   return { certificate, ...tls.ca !== undefined && { ca: await loadAuthorities(tls.ca, "tls.ca") } };
-}
-
-/** JavaScript callers may pass a bare port number. Throws `config`. */
-function checkAddress(name: string, address: Address | undefined): void {
-  if (address === undefined || address === null || typeof address.host === "string") return;
-  throw new CarillonError(
-    "config",
-    `Cannot use the option ${name}: it needs a host and a port, such as { host: "127.0.0.1", port: 4100 }`,
-  );
 }
 
 /** Reads the cluster configuration stored by the node's previous run. */

@@ -1,17 +1,15 @@
-/** Checks the arguments with which `open` starts an embedded node: refuses invalid values, and warns about likely mistakes. */
+/** Checks the arguments with which `open` starts an embedded node. */
 import type { TopologyInput } from "../../core/topology.ts";
-import { durationWarnings } from "../../services/call/arguments/duration.ts";
-import { defined, type Known } from "../../services/operations/options.ts";
+import type { Known, Rule } from "../../services/operations/options.ts";
 import type { ClusterInput, GlobalInput, RegionInput } from "../cluster/regions/input.ts";
 import { type Address, read, refuse } from "../config/read.ts";
+import { checkExposure, type Spelling } from "../config/safety.ts";
 import { mtuBytes, settingsByKey } from "../config/settings.ts";
-import { rootTokens } from "../config/tokens.ts";
-import { unusedHosts, unusedOrigins } from "../config/unused.ts";
+import { checkedTokens, rootTokens } from "../config/tokens.ts";
+import { checkHosts } from "../config/unused.ts";
 import { defaultCheckpointLimits } from "../storage/checkpoints/limits.ts";
-import { checkOptions, nested, warnOnce } from "../util/warnings.ts";
+import { checkOptions, nested } from "../util/warnings.ts";
 import type { NodeOptions } from "./options.ts";
-
-const inMemory = "starts a private in-memory node, whose data is lost when the process ends";
 
 type Group = NonNullable<TopologyInput["groups"]>[number];
 
@@ -69,9 +67,16 @@ const checkpoints = Object.fromEntries(
 );
 
 const known: Known<NodeOptions> = {
-  data: true,
-  durability: true,
-  topology: nested<ClusterInput>("topology", topology),
+  data: (value, call, { durability }: NodeOptions) =>
+    durability === "memory" || typeof value === "string" && value.trim() !== ""
+      ? null
+      : `${call} got data: ${
+        shown(value)
+      }; is an environment variable unset? Pass the path of a directory, ` +
+        'or durability: "memory" for a node that loses its data when it closes',
+  durability: (value, call, options: NodeOptions) =>
+    options.data ? null : given("durability", "for a node in memory, or add data")(value, call, options),
+  topology: given("topology", "for a standalone node", nested<ClusterInput>("topology", topology)),
   self: true,
   clusterId: true,
   zone: true,
@@ -80,12 +85,16 @@ const known: Known<NodeOptions> = {
   hosts: true,
   origins: true,
   denoKv: true,
-  tls: nested<NonNullable<NodeOptions["tls"]>>("tls", {
-    cert: true,
-    key: true,
-    ca: true,
-    etcdClientCa: true,
-  }),
+  tls: given(
+    "tls",
+    "to serve without TLS",
+    nested<NonNullable<NodeOptions["tls"]>>("tls", {
+      cert: true,
+      key: true,
+      ca: true,
+      etcdClientCa: given("etcdClientCa", "to require no client certificate"),
+    }),
+  ),
   etcd: nested<Address>("etcd", address),
   link: nested<Address>("link", address),
   keys: true,
@@ -94,7 +103,9 @@ const known: Known<NodeOptions> = {
   joinToken: true,
   joinFile: true,
   links: nested<NonNullable<NodeOptions["links"]>>("links", { driver: true, mtuBytesMax: true, trace: true }),
-  token: true,
+  token: given("token", "to accept every request"),
+  insecure: true,
+  plaintext: true,
   credentials: true,
   delays: true,
   readyWithinMs: true,
@@ -113,7 +124,7 @@ const known: Known<NodeOptions> = {
     every: true,
     keep: true,
     keepDays: true,
-    recipients: true,
+    recipients: given("recipients", "for unencrypted backups in a directory"),
     endpoint: true,
     s3Region: true,
     ca: true,
@@ -124,75 +135,94 @@ const known: Known<NodeOptions> = {
   onCrash: true,
 };
 
-const unlessInMemory: Known<NodeOptions> = {
-  ...known,
-  data: defined(`data: undefined, so it ${inMemory}; is an environment variable unset?`),
+const spelling: Spelling = {
+  http: "the option http",
+  etcd: "the option etcd",
+  token: "the option token",
+  tls: "the option tls",
+  insecure: "insecure: true",
+  plaintext: "pass plaintext: true",
 };
 
-/** `given`: all arguments of `open`, whose first is not a URL string. */
-export function checkNodeOptions(given: readonly unknown[]): void {
-  if (given.length === 0) return;
-  const [options, second] = given;
-  if (options === undefined) {
-    return warnOnce(
-      `open(undefined) ${inMemory}; is an environment variable unset? Pass a URL to connect, or call open() if this ` +
-        "is intended",
-    );
-  }
-  if (options instanceof URL) {
-    return warnOnce(`open with a URL object ${inMemory}; to connect, pass a string: open(url.href)`);
-  }
-  checkOptions(
-    "open",
-    options,
-    (options as NodeOptions | null)?.durability === "memory" ? known : unlessInMemory,
-  );
-  for (const warning of unusedOptions(options ?? {})) warnOnce(`open: ${warning}`);
-  if (second !== undefined) warnOnce("open ignores its second argument unless the first is a URL");
-}
-
-const meansToken = /^(tokens|(access|auth|root|admin)_?tokens?)$/i;
-
-/** Throws `config` for values that a configuration file could not have either. Returns the options, normalized. */
-export function checkedValues(given: NodeOptions): NodeOptions {
-  const { durability, links, denoKv, token, hosts } = given;
-  read(settingsByKey["durability.ack"].schema, durability ?? "sync", "the option durability");
-  read(settingsByKey["link.driver"].schema, links?.driver ?? "auto", "the option links.driver");
-  if (links?.mtuBytesMax) read(mtuBytes, links.mtuBytesMax, "the option links.mtuBytesMax");
-  if (typeof (denoKv ?? true) !== "boolean") {
-    refuse(`the option denoKv: it must be true or false, not ${JSON.stringify(denoKv)}`);
-  }
-  const misnamed = Object.entries(given).find(([name, value]) => value && meansToken.test(name));
-  if (misnamed !== undefined && token === undefined && (given.http || given.etcd)) {
+/** Throws `config`, or returns the options, normalized. `args`: all arguments of `open`, whose first is no URL. */
+export function checkedOptions(args: readonly unknown[]): NodeOptions {
+  const [first, second] = args.length === 0 ? [{}] : args;
+  if (first === undefined || first === null) {
     refuse(
-      `the option ${misnamed[0]}: it does not exist, so the node would accept every request; name it token`,
+      `open(${first}): is an environment variable unset? Pass a URL to connect, { data } to start a node, ` +
+        "or no argument for a node that loses its data when it closes",
     );
   }
-  return {
-    ...given,
+  checkOptions("open", first, known);
+  if (second !== undefined) {
+    refuse("the second argument of open: it is only for a URL; put a node's options into the first");
+  }
+  // Options are copied, which would lose those that a class or a prototype provides.
+  const options: NodeOptions = Object.fromEntries(
+    Object.keys(known).filter((name) => name in (first as object)).map((
+      name,
+    ) => [name, Reflect.get(first, name)]),
+  );
+  checkValues(options);
+  const { token, hosts } = options;
+  const normalized = {
+    ...options,
     ...token !== undefined && { token: rootTokens(token, "the option token") },
     ...hosts && { hosts: [hosts].flat() },
   };
+  checkPorts(normalized);
+  checkHosts(normalized.hosts?.map(String) ?? [], "the option hosts");
+  checkUsed(normalized);
+  return normalized;
 }
 
-function unusedOptions(options: NodeOptions): string[] {
-  const { http, etcd, tls, hosts, origins, token } = options;
-  const rules: readonly (readonly [applies: unknown, warning: string])[] = [
-    [
-      (http || etcd) && "token" in options && token === undefined,
-      "token is undefined, so every request is accepted; is an environment variable unset?",
-    ],
-    [tls?.cert && !http && !etcd, "tls.cert has no effect without http or etcd"],
-    [tls?.etcdClientCa && !etcd, "tls.etcdClientCa has no effect without etcd"],
-    [hosts?.length && !http, "hosts has no effect without http: node.fetch serves any host name"],
-    [options.privateKey && options.keyFile, "keyFile has no effect with privateKey"],
-    [options.joinToken && options.joinFile, "joinFile has no effect with joinToken"],
+/** The checks of `carillon start`. Throws `config`. */
+export function checkPorts(options: NodeOptions): void {
+  checkExposure({ ...options, credentials: checkedTokens(options.credentials ?? []) }, spelling);
+}
+
+/** Refuses the values that a configuration file could not have either. */
+function checkValues(options: NodeOptions): void {
+  const { durability, links } = options;
+  read(settingsByKey["durability.ack"].schema, durability ?? "sync", "the option durability");
+  read(settingsByKey["link.driver"].schema, links?.driver ?? "auto", "the option links.driver");
+  if (links?.mtuBytesMax) read(mtuBytes, links.mtuBytesMax, "the option links.mtuBytesMax");
+  for (const name of ["denoKv", "insecure", "plaintext"] as const) {
+    if (typeof (options[name] ?? true) === "boolean") continue;
+    refuse(`the option ${name}: it must be true or false, not ${JSON.stringify(options[name])}`);
+  }
+  for (const name of ["http", "link", "etcd"] as const) {
+    const value = options[name] ?? false;
+    if (value === false || typeof value.host === "string") continue;
+    refuse(`the option ${name}: it needs a host and a port, such as { host: "127.0.0.1", port: 4100 }`);
+  }
+}
+
+function checkUsed(options: NodeOptions): void {
+  const { http, etcd, tls, hosts } = options;
+  const rules: readonly (readonly [applies: unknown, name: string, when: string])[] = [
+    [tls?.cert && !http && !etcd, "tls.cert", "without http or etcd"],
+    [tls?.etcdClientCa && !etcd, "tls.etcdClientCa", "without etcd"],
+    [hosts?.length && !http, "hosts", "without http, since a mounted API has its own hosts"],
+    [options.privateKey && options.keyFile, "keyFile", "with privateKey"],
+    [options.joinToken && options.joinFile, "joinFile", "with joinToken"],
+    [options.clusterId && !options.data && !options.durability, "clusterId", "without data"],
   ];
-  return [
-    ...rules.flatMap(([applies, warning]) => applies ? [warning] : []),
-    ...unusedHosts([hosts ?? []].flat().map(String), "hosts"),
-    ...unusedOrigins([origins ?? []].flat().map(String), "origins"),
-    ...durationWarnings(options.store?.history, "store.history"),
-    ...durationWarnings(options.backup?.every, "backup.every"),
-  ];
+  for (const [applies, name, when] of rules) {
+    if (applies) refuse(`the option ${name}: it has no effect ${when}; change that, or leave it out`);
+  }
+}
+
+/** For an option that a failed lookup must not remove. `purpose` says when to leave it out. */
+function given(name: string, purpose: string, rule?: Rule): Rule {
+  return (value, call, options) =>
+    value === undefined || value === null || value === ""
+      ? `${call} got ${name}: ${
+        shown(value)
+      }; is an environment variable unset? Leave the option out ${purpose}`
+      : rule?.(value, call, options) ?? null;
+}
+
+function shown(value: unknown): string {
+  return typeof value === "string" ? JSON.stringify(value) : String(value);
 }

@@ -12,7 +12,7 @@ import type { TokenCredential } from "../security/credentials/record.ts";
 import type { Happening, NodeEvent } from "../health/event.ts";
 
 export interface NodeOptions {
-  /** The data directory, created if missing. Without it, `durability` must be `memory`. */
+  /** The data directory, created if missing. Leave it out to keep the data in memory; `undefined` is refused. */
   readonly data?: string;
   /** Default `sync` with `data`, else `memory`. */
   readonly durability?: Durability;
@@ -60,6 +60,10 @@ export interface NodeOptions {
   readonly links?: Partial<LinkSettings>;
   /** The access token that HTTP clients must send as `Authorization: Bearer …`. List several during a rotation. */
   readonly token?: string | readonly string[];
+  /** Allows a port without `token` on a non-loopback address: every client that reaches it may do everything. */
+  readonly insecure?: boolean;
+  /** Allows `token` without `tls` on a non-loopback address that a proxy or a private network protects. */
+  readonly plaintext?: boolean;
   /** Tokens with limited rights that this node accepts, besides those stored in the cluster. Needs `token`. */
   readonly credentials?: readonly TokenCredential[];
   /** Simulated one-way milliseconds by pair of regions (`fra-iad`), in either order. */
@@ -84,13 +88,13 @@ export interface NodeOptions {
   readonly store?: StoreSettings;
   /** Scheduled backups. Give all nodes the same. Default: none. */
   readonly backup?: BackupSettings;
-  /** Receives every node event, the same as `/v1/events`. */
+  /** Receives every node event, the same as `/v1/events`. Without this and `onNotice`, those that need an operator are printed. */
   readonly onEvent?: (event: NodeEvent) => void;
-  /** Receives log messages for the operator. By default they are discarded. */
+  /** Receives log messages for the operator. By default they are printed with `console.warn`. */
   readonly onNotice?: (message: string) => void;
   /**
    * Called when the node has closed itself after a disk failure or an invariant violation. All later calls throw
-   * `closed`.
+   * `closed`. By default the failure is printed.
    */
   readonly onCrash?: (error: Error) => void;
 }
@@ -113,7 +117,7 @@ export interface LocalCarillon extends CarillonWithAdmin {
    */
   changeKeys(keys: PublicKeys): Promise<void>;
   /**
-   * Replaces the access tokens. An empty list disables authentication. Requests with any other token are rejected,
+   * Replaces the access tokens. An empty list disables authentication, if `open` would allow that. Requests with any other token are rejected,
    * and streams opened with one end immediately with `unauthenticated`.
    * `credentials`, if given, replaces the option of that name.
    */

@@ -3,7 +3,9 @@
  * again after each edit, and a framework may have a copy of it in each bundle (docs/design/journal.md).
  */
 import { errorFrom } from "../../core/reasons.ts";
+import { describe, type NodeEvent } from "../health/event.ts";
 import { identifierOf } from "../runtime/directories.ts";
+import { printable } from "../util/escape.ts";
 import { version } from "../version.ts";
 import type { LocalCarillon, NodeOptions } from "./options.ts";
 
@@ -20,6 +22,22 @@ export interface Opener<Node, Handle> {
 }
 
 const registry: unique symbol = Symbol.for("carillon.nodes");
+/** The events that do not pass by themselves. */
+const needOperator: readonly NodeEvent["kind"][] = [
+  "backup-failed",
+  "backup-warning",
+  "certificate-refused",
+  "clock-wrong",
+  "damage-found",
+  "differs",
+  "doubled",
+  "gave-up",
+  "join-expired",
+  "join-refused",
+  "join-used-twice",
+  "other-cluster",
+  "state-differs",
+];
 /** The options that may differ between the handles of a node. */
 const ownOptions: readonly string[] = ["data", "readyWithinMs", "onEvent", "onNotice", "onCrash"];
 
@@ -29,7 +47,7 @@ export async function openShared<Node extends LocalCarillon, Handle>(
   opener: Opener<Node, Handle>,
 ): Promise<Handle> {
   if (typeof options.data !== "string" || options.durability === "memory") {
-    const node = await opener.start(options);
+    const node = await opener.start({ ...options, ...hooksOf(new Set([options])) });
     return opener.handleOf(node, () => node.close());
   }
   const entries = (globalThis as { [registry]?: Set<Entry<Handle>> })[registry] ??= new Set();
@@ -104,13 +122,13 @@ class SharedNode<Node extends LocalCarillon, Handle> implements Entry<Handle> {
   async #start(): Promise<Handle> {
     const close = this.#retain(this.#options);
     try {
+      const hooks = hooksOf(this.#listeners);
       this.#node = await this.#opener.start({
         ...this.#options,
-        onEvent: (event) => this.#listeners.forEach((one) => one.onEvent?.(event)),
-        onNotice: (message) => this.#listeners.forEach((one) => one.onNotice?.(message)),
+        ...hooks,
         onCrash: (error) => {
           if (this.#node !== null) this.#close().catch(() => {});
-          this.#listeners.forEach((one) => one.onCrash?.(error));
+          hooks.onCrash(error);
         },
       });
     } catch (error) {
@@ -137,6 +155,27 @@ class SharedNode<Node extends LocalCarillon, Handle> implements Entry<Handle> {
   #close(): Promise<void> {
     return this.#closing ??= this.#node!.close().finally(() => this.#entries.delete(this));
   }
+}
+
+/** Calls the callbacks of all handles, and prints what none of them receives. */
+function hooksOf(
+  handles: ReadonlySet<NodeOptions>,
+): Required<Pick<NodeOptions, "onEvent" | "onNotice" | "onCrash">> {
+  const has = (name: keyof NodeOptions): boolean => [...handles].some((one) => one[name] !== undefined);
+  const print = (message: string): void => console.warn(`carillon: ${printable(message)}`);
+  return {
+    onEvent(event) {
+      handles.forEach((one) => one.onEvent?.(event));
+      if (needOperator.includes(event.kind) && !has("onEvent") && !has("onNotice")) print(describe(event));
+    },
+    onNotice: (message) =>
+      has("onNotice") ? handles.forEach((one) => one.onNotice?.(message)) : print(message),
+    onCrash(error) {
+      // Without `onNotice`, the notice of the crash has been printed.
+      if (has("onNotice") && !has("onCrash")) print(`The node has closed: ${error.message}`);
+      handles.forEach((one) => one.onCrash?.(error));
+    },
+  };
 }
 
 /** The fields that differ. Functions count as equal, since each evaluation of a module makes new ones. */

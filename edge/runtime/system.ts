@@ -5,7 +5,7 @@
  */
 import { spawn } from "node:child_process";
 import { createSocket } from "node:dgram";
-import { closeSync, openSync, readFileSync } from "node:fs";
+import { closeSync, existsSync, openSync, readFileSync } from "node:fs";
 import {
   appendFile,
   chmod,
@@ -20,7 +20,7 @@ import {
 } from "node:fs/promises";
 import { createServer } from "node:net";
 import { hostname, tmpdir } from "node:os";
-import { dirname, join } from "node:path";
+import { dirname, isAbsolute, join, resolve } from "node:path";
 import process from "node:process";
 import { isatty } from "node:tty";
 import { decodeText } from "../util/text.ts";
@@ -249,6 +249,21 @@ export async function fileBytes(path: string): Promise<number> {
 /** The directory a path is in; `.` for a bare name. */
 export function directoryOf(path: string): string {
   return dirname(path);
+}
+
+export function absolutePath(path: string): string {
+  return resolve(path);
+}
+
+/** Resolves a path against the directory of a file. A pipe has none. */
+export function besideFile(file: string, path: string): string {
+  return isAbsolute(path) || dirname(file) === "." || isReadOnce(file) ? path : join(dirname(file), path);
+}
+
+/** Like `besideFile`, unless the path exists only in the working directory, where releases up to 0.5.0 looked. */
+export function locateFrom(file: string, path: string): string {
+  const beside = besideFile(file, path);
+  return existsSync(beside) || !existsSync(path) ? beside : path;
 }
 
 export function joinPath(...parts: readonly string[]): string {

@@ -5,7 +5,7 @@ import { config, insecure, settingFlags } from "./flags.ts";
 
 /** The settings of a standalone node, so that `dev` can follow the remedy of any message. It has its own flags for ports. */
 const standalone =
-  /^(node\.(data|memoryMb|watches|cacheMb|slowRequest)$|listen\.(token|hosts|origins|denoKv)$|(store|backup|tls|durability)\.)/;
+  /^(node\.(data|memoryMb|watches|cacheMb|slowRequest)$|listen\.(token|plaintext|hosts|origins|denoKv)$|(store|backup|tls|durability)\.)/;
 const devDefaults: Readonly<Record<string, string>> = {
   "node.data": "(the same as --data)",
   "listen.origins": "(default: pages on localhost)",

@@ -6,7 +6,7 @@ import type { Config } from "../../config.ts";
 import { formatAddress, fromHome, isLoopback, refuse, type Table } from "../../config/read.ts";
 import { type Setting, type SettingKey, settings } from "../../config/settings.ts";
 import { parseToml } from "../../config/toml.ts";
-import { joinPath, readTextIfThere } from "../../runtime/system.ts";
+import { joinPath, locateFrom, readTextIfThere } from "../../runtime/system.ts";
 import { isPemText } from "../../security/tls/pem.ts";
 import { type ConfigFile, nodeFilesDirectory, type Secret, secretPaths } from "./files.ts";
 import { type Endpoint, machineOf, type Platform, portOf, ports } from "./platform.ts";
@@ -71,7 +71,7 @@ export async function carry(file: ConfigFile, options: CarryOptions): Promise<Ca
     return `${nodeFilesDirectory}/${name}`;
   };
   const read = async (key: string, path: string): Promise<string> =>
-    await readTextIfThere(fromHome(path, options.home)).catch(() => null) ??
+    await readTextIfThere(locateFrom(file.path, fromHome(path, options.home))).catch(() => null) ??
       refuse(`${key}: the nodes need a copy of ${path}, which cannot be read here; put the file there`);
 
   for (const { key, kind, value } of settingsIn(file)) {

@@ -1,7 +1,7 @@
 /** Docker Compose: all nodes on one machine, each in a container with a volume of its own. */
 import { refuse } from "../../config/read.ts";
 import { composeOverrides, configFile } from "./files.ts";
-import { dockerfile, dockerignore, tlsInVolume, volume, withSecrets } from "./image.ts";
+import { dockerfile, dockerignore, tlsInVolume, volume, withPlaintext, withSecrets } from "./image.ts";
 import {
   asHost,
   type Endpoint,
@@ -33,7 +33,7 @@ export const compose: Platform = {
   }),
   files: (plan) => ({
     "compose.yaml": composeFile(plan),
-    Dockerfile: dockerfile(plan, withSecrets),
+    Dockerfile: dockerfile(plan, [...withSecrets, ...withPlaintext(plan)]),
     ".dockerignore": dockerignore("carillon", configFile),
   }),
   resized,

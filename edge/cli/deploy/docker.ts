@@ -1,6 +1,6 @@
 /** Docker without Compose: each node in a container on its machine, which is reached over ssh. */
 import { configFile } from "./files.ts";
-import { dockerfile, dockerignore, tlsInVolume, withSecrets } from "./image.ts";
+import { dockerfile, dockerignore, tlsInVolume, withPlaintext, withSecrets } from "./image.ts";
 import { inUrl, isThisMachine, machineOf, ownEndpoint, type Platform } from "./platform.ts";
 import { hostName } from "../../runtime/system.ts";
 
@@ -13,7 +13,7 @@ export const docker: Platform = {
   place: ownEndpoint,
   dataOf: (name) => `the directory "data" in the volume carillon-${name}`,
   files: (plan) => ({
-    Dockerfile: dockerfile(plan, withSecrets),
+    Dockerfile: dockerfile(plan, [...withSecrets, ...withPlaintext(plan)]),
     ".dockerignore": dockerignore("carillon", configFile),
   }),
   steps: ({ nodes: [first] }) => {

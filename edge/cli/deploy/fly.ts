@@ -13,6 +13,7 @@ import {
   tlsInVolume,
   volume,
   withConfig,
+  withPlaintext,
 } from "./image.ts";
 import {
   type DeployNode,
@@ -44,6 +45,7 @@ export const fly: Platform = {
   files: (plan) => ({
     ...Object.fromEntries(plan.nodes.map((node) => [`${node.name}.toml`, appFile(node, plan)])),
     Dockerfile: dockerfile(plan, [
+      ...withPlaintext(plan),
       ...withConfig,
       "",
       "# Fly creates volumes owned by root, so the script starts as root and then switches to the node's user.",

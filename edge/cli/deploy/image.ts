@@ -1,4 +1,5 @@
 /** The container image of a node, which runs as an unprivileged user on a read-only root file system. */
+import { variableOf } from "../../config/settings.ts";
 import { readyFileVariable, volume } from "../node/in_image.ts";
 import { configFile } from "./files.ts";
 import { type Plan, ports, schemeOf } from "./platform.ts";
@@ -24,6 +25,19 @@ export function dockerfile(plan: Pick<Plan, "image" | "isTls">, extra: readonly 
     ...extra,
     "",
   ].join("\n");
+}
+
+/**
+ * For nodes that serve plain HTTP. It is a variable, because an earlier release would refuse the setting in its file, and
+ * could not be rolled back to.
+ */
+export const plaintextVariable: string = variableOf("listen.plaintext");
+
+/** Only for an image that belongs to one deployment. */
+export function withPlaintext({ isTls }: Pick<Plan, "isTls">): string[] {
+  return isTls
+    ? []
+    : ["", "# A proxy or a private network must protect the nodes' ports.", `ENV ${plaintextVariable}=on`];
 }
 
 /** Needs root. Docker's classic builder has no `COPY --chmod`, and a needless `chmod` would store the file in a second layer. */

@@ -2,7 +2,15 @@
 import { podProbe } from "../../access/probes.ts";
 import { word } from "../failure.ts";
 import { addedFile, configFile } from "./files.ts";
-import { configDirectory, dockerfile, dockerignore, storeInvitation, user, volume } from "./image.ts";
+import {
+  configDirectory,
+  dockerfile,
+  dockerignore,
+  plaintextVariable,
+  storeInvitation,
+  user,
+  volume,
+} from "./image.ts";
 import {
   labelsOf,
   placement,
@@ -117,7 +125,9 @@ function tlsParts(
   return {
     // The kubelet does not verify certificates.
     probe: isTls ? ", scheme: HTTPS" : "",
-    url: isTls ? `            - { name: CARILLON_URL, value: "https://localhost:${ports.http}" }\n` : "",
+    url: isTls
+      ? `            - { name: CARILLON_URL, value: "https://localhost:${ports.http}" }\n`
+      : `            - { name: ${plaintextVariable}, value: "on" }\n`,
     init: ifShipped(copyCertificate(plan)),
     mount: ifShipped(`            - { name: tls, mountPath: ${tlsDirectory} }\n`),
     volumes: ifShipped(

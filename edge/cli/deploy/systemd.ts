@@ -2,6 +2,7 @@
 import { hostName } from "../../runtime/system.ts";
 import { exits } from "../command.ts";
 import { configFile, dropInDirectory, secretPaths } from "./files.ts";
+import { plaintextVariable } from "./image.ts";
 import { openFiles, ownEndpoint, type Plan, type Platform, stopSeconds } from "./platform.ts";
 import { script } from "./scripts.ts";
 
@@ -35,7 +36,7 @@ export const systemd: Platform = {
   ],
 };
 
-function unit({ backupDirectories = [] }: Plan): string {
+function unit({ backupDirectories = [], isTls }: Plan): string {
   // With the dash, a node also starts while the directory is missing.
   const writable = [...new Set(backupDirectories)].map((path) =>
     `ReadWritePaths=${JSON.stringify(`-${path.replaceAll("%", "%%")}`)}\n`
@@ -53,7 +54,11 @@ StartLimitIntervalSec=0
 User=carillon
 StateDirectory=carillon/%i
 StateDirectoryMode=0700
-ExecStart=/usr/local/bin/carillon start --config ${configPath} --node.name %i --node.data ${dataPath}/%i
+${
+    isTls
+      ? ""
+      : `Environment=${plaintextVariable}=on\n`
+  }ExecStart=/usr/local/bin/carillon start --config ${configPath} --node.name %i --node.data ${dataPath}/%i
 # A reload applies changed node keys, tokens and certificates. All other settings need a restart.
 ExecReload=/bin/kill -HUP $MAINPID
 # A node exits after a disk error. After the restart, it catches up from the other nodes.

@@ -20,21 +20,28 @@ import { authoritiesProblem, chainProblem, factsIn } from "../../security/tls/va
 import { rangeText } from "../../cluster/changes/keys.ts";
 import { checkMembers } from "../../storage/journal/members.ts";
 import { type Call, exits } from "../command.ts";
+import { checkFirstStart } from "./data_directory.ts";
 import { configOf, ownIn } from "./settings.ts";
 import { runtime } from "#runtime";
 
 export async function check(call: Call): Promise<number> {
   const own = await ownIn(call);
-  const { config, file } = await configOf(call, own);
+  const { config, file, sources } = await configOf(call, own);
   // The file has the key of an earlier node of this name, which the cluster has removed.
   const isSuccessor = own !== undefined &&
     parseCluster(config.topology).nodes.some(({ id, name }) => name === own.name && id !== own.id) &&
     !own.keys.some((key) => config.keys.get(own.name)?.includes(key));
   checkSafety(config, call.on("insecure"));
+  // The check may run on another machine, which lacks the data directory.
+  const empty = await checkFirstStart(call, sources, config, own !== undefined).then(
+    () => [],
+    (error: Error) => [error.message],
+  );
   const { output } = call;
   const warnings = [
     ...config.warnings,
     ...riskWarnings(config),
+    ...empty,
     ...keylessGroups(config),
     ...gaps(config),
     ...expiredJoins(config),

@@ -3,9 +3,11 @@ import { CarillonError } from "../../../core/errors.ts";
 import { errorFrom } from "../../../core/reasons.ts";
 import { type Config, loadConfig } from "../../config.ts";
 import { localOrigins } from "../../config/origins.ts";
-import { isLoopback } from "../../config/read.ts";
+import { isLoopback, refuse } from "../../config/read.ts";
+import { checkExposure, type Spelling } from "../../config/safety.ts";
 import { settings, variableOf } from "../../config/settings.ts";
 import { rootTokens } from "../../config/tokens.ts";
+import { meantVariable, protectiveSettings } from "../../config/variables.ts";
 import { openNode } from "../../node/open.ts";
 import type { LocalCarillon } from "../../node/options.ts";
 import { keepFreedMemory } from "../../runtime/freed_memory.ts";
@@ -23,6 +25,15 @@ const setByImage: readonly string[] = [
   ...["node.data", "node.key", "node.whenRemoved"].map(variableOf),
 ];
 
+const spelling: Spelling = {
+  http: "--host",
+  etcd: "--host",
+  token: "--token",
+  tls: "--tls.cert and --tls.key",
+  insecure: "--insecure",
+  plaintext: "pass --listen.plaintext on",
+};
+
 export async function dev(call: Call): Promise<number> {
   keepFreedMemory();
   ignoreLostOutput(call);
@@ -33,12 +44,11 @@ export async function dev(call: Call): Promise<number> {
   const generated = needsOwnToken(call, host) ? randomId(call.runtime) : undefined;
   const config = await configOf(call, generated);
   const options = standaloneOptions(config);
-  if (!isLoopback(host) && config.tokens.length === 0 && !call.on("insecure")) {
-    throw new CarillonError(
-      "config",
-      `Cannot listen on ${host}: anyone who can reach it could read and write everything; add --insecure, or use "carillon start" with a token`,
-    );
-  }
+  const ports = { http: { host, port }, ...etcdPort !== undefined && { etcd: { host, port: etcdPort } } };
+  // The ports that a container publishes decide who reaches it.
+  const plaintext = config.plaintext ?? isInImage(call);
+  checkExposure({ ...options, ...ports, insecure: call.on("insecure"), plaintext }, spelling);
+  checkNoneLost(call, config);
   const ignored = ["CARILLON_CONFIG", ...settings.map(({ key }) => variableOf(key))].filter((name) =>
     call.environment[name] && !(isInImage(call) && setByImage.includes(name))
   );
@@ -53,8 +63,7 @@ export async function dev(call: Call): Promise<number> {
     ...options,
     origins: config.pageOrigins ?? localOrigins,
     self: "dev",
-    http: { host, port },
-    ...etcdPort !== undefined && { etcd: { host, port: etcdPort } },
+    ...ports,
     ...hooks,
   }, call.runtime).catch((error: unknown) => Promise.reject(withVolumeAdvice(call, error)));
   // Only now, since a second `dev` in the container fails at the port.
@@ -64,6 +73,17 @@ export async function dev(call: Call): Promise<number> {
   const stopReporting = reportHealth(call, () => node);
   await banner(call, node, { data: options.data, hasToken: config.tokens.length > 0, generated });
   return await stopped.finally(stopReporting);
+}
+
+/** `dev` ignores variables, which must not leave it without a token or a directory that the user has asked for. */
+function checkNoneLost(call: Call, { origins }: Config): void {
+  for (const [name, value] of Object.entries(call.environment)) {
+    if (!value || isInImage(call) && setByImage.includes(name)) continue;
+    const meant = meantVariable(name, value);
+    const key = protectiveSettings.find((key) => variableOf(key) === meant);
+    if (!origins.some((one) => one.key === key && one.origin === "default")) continue;
+    refuse(`the variable ${name}: carillon dev takes only flags; pass --${key}, or unset it`);
+  }
 }
 
 /** Docker gives a new volume to root, unless the image has the directory at which it is mounted. */

@@ -15,7 +15,7 @@ import { newToken } from "../../network/link/join/token.ts";
 import { unixMillis } from "../../runtime.ts";
 import { isDirectory } from "../../runtime/system.ts";
 import { type Call, exits } from "../command.ts";
-import { sourcesOf } from "./settings.ts";
+import { nodeSourcesOf } from "./settings.ts";
 import { runtime } from "#runtime";
 
 export async function init(call: Call): Promise<number> {
@@ -30,7 +30,7 @@ export async function init(call: Call): Promise<number> {
       "--rotate and --drop cannot be combined: every node must learn the new key before the old one is dropped",
     );
   }
-  const given = loadOwn(await sourcesOf(call));
+  const given = loadOwn(await nodeSourcesOf(call));
   const known = await knownOf(call, given);
   const own = known === undefined ? given : { ...given, name: known.name, node: entryOf(known, given.node) };
   const { keys, messages } = rotate

@@ -25,6 +25,7 @@ export interface Started {
   readonly file: string | null;
   /** The node's entry in the cluster's stored configuration. */
   readonly own: ConfigSources["own"];
+  readonly data: ConfigSources["data"];
 }
 
 /** Stops when the returned function is called. */
@@ -44,6 +45,7 @@ class Reloader {
   readonly #config: Config;
   readonly #file: string | null;
   readonly #own: Started["own"];
+  readonly #data: Started["data"];
   /** The configuration whose tokens are in use. */
   #applied: Config;
   #tokenFiles: readonly string[];
@@ -63,12 +65,13 @@ class Reloader {
   #cancel: () => void = () => {};
   #stopped = false;
 
-  constructor(call: Call, node: LocalCarillon, { config, file, own }: Started) {
+  constructor(call: Call, node: LocalCarillon, { config, file, own, data }: Started) {
     this.#call = call;
     this.#node = node;
     this.#config = config;
     this.#file = file;
     this.#own = own;
+    this.#data = data;
     this.#applied = config;
     this.#tokenFiles = config.tokenFiles;
     this.#caFiles = [config.tls?.ca ?? []].flat().filter((source) => !isPemText(source));
@@ -143,7 +146,12 @@ class Reloader {
         this.#tokenFiles = [...new Set([...this.#tokenFiles, path])];
         return files.set(path, readTextNow(path)).get(path)!.trim();
       };
-      const next = loadConfig({ ...sources, readSecret, ...this.#own && { own: this.#own } });
+      const next = loadConfig({
+        ...sources,
+        ...this.#data && { data: this.#data },
+        readSecret,
+        ...this.#own && { own: this.#own },
+      });
       checkStillProtected(this.#applied.tokens, next.tokens, files);
       checkStillExpiring(this.#applied.credentials, next.credentials);
       checkSafety(next, this.#call.on("insecure"));

@@ -6,13 +6,15 @@ import { type Invitation, isInvitation, parseInvitation } from "../../cluster/do
 import { isInvited } from "../../cluster/document/refusals.ts";
 import { readSaved, type Saved } from "../../cluster/store/config_file.ts";
 import { type Config, type ConfigSources, loadConfig, loadOwn } from "../../config.ts";
+import { refuse } from "../../config/read.ts";
 import { settings } from "../../config/settings.ts";
 import { readJoinFile } from "../../network/link/join/token_file.ts";
 import type { NodeOptions } from "../../node/options.ts";
 import { removed } from "../../node/resolve.ts";
 import { describeSystemError } from "../../runtime/system_errors.ts";
-import { hostName, isDirectory, readTextIfThere, readTextNow } from "../../runtime/system.ts";
+import { hostName, isDirectory, locateFrom, readTextIfThere, readTextNow } from "../../runtime/system.ts";
 import type { Call } from "../command.ts";
+import { withData } from "./data_directory.ts";
 import { isInImage, tryImage } from "./in_image.ts";
 
 const usualFile = "carillon.toml";
@@ -24,9 +26,9 @@ const usualFile = "carillon.toml";
 export async function configOf(
   call: Call,
   own?: NonNullable<ConfigSources["own"]>,
-): Promise<{ readonly config: Config; readonly file: string | null }> {
-  const sources = { ...await sourcesOf(call), ...(own === undefined ? {} : { own }) };
-  return { config: loadConfig(sources), file: sources.file?.path ?? null };
+): Promise<{ readonly config: Config; readonly file: string | null; readonly sources: ConfigSources }> {
+  const sources = { ...await nodeSourcesOf(call), ...(own === undefined ? {} : { own }) };
+  return { config: loadConfig(sources), file: sources.file?.path ?? null, sources };
 }
 
 /** Returns this node's entry in the stored configuration or in its invitation. No file needs to list such a node. */
@@ -35,14 +37,14 @@ export async function ownIn(
   given: Invitation | null = null,
 ): Promise<ClusterNode | undefined> {
   const invitation = given ?? await invitationIn(call);
-  const saved = await savedIn(call, loadOwn(await sourcesOf(call)).data);
+  const saved = await savedIn(call, loadOwn(await nodeSourcesOf(call)).data);
   const { nodes } = (saved ?? invitation)?.document ?? { nodes: [] };
   return nodes.find(({ id, name }) => saved === null ? name === invitation?.self : id === saved.self);
 }
 
 /** Returns the invitation in the node's join file, until the node has joined. Throws CarillonError `config`. */
 export async function invitationIn(call: Call): Promise<Invitation | null> {
-  const { data, joinFile } = loadOwn(await sourcesOf(call));
+  const { data, joinFile } = loadOwn(await nodeSourcesOf(call));
   // A leftover file must not stop a node. One that needs its join token reports why it cannot read it.
   if (!isInvitation(await readTextIfThere(joinFile).catch(() => null) ?? "")) return null;
   const saved = await savedIn(call, data);
@@ -54,7 +56,7 @@ export async function invitationIn(call: Call): Promise<Invitation | null> {
 
 /** Throws if the data directory records that the node was removed, regardless of the configuration file. */
 export async function checkNotRemoved(call: Call): Promise<void> {
-  const { name, data } = loadOwn(await sourcesOf(call));
+  const { name, data } = loadOwn(await nodeSourcesOf(call));
   const saved = await savedIn(call, data);
   if (saved === null || saved.document.nodes.some(({ id }) => id === saved.self)) return;
   throw removed(saved.document.departures?.find(({ id }) => id === saved.self)?.name ?? name, data);
@@ -96,7 +98,18 @@ export async function sourcesOf(call: Call): Promise<ConfigSources> {
       },
     });
   }
-  return { ...await flagSources(call), ...text !== null && { file: { path, text } } };
+  const locate = (other: string): string => locateFrom(path, other);
+  return { ...await flagSources(call), ...text !== null && { file: { path, text }, locate } };
+}
+
+/** The sources for a command that uses the node's data directory. */
+export async function nodeSourcesOf(call: Call): Promise<ConfigSources> {
+  const sources = await sourcesOf(call);
+  // A container can override a variable of its image, but cannot unset it.
+  if (sources.file === undefined && call.environment.CARILLON_CONFIG === "" && !isInImage(call)) {
+    refuse("the variable CARILLON_CONFIG: it is empty; give it a value, or unset it to run without a file");
+  }
+  return await withData(call, sources);
 }
 
 /** The sources without a file. */

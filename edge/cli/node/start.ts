@@ -11,6 +11,7 @@ import { canListen } from "../../runtime/interfaces.ts";
 import { sinceStartMs } from "../../runtime/system.ts";
 import { version } from "../../version.ts";
 import type { Call } from "../command.ts";
+import { checkFirstStart } from "./data_directory.ts";
 import { reportHealth } from "./in_image.ts";
 import { ignoreLostOutput, nodeHooks, serveUntilStopped } from "./serve.ts";
 import { followConfig } from "./reload.ts";
@@ -40,8 +41,9 @@ async function run(call: Call, onOpen: (node: LocalCarillon) => void): Promise<n
   const invitation = invited === undefined ? await invitationIn(call) : parseInvitation(invited);
   const own = await ownIn(call, invitation);
   if (own === undefined) await checkNotRemoved(call);
-  const { config, file } = await configOf(call, own);
+  const { config, file, sources } = await configOf(call, own);
   checkSafety(config, call.on("insecure"));
+  const recordStart = await checkFirstStart(call, sources, config, invitation !== null);
   for (const warning of config.warnings) {
     await output.note(`${output.paint("yellow", "!", "stderr")} ${warning}`);
   }
@@ -79,6 +81,7 @@ async function run(call: Call, onOpen: (node: LocalCarillon) => void): Promise<n
     ? await openNode(options, runtime)
     : await unlessRemoved(join(options, invitation, runtime));
   onOpen(node);
+  await recordStart();
   const { node: name, cluster } = await node.status();
   const facts = {
     node: name,
@@ -103,7 +106,7 @@ async function run(call: Call, onOpen: (node: LocalCarillon) => void): Promise<n
   }
   if (output.format === "text") void reportReady(call, node);
   const isAlone = file === null && node.linkAddress === null && config.tokenFiles.length === 0;
-  const forget = isAlone ? () => {} : followConfig(call, node, { config, file, own });
+  const forget = isAlone ? () => {} : followConfig(call, node, { config, file, own, data: sources.data });
   try {
     return await unlessRemoved(serveUntilStopped(node, call, {
       ...hooks,

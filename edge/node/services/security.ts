@@ -94,7 +94,7 @@ export class NodeSecurity {
   changeTokens(given: readonly string[], credentials?: readonly TokenCredential[]): void {
     const tokens = rootTokens(given, "changeTokens");
     const configured = checkedTokens(credentials ?? this.credentials.configured);
-    checkRootToken(tokens, configured);
+    checkRootToken(tokens, configured, "a token, or pass no credentials");
     this.#ownToken = tokens[0];
     const [root, others] = [this.tokens.change(tokens), this.credentials.configure(configured)];
     const [added, gone] = [root.added + others.added, root.gone + others.gone];

@@ -5,6 +5,7 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { changesNeedingRestart, checkStillProtected } from "../../../edge/config/changes.ts";
+import { checkExposure, type Spelling } from "../../../edge/config/safety.ts";
 import { type Config, loadConfig } from "../../../edge/config.ts";
 import { hashOf } from "../../../edge/security/credentials/secret.ts";
 import { newNodeKey, open } from "../../../mod.ts";
@@ -209,7 +210,7 @@ test("a token file counts as half-written only if it lacks a line break and woul
   for (
     const text of ["null", "<no value>", '""', "{}", "${TOKEN}", "{{ token }}", "Error: permission denied"]
   ) {
-    expect(reload(first, `${text}\n`)).toThrow("not a secret");
+    expect(() => checkExposure({ token: text, insecure: true }, {} as Spelling)).toThrow("not a secret");
   }
   expect(reload("short", "new")).not.toThrow();
 });

@@ -16,13 +16,13 @@ test(
       });
     const own = { CARILLON_TOKEN: "it's secret" };
     expect((await invite("http://n4.example:4200", own)).stdout).toMatch(
-      /^env CARILLON_INVITATION=ci1_\S+ CARILLON_LISTEN_TOKEN='it'\\''s secret' carillon start --node\.data \.\/n4 --listen\.http :4200\n$/,
+      /^env CARILLON_INVITATION=ci1_\S+ CARILLON_LISTEN_TOKEN='it'\\''s secret' carillon start --node\.data \.\/n4 --listen\.http :4200 --listen\.plaintext on\n$/,
     );
     const open = await invite("http://n4.example:4200", {});
     expect([open.stdout.includes("--listen"), open.stderr]).toEqual([
       false,
       expect.stringMatching(
-        /set CARILLON_LISTEN_TOKEN there, and add: --listen.http :4200\n[^]*earlier invitation/,
+        /set CARILLON_LISTEN_TOKEN there, and add: --listen.http :4200 --listen.plaintext on\n[^]*earlier invitation/,
       ),
     ]);
     // A TLS proxy connects to the node from the same machine, and admits callers with the token.

@@ -171,13 +171,33 @@ delays = { "fra-iad" = 44 }
     expect(config.link).toEqual({ host: "127.0.0.1", port: 7002 });
   });
 
-  test("an unknown variable is a warning, not an error: Kubernetes sets some", () => {
-    const config = load(null, {
-      environment: { CARILLON_PORT: "tcp://10.0.0.1:4100", CARILLON_NODE_NAMES: "x", CARILLON_URL: "u" },
-    });
-    expect(config.warnings).toEqual([
-      "the variable CARILLON_PORT is unknown and ignored",
-      'the variable CARILLON_NODE_NAMES is unknown and ignored; did you mean "CARILLON_NODE_NAME"?',
+  test.each([
+    ["CARILLON_NODE_NAMES", "NODE_NAME"],
+    ["CARILLON_DATA", "NODE_DATA"],
+    ["CARILLON_DATA_DIR", "NODE_DATA"],
+    ["CARILON_LISTEN_TOKEN", "LISTEN_TOKEN"],
+    ["CARILLON_TOKEN_FILE", "LISTEN_TOKEN"],
+    ["CARILLON_NODE_MEMORYMB", "NODE_MEMORY_MB"],
+    ["CARILLON_CONFIG_FILE", "CONFIG"],
+    ["CARILLON_PORT", "LISTEN_HTTP"],
+  ])("the mistyped variable %s is refused", (name, meant) => {
+    expect(() => load(null, { environment: { [name]: "4" } })).toThrow(`rename it to CARILLON_${meant},`);
+  });
+
+  test("the variables of Kubernetes, of clients and of the operator's scripts are accepted", () => {
+    const environment = {
+      CARILLON_PORT: "tcp://10.0.0.1:4100",
+      CARILLON_PORT_4100_TCP_ADDR: "10.0.0.1",
+      CARILLON_NODE_SERVICE_HOST: "10.0.0.1",
+      CARILLON_SERVICE_PORT_HTTP: "4100",
+      CARILLON_URL: "u",
+      CARILLON_DATA: "/kept",
+      CARILLON_ROOT_TOKEN: "secret",
+      CARILLON_VERSION: "1",
+    };
+    const flags = { "node.data": "/kept", "listen.token": "env:CARILLON_ROOT_TOKEN" };
+    expect(load(null, { environment, flags }).warnings).toEqual([
+      "the variable CARILLON_VERSION is unknown and ignored",
     ]);
   });
 });
@@ -377,14 +397,17 @@ describe("a node's own settings", () => {
 });
 
 describe("safety", () => {
-  test("an open HTTP port needs a token or --insecure", () => {
+  test("an open HTTP port needs a token and TLS, or an explicit choice", () => {
     const open = load(null, { flags: { "listen.http": ":4100" } });
     expect(() => checkSafety(open, false)).toThrow(
       "any client that reaches it could read and write all data",
     );
     expect(() => checkSafety(open, true)).not.toThrow();
-    expect(() => checkSafety(load(null, { flags: { "listen.http": ":4100", "listen.token": "t" } }), false))
-      .not.toThrow();
+    const flags = { "listen.http": ":4100", "listen.token": "t" };
+    expect(() => checkSafety(load(null, { flags }), false)).toThrow("unencrypted");
+    for (const more of [{ "listen.plaintext": "on" }, { "tls.cert": "c", "tls.key": "k" }]) {
+      expect(() => checkSafety(load(null, { flags: { ...flags, ...more } }), false)).not.toThrow();
+    }
     expect(() => checkSafety(load(null), false)).not.toThrow();
   });
 

@@ -1,5 +1,5 @@
 /** A setting, option or flag has its effect, or is refused or reported. */
-import { expect, spyOn, test } from "bun:test";
+import { expect, test } from "bun:test";
 import { type Config, type ConfigSources, loadConfig } from "../../../edge/config.ts";
 import { type NodeOptions, open } from "../../../mod.ts";
 import { runProgram } from "../../harness/program.ts";
@@ -28,12 +28,18 @@ test.each([
   ["cluster.turn = 2", "cluster.turn"],
   ['listen.link = ":4101"', "listen.link"],
   ['link = { driver = "h2", mtu = 1400 }\n[nodes.a]\nlink = "a:1"\n[nodes.b]\nlink = "b:1"', "link.mtu"],
+])("%j is reported as having no effect", (text, key) => {
+  expect(load(text).warnings).toEqual([expect.stringContaining(`${key} has no effect`)]);
+});
+
+test.each([
   ['tls = { cert = "c", key = "k", etcdClientCa = "ca" }', "tls.etcdClientCa"],
   ['backup = { to = "/backups", s3Region = "north" }', "backup.s3Region"],
   ['backup.ca = "ca.pem"', "backup.ca"],
   ['listen.origins = ["https://*.example"]', "listen.origins"],
-])("%j is reported as having no effect", (text, key) => {
-  expect(load(text).warnings).toEqual([expect.stringContaining(`${key} has no effect`)]);
+  ['listen.hosts = ["*.example"]', "listen.hosts"],
+])("%j would have no effect, and is refused", (text, key) => {
+  expect(() => load(text)).toThrow(`Cannot use ${key}: `);
 });
 
 test("an invited node binds listen.link, although no file lists its peers", () => {
@@ -58,20 +64,17 @@ test("values that could never work are refused at the start", async () => {
   ];
   for (const options of invalid) {
     await expect(open(options as NodeOptions)).rejects.toThrow(
-      `Cannot use the option ${Object.keys(options)[0]}`,
+      new RegExp(`^Cannot use (the option |")${Object.keys(options)[0]}`),
     );
   }
 });
 
-test("a root token is trimmed, and an unset one is reported", async () => {
+test("a root token is trimmed, and an empty one is refused", async () => {
   expect(load("", { environment: { CARILLON_LISTEN_TOKEN: "secret\n" } }).tokens).toEqual(["secret"]);
-  expect(load("", { environment: { CARILLON_LISTEN_TOKEN: "" } }).warnings.join()).toContain("is empty");
+  expect(() => load("", { environment: { CARILLON_LISTEN_TOKEN: "" } })).toThrow("is empty");
   await using node = await open({ token: "secret\n" });
   expect(() => node.changeTokens([""])).toThrow("not empty");
   expect(await statusOf(sender(node, "secret")("GET /v1/cluster"))).toBe(200);
-  using warn = spyOn(console, "warn").mockImplementation(() => {});
-  await using _ = await open({ http, token: undefined as never });
-  expect(warn.mock.calls.join()).toContain("token is undefined");
 });
 
 slow.test(

@@ -71,9 +71,10 @@ test("a node on loopback accepts its own names, configured names, and IP address
 
 slow.test("a node on other addresses accepts any name, unless some are listed", async () => {
   const http = { host: "0.0.0.0", port: 0 };
-  await using reached = await open({ http });
-  await using listing = await open({ http, hosts: ["kv.example"] });
-  await using locked = await open({ http, hosts: ["kv.example"], token: "open sesame" });
+  await using reached = await open({ http, insecure: true });
+  await using listing = await open({ http, hosts: ["kv.example"], insecure: true });
+  await using locked = await open({ http, hosts: ["kv.example"], token: "open sesame", plaintext: true });
+  expect(() => locked.changeTokens([])).toThrow("any client that reaches it");
   const statuses = async ({ url }: LocalCarillon): Promise<number[]> => {
     const at = `http://127.0.0.1:${new URL(url!).port}/v1/kv/none`;
     const hosts = ["kv.example", "127.0.0.1", "local", "evil.example"];

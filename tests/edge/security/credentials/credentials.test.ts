@@ -113,7 +113,7 @@ describe("administration", () => {
       "no root token",
     );
     const { credential } = newToken("x", { grants: grants("cluster observe") }, runtime.entropy);
-    expect((await failure(open({ credentials: [credential] }))).message).toContain("set listen.token");
+    expect((await failure(open({ credentials: [credential] }))).message).toContain("set the option token");
   });
 
   test("concurrent changes are all applied", async () => {

@@ -57,7 +57,8 @@ test("a public etcd port needs a token or client certificates, and is off by def
   const open = '[listen]\netcd = "0.0.0.0:2379"\n';
   expect(configOf("").etcd).toBeUndefined();
   expect(() => checkSafety(configOf(open), false)).toThrow("listen.etcd 0.0.0.0:2379: any client");
-  checkSafety(configOf(`${open}token = "secret"`), false);
+  expect(() => checkSafety(configOf(`${open}token = "secret"`), false)).toThrow("unencrypted");
+  checkSafety(configOf(`${open}token = "secret"\nplaintext = "on"`), false);
   checkSafety(configOf(`${open}[tls]\ncert = "a"\nkey = "b"\netcdClientCa = "c"`), false);
   expect(() => configOf(`${open}[tls]\netcdClientCa = "c"`)).toThrow("needs tls.cert");
 });
