@@ -26,6 +26,7 @@ import type { Caller } from "./caller.ts";
 import { visibleBlocked } from "./filters.ts";
 import { loopRequest } from "../formats/hints.ts";
 import { Hints } from "./hints.ts";
+import { Horizons } from "./horizon.ts";
 import { MainWriters } from "./main_writers.ts";
 import type { KeySamples } from "./key_samples.ts";
 import { Latency } from "./latency.ts";
@@ -158,7 +159,19 @@ export class Access {
     const quotas = new Quotas(clock, credentials);
     const { samples = null } = node;
     const recordHolders = new RecordHolders(credentials);
-    const shared = { admission, quotas, tokens, credentials, policy, samples, latency, recordHolders };
+    const nowMs = (): number => unixMillis(this.time().time);
+    const horizons = new Horizons({ context: node.carillon.context, credentials, policy, nowMs });
+    const shared = {
+      admission,
+      quotas,
+      tokens,
+      credentials,
+      policy,
+      samples,
+      latency,
+      recordHolders,
+      horizons,
+    };
     const writers = new MainWriters();
     this.#stages = {
       nodeName,
@@ -169,7 +182,7 @@ export class Access {
         credentials,
         verifier,
         restoreRefusal: () => node.carillon.restoreGate?.refusal(metaId, () => "verify this token") ?? null,
-        nowMs: () => unixMillis(this.time().time),
+        nowMs,
       }),
       quotas,
       policy,
@@ -179,6 +192,7 @@ export class Access {
       supports: (...args) => node.carillon.supports?.(...args) ?? true,
       namesTenants: () => node.carillon.context?.upgraded.reached(5) ?? false,
       recordHolders,
+      horizons,
       backendOf: backends(node, shared),
       hintsFor(caller, asked) {
         const { context } = node.carillon;
@@ -312,14 +326,14 @@ export class Access {
 }
 
 type Shared =
-  & Pick<Stages, "admission" | "quotas" | "policy" | "samples">
+  & Pick<Stages, "admission" | "quotas" | "policy" | "samples" | "horizons">
   & Required<Pick<Stages, "recordHolders">>
   & Pick<Access, "latency">
   & Required<Pick<AccessOptions, "tokens" | "credentials">>;
 
 function backends(
   node: AccessOptions,
-  { admission, quotas, policy, tokens, credentials, samples, latency, recordHolders }: Shared,
+  { admission, quotas, policy, tokens, credentials, samples, latency, recordHolders, horizons }: Shared,
 ): Stages["backendOf"] {
   const { carillon, nodeName, version, runtime = "", view, now, names, metrics = {}, health = {} } = node;
   const { platform, cluster, events = new Events(platform.clock, nodeName) } = node;
@@ -363,7 +377,7 @@ function backends(
     supports: carillon.supports,
     ...cluster && { cluster },
   };
-  return callerBackends(data, sources, policy);
+  return callerBackends(data, sources, policy, horizons);
 }
 
 function withUncheckedToken(session: Session, token: string | null): Session {

@@ -20,6 +20,7 @@ import {
   visibleHistory,
   visibleLogs,
 } from "./filters.ts";
+import { type Horizons, KvWithinHorizon } from "./horizon.ts";
 import type { Policy } from "./policy.ts";
 import type { Backend } from "./service.ts";
 import type { ShareStats } from "./share.ts";
@@ -31,6 +32,7 @@ export function callerBackends(
     & Pick<Services, "inventory">,
   sources: AdminSources,
   policy: Policy,
+  horizons: Horizons,
 ): (caller: Caller) => Backend {
   const backends = new WeakMap<Caller, Backend>();
   const backendOf = (caller: Caller): Backend => {
@@ -41,7 +43,11 @@ export function callerBackends(
     return {
       ...data,
       ...checkedInventory(() => data.inventory(logVisibility(allows))),
-      kv: auditedKv(data.kv, () => sources.audit, identity),
+      kv: auditedKv(
+        isAdmin ? data.kv : new KvWithinHorizon(data.kv, horizons, caller),
+        () => sources.audit,
+        identity,
+      ),
       ...localPlacement(sources, identity),
       erasure: (...args) => localErasure(sources.cluster, ...args),
       erase: localErase(sources, identity),

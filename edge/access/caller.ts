@@ -38,6 +38,8 @@ export interface Claims {
   readonly subject: string;
   readonly values?: ClaimValues;
   readonly issuedAtMs: number;
+  /** The earliest time at which it is known to have existed. */
+  readonly existedAtMs: number;
   readonly expiresAtMs: number;
   /** The issuer's grants for this subject (`grantsOfSubject`), possibly narrowed by the JWT. */
   readonly grants: readonly Grant[];

@@ -10,7 +10,7 @@ export type Need =
   /** `from ≤ key < to` in binary strings, one character per byte; `to` is null for no end. One key `k` is `[k, k\0)`. */
   | {
     readonly resource: "keys";
-    readonly right: KeyRight;
+    readonly right: KeyRight | "history";
     readonly from: string;
     readonly to: string | null;
   }

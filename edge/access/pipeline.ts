@@ -9,6 +9,7 @@ import type { Admission, Admitted } from "./admission.ts";
 import type { Authenticator } from "./authenticator.ts";
 import { type Caller, forbiddenTo } from "./caller.ts";
 import type { Hints } from "./hints.ts";
+import type { Horizons } from "./horizon.ts";
 import { withScopedKey } from "./idempotency.ts";
 import type { RecordHolders } from "./record_holders.ts";
 import { type Intent, isWrite } from "./intents.ts";
@@ -25,6 +26,7 @@ export interface Stages {
   readonly authenticator: Authenticator;
   readonly quotas: Quotas;
   readonly policy: Policy;
+  readonly horizons: Horizons;
   readonly admission: Admission;
   readonly isDraining: () => boolean;
   /** Null if the calls are not sampled. */

@@ -19,6 +19,7 @@ export class Rights {
   readonly #observes: boolean;
   readonly #readable: readonly KeyRange[];
   readonly #writable: readonly KeyRange[];
+  readonly #historical: readonly KeyRange[];
   readonly #purgeable: readonly KeyRange[];
   readonly #erasable: readonly KeyRange[];
   readonly #placeable: readonly KeyRange[];
@@ -32,6 +33,7 @@ export class Rights {
     this.#observes = onCluster.includes("observe");
     const onKeys = grants.filter((grant) => grant.kind === "keys");
     this.#locatable = rangesOf(onKeys);
+    this.#historical = rangesOf(onKeys.filter(({ rights }) => rights.includes("history")));
     this.#purgeable = rangesOf(onKeys.filter(({ rights }) => rights.includes("purge")));
     this.#erasable = rangesOf(onKeys.filter(({ rights }) => rights.includes("erase")));
     this.#placeable = rangesOf(onKeys.filter(({ rights }) => rights.includes("place")));
@@ -55,6 +57,7 @@ export class Rights {
     if (this.isAdmin) return true;
     switch (need.resource) {
       case "keys": {
+        if (need.right === "history") return covers(this.#historical, need);
         if (need.right === "purge") return covers(this.#purgeable, need);
         if (need.right === "erase") return covers(this.#erasable, need);
         if (need.right === "place") return covers(this.#placeable, need);

@@ -1,5 +1,6 @@
 /** What an adapter holds for an authenticated caller. */
 import type { CarillonError } from "../../core/errors.ts";
+import type { Version } from "../../services/api.ts";
 import type { Holder, Trail } from "../../services/call/peers/trail.ts";
 import type { PhaseTimer } from "../../services/phases.ts";
 import type { Timers } from "../util/timer.ts";
@@ -142,6 +143,11 @@ export class Session {
   /** Authorizes the whole request ahead of its calls, each of which is still authorized. Throws `forbidden`. */
   authorize(needs: readonly Need[]): void {
     this.#pipeline.authorize(needs);
+  }
+
+  /** For an adapter that serves history with the node's own rights. See `Horizons.of`. */
+  horizon(needs: readonly Need[]): Version | null {
+    return this.#stages.horizons.of(this.#caller, needs);
   }
 
   /**

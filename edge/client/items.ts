@@ -63,7 +63,8 @@ export function entryOfDocument(document: Document): Entry {
 }
 
 export function changeOf(kind: Change["kind"], document: Document): Change {
-  const more = document.more === true ? { more: true as const } : {};
+  const more: { more?: true; skipped?: true } = document.more === true ? { more: true } : {};
+  if (document.skipped === true) more.skipped = true;
   if (kind === "put") return { kind, entry: entryOfDocument(document), ...more };
   const position = textOf(document, "position");
   return kind === "caught-up" ? { kind, position } : { kind, ...keyIn(document), position, ...more };

@@ -75,6 +75,7 @@ export function changeData(format: Format, change: Change | Renewal): Record<str
   const data = kind === "put"
     ? entryData(format, change.entry, false, { kind })
     : { kind, ...keyData(change), position: change.position };
+  if (change.skipped) data["skipped"] = true;
   return change.more === undefined ? data : { ...data, more: true };
 }
 

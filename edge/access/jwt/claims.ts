@@ -21,6 +21,7 @@ export interface CheckedClaims {
   readonly subject: string;
   readonly values: ClaimValues;
   readonly issuedAtMs: number;
+  readonly existedAtMs: number;
   readonly expiresAtMs: number;
 }
 
@@ -104,7 +105,9 @@ export function checkClaims({ header, payload }: Jwt, issuer: Issuer, nowMs: num
       `its claim ${shown(unmet.claim)} ${why}; get another JWT, or compare it with: carillon issuer ls`,
     );
   }
-  return { subject, values: claimValues(payload, issuer.claims), issuedAtMs, expiresAtMs };
+  // `iat` is rounded down to a second, and the issuer's clock may be ahead.
+  const existedAtMs = Math.min(issuedAtMs + 1_000, nowMs);
+  return { subject, values: claimValues(payload, issuer.claims), issuedAtMs, existedAtMs, expiresAtMs };
 }
 
 function timeIn(payload: Fields, claim: string): number {

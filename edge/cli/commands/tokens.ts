@@ -8,7 +8,7 @@ export const termFlags: readonly Flag[] = [
     name: "keys",
     value: "KEYS=RIGHTS",
     many: true,
-    help: "a key or PREFIX*, with any of read, write, place, purge, erase",
+    help: "a key or PREFIX*, with any of read, write, history, place, purge, erase",
   },
   {
     name: "logs",

@@ -5,7 +5,7 @@ import { fields, invalid, listUpTo, shown, textUpTo } from "./fields.ts";
 
 /** The rights of each kind of grant. `write` and `consume` include `read`; `admin` includes every other right. */
 export const rightsByKind = {
-  keys: ["read", "write", "place", "purge", "erase"],
+  keys: ["read", "write", "history", "place", "purge", "erase"],
   logs: ["read", "append", "consume", "manage"],
   groups: ["send", "listen"],
   cluster: ["observe", "admin"],

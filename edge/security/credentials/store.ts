@@ -32,7 +32,17 @@ export interface CredentialStoreOptions {
   readonly log?: (message: string) => void;
 }
 
+/** The stored value. */
+interface Stored {
+  readonly format: number;
+  readonly credentials: readonly Credential[];
+  /** By name. It is no part of a credential, so no import can backdate it. A change by a node of 0.5.0 drops it. */
+  readonly existedAtMs?: Readonly<Record<string, number>> | undefined;
+}
+
 export interface StoreCallOptions {
+  /** Unix milliseconds. */
+  readonly nowMs: number;
   readonly signal?: AbortSignal | undefined;
   readonly effects?: Effects | undefined;
   readonly dryRun?: boolean | undefined;
@@ -45,6 +55,9 @@ export class CredentialStore {
   readonly #listeners = new Set<() => void>();
   #configured: readonly TokenCredential[] = [];
   #stored: readonly Credential[] = [];
+  /** By `identityOf`: the stored times, and the monotonic time since which this node has known each credential. */
+  #existedAtMs = new Map<string, number | undefined>();
+  #knownSince = new Map<string, number>();
   #byName = new Map<string, Credential>();
   #byHash = new Map<string, TokenCredential>();
   #issuers: readonly IssuerCredential[] = [];
@@ -84,6 +97,13 @@ export class CredentialStore {
 
   withHash(hash: string): TokenCredential | undefined {
     return this.#byHash.get(hash);
+  }
+
+  /** The earliest time at which the credential is known to have existed, in Unix milliseconds. */
+  existedAtMs(credential: Credential, nowMs: number): number {
+    const [identity, mono] = [identityOf(credential), this.#clock.mono()];
+    return this.#existedAtMs.get(identity) ??
+      Math.ceil(nowMs - (mono - (this.#knownSince.get(identity) ?? mono)));
   }
 
   onChange(listener: () => void): void {
@@ -136,19 +156,26 @@ export class CredentialStore {
     const call = signal === undefined ? {} : { signal };
     const entry = await (isLocal ? this.#kv.get(credentialsKey, { consistency: "local" }) : this.#read(call))
       .catch((error) => explain(error, "list the credentials"));
-    return decode(entry) ?? newerFormat();
+    return decode(entry)?.credentials ?? newerFormat();
   }
 
   /** Applies `make` with compare-and-set, and calls it again after a conflict. Returns whether anything changed. */
-  async change(make: CredentialChange, { signal, effects, dryRun }: StoreCallOptions): Promise<boolean> {
+  async change(
+    make: CredentialChange,
+    { nowMs, signal, effects, dryRun }: StoreCallOptions,
+  ): Promise<boolean> {
     const call = signal === undefined ? {} : { signal };
     const failed = (error: unknown): never => explain(error, "change the credentials");
     for (let tries = 0; tries < triesMax; tries++) {
       const entry = await this.#read(call).catch(failed);
-      const stored = decode(entry) ?? newerFormat();
+      const stored = decode(entry)?.credentials ?? newerFormat();
       const credentials = make(stored);
       if (credentials === stored) return false;
-      const bytes = new TextEncoder().encode(JSON.stringify({ format: formatOf(credentials), credentials }));
+      const existedAtMs = Object.fromEntries(
+        credentials.map((one) => [one.name, this.existedAtMs(one, nowMs)]),
+      );
+      const next: Stored = { format: formatOf(credentials), credentials, existedAtMs };
+      const bytes = new TextEncoder().encode(JSON.stringify(next));
       const { valueBytesMax } = defaultServiceLimits;
       if (bytes.length > valueBytesMax) {
         throw full("bytes of credentials and revoked subjects", valueBytesMax);
@@ -160,7 +187,7 @@ export class CredentialStore {
       );
       if (!result.ok) continue;
       // The change is in effect at this node before its caller is told.
-      this.#adopt(result.version, result.version, () => credentials);
+      this.#adopt(result.version, result.version, () => next);
       return true;
     }
     throw new CarillonError(
@@ -184,16 +211,18 @@ export class CredentialStore {
     return entry;
   }
 
-  #adopt(position: string, version: string | null, read: () => readonly Credential[] | null): void {
+  #adopt(position: string, version: string | null, read: () => Stored | null): void {
     if (position < this.#position) return;
     this.#position = position;
     if (version === this.#version) return;
-    const credentials = read();
+    const stored = read();
     this.#version = version;
     // A format that this release cannot read may have revoked any of them.
-    this.#isReadable = credentials !== null;
+    this.#isReadable = stored !== null;
     const known = new Set(this.#stored);
-    this.#stored = reusing(this.#stored, credentials ?? []);
+    this.#stored = reusing(this.#stored, stored?.credentials ?? []);
+    const times = new Map(Object.entries(stored?.existedAtMs ?? {}));
+    this.#existedAtMs = new Map(this.#stored.map((one) => [identityOf(one), times.get(one.name)]));
     for (const warning of this.#stored.filter((one) => !known.has(one)).flatMap(grantWarnings)) {
       this.#options.log?.(`The ${warning}`);
     }
@@ -204,6 +233,10 @@ export class CredentialStore {
     // The configuration file takes precedence for a name.
     this.#byName = new Map([...this.#stored, ...this.#configured].map((one) => [one.name, one]));
     const all = [...this.#byName.values()];
+    const [since, mono] = [this.#knownSince, this.#clock.mono()];
+    this.#knownSince = new Map(
+      all.map(identityOf).map((identity) => [identity, since.get(identity) ?? mono]),
+    );
     this.#byHash = new Map(all.flatMap((one) => one.hash === undefined ? [] : [[one.hash, one]]));
     const issuers = all.filter((one): one is IssuerCredential => one.issuer !== undefined);
     const known = this.#issuers;
@@ -263,6 +296,11 @@ export class CredentialStore {
   }
 }
 
+/** It outlasts a change of grants. */
+function identityOf({ name, hash, issuer }: Credential): string {
+  return hash ?? JSON.stringify([name, issuer.iss, issuer.aud]);
+}
+
 /** `next`, with the objects of `before` for credentials that have not changed. */
 function reusing<T extends Credential>(before: readonly T[], next: readonly T[]): readonly T[] {
   const byName = new Map(before.map((one) => [one.name, one]));
@@ -278,10 +316,9 @@ export function formatOf(credentials: readonly Credential[]): 1 | 2 {
 }
 
 /** Null for a format that this release cannot read. */
-function decode(entry: Entry | null): readonly Credential[] | null {
-  if (entry === null) return [];
-  const value = entry.json<{ readonly format: number; readonly credentials: readonly Credential[] }>();
-  return value.format === 1 || value.format === 2 ? value.credentials : null;
+function decode(entry: Entry | null): Stored | null {
+  const value = entry?.json<Stored>() ?? { format: 1, credentials: [] };
+  return value.format === 1 || value.format === 2 ? value : null;
 }
 
 function newerFormat(): never {

@@ -24,6 +24,7 @@ import { owns } from "../../kv/owner.ts";
 import { coveringShares, type GroupShare, type Share } from "../../kv/shares.ts";
 import type { KeyChange, WatchEvent } from "../../kv/local_changes.ts";
 import { Changes, isMoved, type OtherSources, watchGroup } from "../../kv/watch.ts";
+import { type Horizon, Withholding } from "../../kv/withholding.ts";
 import { type KeyRange, parseRange } from "../../machines/keys.ts";
 import type { Stored } from "../../machines/kv/outcome.ts";
 import { groupedBy } from "../../memory/grouped.ts";
@@ -52,6 +53,8 @@ const what = (): string => "watch these keys";
 interface ContinuedOptions extends RenewalWatchOptions {
   /** With `after`: it continues a watch that has read the existing entries of this cluster, so a restore does not end it. */
   readonly beganHere: boolean;
+  /** Set by the service boundary, if `after` is before it. */
+  readonly horizon: Horizon;
 }
 
 /** Throws `bad-key`, `bad-position`, `bad-request`, `too-large`, `no-partition`, `joining` or `closed`. */
@@ -125,7 +128,10 @@ class Watcher {
       this.#stop.abort();
       this.#changes?.stop();
     };
-    this.feed = new Feed({ take: () => this.#take(), stop }, context.feeds, options?.signal);
+    const take = (): WatchEvent | null => this.#take();
+    const withholding = options?.horizon && new Withholding(options.horizon, take, this);
+    const source = { take: withholding ? () => withholding.take() : take, stop };
+    this.feed = new Feed(source, context.feeds, options?.signal);
   }
 
   beginNow(): void {

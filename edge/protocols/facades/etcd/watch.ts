@@ -1,6 +1,7 @@
 /** One Watch stream, which carries many watches: its requests, its caller's rights, and reports of progress. */
 import { sleep } from "../../../../services/call/activities.ts";
 import { parseRange } from "../../../../services/machines/keys.ts";
+import { storedKeys } from "../../../../services/machines/kv/etcd_layout.ts";
 import type { Need } from "../../../access/needs.ts";
 import type { Session } from "../../../access/session.ts";
 import { hasCode } from "../../../util/errors.ts";
@@ -28,6 +29,8 @@ interface Present {
   readonly now: Mark;
   /** For each `start_revision` of the requests, what precedes it; or else the revision at which a watch can start. */
   readonly starts: ReadonlyMap<number, Mark | number>;
+  /** The revision at the caller's horizon, if a request starts before it. */
+  readonly horizon: number;
 }
 
 export class WatchStream {
@@ -142,10 +145,20 @@ export class WatchStream {
     const starts = await Promise.all(
       Array.from(wanted, async (start) => [start, await before(start)] as const),
     );
-    return { now, starts: new Map(starts) };
+    // Events are read with the node's own rights.
+    const limit = this.#session.horizon([needOf(storedKeys)]) ?? "";
+    const isEarly = starts.some(([, mark]) =>
+      typeof mark !== "number" && mark !== now && mark.position < limit
+    );
+    const horizon = !isEarly
+      ? 0
+      : limit < now.position
+      ? await this.#facade.revisions.atOrAfter(limit)
+      : now.revision;
+    return { now, starts: new Map(starts), horizon };
   }
 
-  #create(request: m.WatchCreateRequest, { now, starts }: Present): void {
+  #create(request: m.WatchCreateRequest, { now, starts, horizon }: Present): void {
     const delivery = this.#delivery, { watchers } = delivery;
     const refuse = (cancel_reason: string): void =>
       delivery.send(now.revision, { watch_id: noWatch, created: true, canceled: true, cancel_reason });
@@ -166,7 +179,9 @@ export class WatchStream {
     while (watchers.has(this.#nextId)) this.#nextId++;
     const id = request.watch_id || this.#nextId++, start = request.start_revision;
     // A watch from now on may start wherever the feed is.
-    const reached = start === 0 ? latest(now, delivery.feed.seen ?? now) : starts.get(start)!;
+    let reached = start === 0 ? latest(now, delivery.feed.seen ?? now) : starts.get(start)!;
+    const isBeyond = typeof reached !== "number" && reached.revision < horizon;
+    if (isBeyond && this.#session.horizon([needOf(keys)]) !== null) reached = horizon + 1;
     // Some clients resume after this revision, so it must not be ahead of the events.
     const revision = typeof reached === "number"
       ? Math.max(1, Math.min(now.revision, start - 1))

@@ -40,6 +40,8 @@ export const watchRoutes: Routes = {
       "resume from an entry before the first `caught-up`, or from a change with `more`: you would miss " +
       "others. In an event stream, these have no `id`. Neither has `renew`, which does not count " +
       "towards `limit`.\n\n" +
+      "Without the right `history`, values that were gone before the token existed are left out, and the " +
+      "next change of such a key has `skipped`. If `after` is a time, the watch fails with `compacted` instead.\n\n" +
       "A watch waits while one of its keys is blocked, or one of its groups is lost. `stalled` names " +
       "the `group` that does not respond, and possibly a blocked `key`.\n\n" +
       "`compacted` means that `after`, or a slow client, is behind the retained history, also that of a " +
@@ -195,7 +197,8 @@ class WatchSource implements Source<WatchEvent | Stalled, string | undefined> {
     this.isPastAt = id === null;
     this.isDone = this.#left <= 0 && isLast;
     const item = (): Uint8Array => streamItem(format, changeData(format, change), change.kind, id);
-    if (change.kind !== "put" || !isLast || change.entry.bytes().byteLength <= wholeBytesMax) return item();
+    if (change.kind !== "put" || !isLast || change.skipped) return item();
+    if (change.entry.bytes().byteLength <= wholeBytesMax) return item();
     const { version, expiresAtMs, keyBytes } = change.entry;
     return server.largeItems.get(
       `key ${id} ${version} ${expiresAtMs} ${binaryString(keyBytes)}`,
