@@ -1,6 +1,6 @@
 /**
  * Decides how much history a node's replicas retain beyond their bound on size: more if `store.history` asks for a time,
- * and less if space is short (docs/design/store.md). It also reports how far each history reaches.
+ * and less if it is old or space is short (docs/design/store.md). It also reports how far each history reaches.
  */
 import type { GroupId, Micros, Millis } from "../../../core/ids.ts";
 import { comparePositions, formatPosition, start } from "../../../core/position.ts";
@@ -35,6 +35,8 @@ export interface HistoryKeeperOptions {
 }
 
 const pollMs: Millis = 500;
+/** Unless `store.history` is longer. A quiet group would otherwise keep deleted values for years. */
+const ageMsMax: Millis = 30 * 86_400_000;
 /** Without history to drop, free space is measured only for the metrics. */
 const idleMeasureMs: Millis = 10_000;
 /** The margin of free space is this part of the disk, up to `marginBytesMax`, plus what was written in about `recentMs`. */
@@ -91,9 +93,10 @@ export class HistoryKeeper {
     const { keepMs, topology, timekeeping, histories, quotas } = this.#options;
     const tenantOf = quotas?.().all.length ? this.#tenantOf : null;
     for (const [group, history] of histories()) if (group !== metaId) history.share(tenantOf);
-    if (keepMs === null || topology.order.merge !== "ts") return;
-    const after = timekeeping.times().trust === "unknown" ? 0 : this.#stampBefore(keepMs);
-    for (const [group, history] of histories()) if (group !== metaId) history.retain({ after });
+    if (topology.order.merge !== "ts") return;
+    const ago = (ms: number): Micros => timekeeping.times().trust === "unknown" ? 0 : this.#stampBefore(ms);
+    const bounds = { expiredBefore: ago(ageMsMax), ...keepMs !== null && { after: ago(keepMs) } };
+    for (const [group, history] of histories()) if (group !== metaId) history.retain(bounds);
   }
 
   poll(): void {

@@ -297,7 +297,7 @@ export class History {
     const isShedding = this.#evictor.owedBytes > 0;
     this.#evictor.poll(now, unreadMs);
     this.#changes.purged.poll(now, unreadMs);
-    if (isShedding) this.#remindOfEviction();
+    if (this.#evictor.expire() || isShedding) this.#remindOfEviction();
     this.#listeners.callDue();
     if (this.#changes.isPurging) this.#continuePurge();
   }

@@ -15,10 +15,12 @@ export interface Retention {
   readonly deletionIndexBytes?: number;
   /** Changes with a later timestamp are kept beyond `bytes`. */
   readonly after: Micros | null;
+  /** Changes before this timestamp are evicted, however little room they take. */
+  readonly expiredBefore?: Micros;
 }
 
 /** Why changes were evicted: a bound, `shed`, or a data file that cannot be read. */
-export type EvictedBy = "bytes" | "index" | "shed" | "damage";
+export type EvictedBy = "bytes" | "index" | "age" | "shed" | "damage";
 
 export interface HistoryStats {
   readonly bytes: number;
@@ -164,6 +166,20 @@ export class Evictor {
     const large = this.#large;
     if (large !== null && now - (large.unreadSince ??= now) >= unreadMs) this.#large = null;
     this.#evict(this.#large === null ? this.#changes.end : this.#newest, null);
+  }
+
+  /** Evicts the changes that are too old, unless a reader holds them. Returns whether there were any. */
+  expire(): boolean {
+    const changes = this.#changes;
+    const { first } = changes;
+    const major = Math.min(this.bounds.expiredBefore ?? 0, this.#keptAfter()?.major ?? Infinity) - 1;
+    while (major > 0 && this.#mayShift(changes.end)) {
+      const run = changes.runs[0]!;
+      if (run.isAfter(changes.first - run.first, { major, group: 65_535, minor: 255 })) break;
+      this.#shift("age", null);
+    }
+    this.#mark();
+    return changes.first > first;
   }
 
   /** See `History.shed`. */

@@ -73,6 +73,23 @@ test.each(["bounded", "shed"])("a long history that is %s shrinks in steps", (ho
   expect(history.stats().changes).toBe(how === "shed" ? 10 : 0);
 });
 
+test("old changes leave a history that has room, unless a reader or store.history keeps them", () => {
+  const { kv, write } = open();
+  const { history } = kv;
+  write(10, () => "k");
+  const oldestWith = (bounds: Parameters<typeof history.retain>[0]): Position => {
+    history.retain(bounds);
+    history.poll(0, 0);
+    return history.oldest;
+  };
+  const release = history.keep(at(3));
+  expect(oldestWith({ expiredBefore: 100 })).toEqual(at(2));
+  release();
+  expect(oldestWith({ after: 6 })).toEqual(at(5));
+  expect(oldestWith({ after: null })).toEqual(at(10));
+  expect([kv.retains(at(9)), kv.retains(at(10)), kv.read("k") === null]).toEqual([false, true, false]);
+});
+
 test("a purge of a long history refuses its readers immediately, and frees the values in steps", () => {
   const { kv, apply, write } = open();
   const { history } = kv;
