@@ -42,7 +42,7 @@ throughProxy("an EventSource receives every event exactly once during a rolling 
   await using cluster = await startCluster();
   await using client = await open(cluster.nodes.map(({ url }) => url));
   await client.log("orders").create();
-  await using proxy = await Proxy.start(cluster, html);
+  await using proxy = await Proxy.start(cluster, html, { resumesWatches: true });
   await using page = await Page.open(proxy.url);
   await until(
     "both sources are open",

@@ -38,8 +38,8 @@ export class Proxy implements AsyncDisposable {
     this.#folder = folder;
   }
 
-  /** `page` is served at `/`. */
-  static async start(cluster: RealCluster, page = ""): Promise<Proxy> {
+  /** `page` is served at `/`. `resumesWatches`: without the line that the guide names for that. */
+  static async start(cluster: RealCluster, page = "", { resumesWatches = false } = {}): Promise<Proxy> {
     const folder = mkdtempSync(join(tmpdir(), "carillon-nginx-"));
     const [port] = await freePorts(1);
     const names = ["fra-1:4100", "fra-2:4100", "fra-3:4100"];
@@ -47,6 +47,7 @@ export class Proxy implements AsyncDisposable {
       "listen 80;",
       `listen 127.0.0.1:${port};`,
     );
+    if (resumesWatches) site = site.replace('proxy_set_header Last-Event-ID "";', "");
     cluster.nodes.forEach(({ httpPort }, index) =>
       site = site.replace(names[index]!, `127.0.0.1:${httpPort}`)
     );

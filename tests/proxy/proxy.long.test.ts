@@ -155,7 +155,7 @@ behindNginx("no spelling of a path gets past the path rule", async () => {
     expect(await (await inside(`/v1/kv/${key}`)).text()).toBe("kept");
   }
   for (const more of ["key=secret/x", "prefix64=c2VjcmV0", "pre%66ix=secret/", "PREFIX=secret/"]) {
-    expect([more, await status("GET", `/v1/watch?prefix=public/&${more}`)]).toEqual([more, 400]);
+    expect([more, await status("GET", `/v1/watch?prefix=public/&${more}`)]).toEqual([more, 403]);
   }
   const reads = [
     "/v1/kv?prefix=secret",
@@ -163,7 +163,18 @@ behindNginx("no spelling of a path gets past the path rule", async () => {
     "/v1/watch?key=secret/x",
     "/v1/watch?prefix=public/&prefix=secret/",
   ];
-  expect(await Promise.all(reads.map((path) => status("GET", path)))).toEqual([403, 403, 403, 400]);
+  expect(await Promise.all(reads.map((path) => status("GET", path)))).toEqual([403, 403, 403, 403]);
+  const { version } = await (await inside("/v1/kv/public/gone", { method: "PUT", body: "mistake" })).json();
+  await inside("/v1/kv/public/gone", { method: "DELETE" });
+  for (const name of ["at", "%61t"]) {
+    expect(await status("GET", `/v1/kv/public/gone?${name}=${version}`)).toBe(403);
+  }
+  const headers = { accept: "text/event-stream", "last-event-id": "0".repeat(20) };
+  let events = "";
+  for await (const chunk of (await ask("/v1/watch?prefix=public/", { headers })).body!) {
+    if ((events += Buffer.from(chunk)).includes("caught-up")) break;
+  }
+  expect(events).not.toContain("mistake");
 });
 
 behindNginx("if no node responds, a browser is told to retry", async () => {
