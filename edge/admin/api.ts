@@ -32,6 +32,7 @@ import type {
   RestoreOptions,
   RestoringOptions,
   RevokeOptions,
+  TokenOptions,
   TokenTerms,
 } from "./types/arguments.ts";
 import type { ClusterConfig, UnmetList } from "./types/config.ts";
@@ -148,7 +149,7 @@ export interface AdminChanges {
 /** The methods that change credentials. Adding one needs a root token at the node. */
 export interface CredentialChanges {
   /** The token works at every node immediately. Throws `exists-differently` if the name is taken. */
-  createToken(name: string, terms: TokenTerms, options?: ChangeOptions): Promise<CreatedToken>;
+  createToken(name: string, terms: TokenTerms, options?: TokenOptions): Promise<CreatedToken>;
   /** Adds exported tokens or issuers atomically, or replaces their terms. Safe to repeat. */
   importCredentials(credentials: readonly Credential[], options?: ImportOptions): Promise<ImportResult>;
   /** Deletes a credential and ends its streams. An unknown name is not an error, so check `existed`. */

@@ -246,11 +246,20 @@ export const IssuerTerms = fields({
   ...TokenTerms.entries,
 });
 
+const insist = optional(
+  flag,
+  "Accepts a claim that users can edit, Clerk's pending sessions, and a `*` or `{name}` that is part of a key.",
+);
+
+export type TokenOptions = Static<typeof TokenOptions>;
+export const TokenOptions = object({ ...call, dryRun, insist });
+
 export type IssuerOptions = Static<typeof IssuerOptions>;
 export const IssuerOptions = object({
   ...call,
   dryRun,
   replace: optional(flag, "Replaces a credential of this name. Revoked subjects stay revoked."),
+  insist,
 });
 
 export type ImportOptions = Static<typeof ImportOptions>;
@@ -262,6 +271,7 @@ export const ImportOptions = object({
     "keep",
   ),
   dryRun,
+  insist,
 });
 
 export type RevokeOptions = Static<typeof RevokeOptions>;

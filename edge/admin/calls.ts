@@ -133,7 +133,7 @@ export const adminCalls: Readonly<Record<AdminMethod, AdminCall>> = {
   createToken: call(
     "POST /v1/credentials",
     { name: credentialName, terms: anyObject },
-    args.ChangeOptions,
+    args.TokenOptions,
     true,
   ),
   createIssuer: call(null, { name: credentialName, terms: anyObject }, args.IssuerOptions),

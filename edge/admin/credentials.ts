@@ -5,15 +5,22 @@ import { effectsOf } from "../../services/call/effects.ts";
 import type { Services } from "../../services/services.ts";
 import { clusterMs, type NodeHealth, timeAt } from "../health/health.ts";
 import { unixMillis } from "../runtime.ts";
-import { add, type CredentialChange, remove, revokeSubject } from "../security/credentials/changes.ts";
+import {
+  add,
+  type CredentialChange,
+  isSame,
+  remove,
+  revokeSubject,
+} from "../security/credentials/changes.ts";
+import { grantWarnings } from "../security/credentials/grant_warnings.ts";
 import { parseCredential, parseCredentials, parseName } from "../security/credentials/parse.ts";
 import { type Credential, type CredentialTerms, subjectName } from "../security/credentials/record.ts";
 import { hashOf, newToken } from "../security/credentials/secret.ts";
 import { type CredentialStore, formatOf } from "../security/credentials/store.ts";
 import { parse } from "../util/schema.ts";
 import type { Platform } from "../util/timer.ts";
-import type { ChangeOptions, CreatedToken, ImportOptions, ImportResult, RevokeOptions } from "./api.ts";
-import { TokenTerms } from "./arguments.ts";
+import type { CreatedToken, ImportOptions, ImportResult, RevokeOptions } from "./api.ts";
+import { type TokenOptions, TokenTerms } from "./arguments.ts";
 import { withExpiry } from "./issuers.ts";
 
 export interface CredentialSources {
@@ -39,7 +46,7 @@ export async function createToken(
   sources: CredentialSources,
   name: string,
   given: TokenTerms,
-  options: ChangeOptions = {},
+  options: TokenOptions = {},
 ): Promise<CreatedToken> {
   const terms = tokenTerms(name, given, clusterMs(sources.now().wall, sources.health));
   const { token, credential } = newToken(name, terms, sources.platform.entropy);
@@ -107,7 +114,7 @@ async function store(
   { credentials, tokens, supports, now, health }: CredentialSources,
   added: readonly Credential[],
   change: CredentialChange,
-  options: ChangeOptions,
+  options: TokenOptions,
 ): Promise<void> {
   if (added.length === 0) return;
   if (tokens.none && !options.dryRun) {
@@ -119,6 +126,16 @@ async function store(
     });
   }
   for (const { name } of added) checkNotConfigured(credentials, name, "add", "use another name");
+  for (const credential of options.insist ? [] : added) {
+    const [mistake] = grantWarnings(credential);
+    const known = credentials.named(credential.name);
+    if (mistake === undefined || known !== undefined && isSame(known, credential)) continue;
+    throw errorFrom("bad-request", {
+      action: `add credential "${credential.name}"`,
+      text: mistake.replace(/^credential "[^"]+"/, "it"),
+      remark: ". Nothing was changed; if you mean it, add insist (on the command line, --insist)",
+    }, { facts: { credential: credential.name, option: "insist" } });
+  }
   for (const { level, feature, isUsedBy } of newerFeatures) {
     const newer = added.find(isUsedBy);
     if (newer === undefined || await supports?.(level) !== false) continue;

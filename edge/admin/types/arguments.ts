@@ -204,6 +204,16 @@ export interface IssuerTerms {
   readonly validMs?: number | undefined;
 }
 
+export interface TokenOptions {
+  readonly signal?: AbortSignal | undefined;
+  /** Default 30 000 for a change, otherwise 10 000. */
+  readonly timeoutMs?: number | undefined;
+  /** Validates the change and returns its result, without applying it. */
+  readonly dryRun?: boolean | undefined;
+  /** Accepts a claim that users can edit, Clerk's pending sessions, and a `*` or `{name}` that is part of a key. */
+  readonly insist?: boolean | undefined;
+}
+
 export interface IssuerOptions {
   readonly signal?: AbortSignal | undefined;
   /** Default 30 000 for a change, otherwise 10 000. */
@@ -212,6 +222,8 @@ export interface IssuerOptions {
   readonly dryRun?: boolean | undefined;
   /** Replaces a credential of this name. Revoked subjects stay revoked. */
   readonly replace?: boolean | undefined;
+  /** Accepts a claim that users can edit, Clerk's pending sessions, and a `*` or `{name}` that is part of a key. */
+  readonly insist?: boolean | undefined;
 }
 
 export interface ImportOptions {
@@ -225,6 +237,8 @@ export interface ImportOptions {
   readonly existing?: "keep" | "replace" | undefined;
   /** Validates the change and returns its result, without applying it. */
   readonly dryRun?: boolean | undefined;
+  /** Accepts a claim that users can edit, Clerk's pending sessions, and a `*` or `{name}` that is part of a key. */
+  readonly insist?: boolean | undefined;
 }
 
 export interface RevokeOptions {
@@ -359,6 +373,7 @@ export interface ArgumentsTypes {
   BackupOptions: BackupOptions;
   TokenTerms: TokenTerms;
   IssuerTerms: IssuerTerms;
+  TokenOptions: TokenOptions;
   IssuerOptions: IssuerOptions;
   ImportOptions: ImportOptions;
   RevokeOptions: RevokeOptions;

@@ -27,17 +27,23 @@ export async function create(call: Call): Promise<number> {
       "it needs either --jwks or --public-key, unless --iss is the URL of an OpenID Connect provider",
     );
   }
-  const issuer = { iss: required("iss"), claims: claimsOf(call), requires: requirementsOf(call) };
   const terms = {
-    ...issuer,
+    iss: required("iss"),
+    claims: claimsOf(call),
+    requires: requirementsOf(call),
     aud: required("aud"),
     algorithms: call.text("algorithms")?.split(",").map((name) => name.trim()),
     maxLifetimeMs: call.duration("max-lifetime", { minMs: 1_000, maxMs: jwtLifetimeMsMax }),
-    ...termsOf(call, issuer),
+    ...termsOf(call),
   };
   const keys: PublicKey[] = [];
   for (const path of files) keys.push(...await keysIn(call, path));
-  const options = { ...timeoutOf(call), replace: call.on("replace"), dryRun: call.on("dry-run") };
+  const options = {
+    ...timeoutOf(call),
+    replace: call.on("replace"),
+    dryRun: call.on("dry-run"),
+    insist: call.on("insist"),
+  };
   return await withNode(call, async ({ admin }) => {
     const source = files.length > 0 ? { keys } : { jwks };
     const created = await admin.createIssuer(call.operands[0]!, { ...terms, ...source }, options)

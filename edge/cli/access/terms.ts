@@ -4,19 +4,14 @@ import { reasonOf } from "../../../core/reasons.ts";
 import { grantOfText } from "../../security/credentials/grants.ts";
 import { type CredentialTerms, type Grant, readOnlyGrants } from "../../security/credentials/record.ts";
 import type { Call } from "../command.ts";
-import { grantWarnings, type WarnedIssuer } from "../../security/credentials/grant_warnings.ts";
 
 /** The values of `termFlags`. `validMs` is relative, so that the node's clock decides when it ends. */
 export function termsOf(
   call: Call,
-  issuer?: WarnedIssuer,
 ): Omit<CredentialTerms, "expiresAtMs"> & { readonly validMs: number | undefined } {
   const grants = grantsOf(call);
   if (grants.length === 0) {
     call.fail("it needs --read-only, or at least one of --keys, --logs, --groups and --cluster");
-  }
-  for (const warning of grantWarnings({ name: call.operands[0]!, grants, issuer })) {
-    void call.output.note(`${call.output.paint("yellow", "!", "stderr")} ${warning}`);
   }
   return {
     grants,

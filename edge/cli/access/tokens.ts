@@ -15,6 +15,7 @@ export function create(call: Call): Promise<number> {
     const created = await admin.createToken(call.operands[0]!, terms, {
       ...timeoutOf(call),
       dryRun: call.on("dry-run"),
+      insist: call.on("insist"),
     });
     const described = `${created.name} (${grantsText(created.grants)}; expires ${expiryText(created)})`;
     if (output.format !== "text") await output.json(created);

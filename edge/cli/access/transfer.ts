@@ -25,6 +25,7 @@ export async function importCredentials(call: Call): Promise<number> {
     ...timeoutOf(call),
     existing: call.choice("existing", ["keep", "replace"]),
     dryRun: call.on("dry-run"),
+    insist: call.on("insist"),
   };
   const credentials = await credentialsIn(call, call.operands[0]!);
   return await withNode(call, async ({ admin }) => {

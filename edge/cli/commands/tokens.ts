@@ -1,6 +1,8 @@
 /** Commands for credentials and the audit trail. */
 import type { Command, Flag } from "../command.ts";
 
+const insist: Flag = { name: "insist", help: "accept grants and claims that look like a mistake" };
+
 /** What a credential allows. */
 export const termFlags: readonly Flag[] = [
   { name: "read-only", help: "read all keys and logs, listen to all groups, and observe the cluster" },
@@ -26,6 +28,7 @@ export const termFlags: readonly Flag[] = [
   { name: "valid", value: "TIME", help: "expire after this time, such as 90d (default: never)" },
   { name: "rate", value: "N", help: "requests per second at each node (default: no limit)" },
   { name: "streams", value: "N", help: "open streams and long polls at each node (default: no limit)" },
+  insist,
 ];
 
 const dryRun: Flag = { name: "dry-run", help: "show the result without changing anything" };
@@ -97,6 +100,7 @@ export const tokenCommands: readonly Command[] = [
         value: "keep|replace",
         help: "how to handle a name that belongs to a different credential",
       },
+      insist,
       dryRun,
     ],
     client: true,

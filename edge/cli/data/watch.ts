@@ -28,6 +28,11 @@ async function show({ output }: Call, change: Change): Promise<void> {
   // This marker is not a change, so it is printed only as JSON.
   if (change.kind === "caught-up") return;
   const { kind } = change;
+  if (change.skipped) {
+    await output.note(
+      'Skipped values that were gone before this token existed; they need the right "history"',
+    );
+  }
   const row = kind === "put"
     ? [change.entry.version, kind, change.entry.key, preview(change.entry.bytes())]
     : [change.position, kind, change.key];

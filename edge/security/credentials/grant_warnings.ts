@@ -1,9 +1,6 @@
-/** Warnings about valid credentials. Pages download this file, so it imports no schema. */
+/** Likely mistakes in valid credentials. Storing one needs `insist`, and nodes log those that are stored. */
 import { shown } from "../../util/escape.ts";
-import type { Grant } from "./grants.ts";
-import type { Issuer } from "./issuer.ts";
-
-export type WarnedIssuer = { readonly [Name in "iss" | "claims" | "requires"]?: Issuer[Name] | undefined };
+import type { Credential } from "./record.ts";
 
 /** The Frontend API of a production or development instance. */
 const clerkIssuer = /^https:\/\/(clerk\.|[^/]+\.clerk\.accounts\.dev)/;
@@ -16,11 +13,7 @@ const editableClaim = /(^|[./])(user|unsafe)_?metadata([./]|$)/i;
  * contain any character.
  */
 export function grantWarnings(
-  { name, grants, issuer }: {
-    readonly name: string;
-    readonly grants: readonly Grant[];
-    readonly issuer?: WarnedIssuer | undefined;
-  },
+  { name, grants, issuer }: Pick<Credential, "name" | "grants" | "issuer">,
 ): string[] {
   const known = ["sub", ...Object.keys(issuer?.claims ?? {})].map((one) => `{${one}}`);
   const editable = Object.entries(issuer?.claims ?? {}).filter(([, claim]) => editableClaim.test(claim))
@@ -54,7 +47,7 @@ export function grantWarnings(
   if (clerkIssuer.test(issuer?.iss ?? "") && !required.includes("sts")) {
     weak.push(
       `credential "${name}" accepts pending sessions, which Clerk treats as signed out; ` +
-        `repeat "carillon issuer create" with: --replace --require "sts!=pending"`,
+        `exclude them with --require "sts!=pending", or in "requires" with { "claim": "sts", "isNot": "pending" }`,
     );
   }
   return [...editable, ...weak, ...literals];

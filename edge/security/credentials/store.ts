@@ -41,8 +41,6 @@ interface Stored {
 }
 
 export interface StoreCallOptions {
-  /** Unix milliseconds. */
-  readonly nowMs: number;
   readonly signal?: AbortSignal | undefined;
   readonly effects?: Effects | undefined;
   readonly dryRun?: boolean | undefined;
@@ -162,7 +160,7 @@ export class CredentialStore {
   /** Applies `make` with compare-and-set, and calls it again after a conflict. Returns whether anything changed. */
   async change(
     make: CredentialChange,
-    { nowMs, signal, effects, dryRun }: StoreCallOptions,
+    { nowMs, signal, effects, dryRun }: StoreCallOptions & { readonly nowMs: number },
   ): Promise<boolean> {
     const call = signal === undefined ? {} : { signal };
     const failed = (error: unknown): never => explain(error, "change the credentials");

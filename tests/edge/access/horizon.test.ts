@@ -48,7 +48,7 @@ for (const kind of ["token", "jwt"]) {
   test(`every way to the past refuses a later ${kind}`, async () => {
     const prefix = `${kind}/`;
     const { position: before } = await node.kv.read(prefix);
-    const began = new Date();
+    const began = new Date().toISOString();
     await Bun.sleep(5);
     const at = await withSecrets(prefix);
     const token = kind === "jwt" ? await signer.sign() : await tokenFor(node, "later", ["keys *=write"]);
@@ -180,8 +180,8 @@ test("the etcd port reports revisions before the token as compacted, and serves 
     return await stream.next();
   };
   const refused = await firstAfter(etcd, revision + 1);
-  expect([refused.canceled, refused.compact_revision]).toEqual([true, header.revision + 1]);
-  expect(eventsOf(await firstAfter(etcd, header.revision + 1))).toEqual([expect.stringContaining("next")]);
+  expect([refused.canceled, refused.compact_revision]).toEqual([true, header!.revision + 1]);
+  expect(eventsOf(await firstAfter(etcd, header!.revision + 1))).toEqual([expect.stringContaining("next")]);
   const token = await tokenFor(node, "historian", ["keys etcd/*=read,history"]);
   using historian = new Client(node.etcdUrl, { token });
   expect(eventsOf(await firstAfter(historian, revision))[0]).toContain("secret");
