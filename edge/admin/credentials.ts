@@ -128,8 +128,9 @@ async function store(
   for (const { name } of added) checkNotConfigured(credentials, name, "add", "use another name");
   for (const credential of options.insist ? [] : added) {
     const [mistake] = grantWarnings(credential);
+    if (mistake === undefined) continue;
     const known = credentials.named(credential.name);
-    if (mistake === undefined || known !== undefined && isSame(known, credential)) continue;
+    if (known !== undefined && isSame(known, credential)) continue;
     throw errorFrom("bad-request", {
       action: `add credential "${credential.name}"`,
       text: mistake.replace(/^credential "[^"]+"/, "it"),
