@@ -645,11 +645,6 @@ const cluster: readonly Finding[] = [{
   harm: "usability",
   evidence: { kind: "code", file: "services/call/levels/upgraded.ts", quote: "this.#noteNative({}).catch(" },
 }, {
-  name: "empty-flag-means-true",
-  summary: "An empty query flag is true, even `?everything=` in a deletion.",
-  harm: "usability",
-  evidence: { kind: "code", file: "edge/protocols/http/params.ts", quote: 'text === "" || text === "1"' },
-}, {
   name: "reused-segment-needs-space",
   summary:
     "On a full copy-on-write file system, a write to a recycled journal segment can end the process instead of waiting for space. Found by reading.",
