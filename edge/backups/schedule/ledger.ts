@@ -116,8 +116,16 @@ export class Ledger {
     return [...holds.values()];
   }
 
-  async forgetBefore(atMs: number): Promise<void> {
-    await this.#kv.deleteRange({ start: partsPrefix, end: keyOf(atMs) }, { signal: this.#signal });
+  /** `spared`: oldest first. */
+  async forgetBefore(atMs: number, spared: readonly number[]): Promise<void> {
+    const recorded = await this.#recorded("local");
+    let startMs = 0;
+    for (const endMs of [...spared.filter((ms) => ms < atMs), atMs]) {
+      if (recorded.some((one) => one.atMs >= startMs && one.atMs < endMs)) {
+        await this.#kv.deleteRange({ start: keyOf(startMs), end: keyOf(endMs) }, { signal: this.#signal });
+      }
+      startMs = endMs + 1;
+    }
   }
 
   /** Oldest first. */

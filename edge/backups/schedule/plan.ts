@@ -8,6 +8,7 @@ export interface BackupPlan {
   /** Whole seconds. */
   readonly everyMs: number;
   readonly keep: number;
+  readonly keepDays: number;
   readonly recipients: readonly string[];
   readonly credentials: () => S3Credentials;
   /** The path of a PEM file, or PEM text. */

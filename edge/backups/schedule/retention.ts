@@ -19,6 +19,8 @@ export interface Retention {
   readonly series: string;
   /** The time of the oldest complete backup that has not expired; 0 if none expires yet. */
   readonly oldestMs: number;
+  /** The times of the backups that stay although they may be older. */
+  readonly daily: readonly number[];
   readonly holds: readonly Hold[];
   /** The names of the parts that this node stores. */
   readonly own: readonly string[];
@@ -34,10 +36,20 @@ interface Candidate {
 
 /** A destination that is down would otherwise be waited for once for each backup. */
 const outagesMax = 3;
+const dayMs = 86_400_000;
+
+/**
+ * The first backup of each of the last `days` days, oldest first. `complete`: newest first. Only days with a backup count, so
+ * neither an outage nor a wrong clock expires them all.
+ */
+export function firstOfDays(complete: readonly number[], days: number): number[] {
+  const firsts = new Map(complete.map((ms) => [Math.floor(ms / dayMs), ms]));
+  return [...firsts.values()].slice(0, days).reverse();
+}
 
 /** Continues after a backup that cannot be read or deleted, and throws at the end. */
 export async function expire(destination: Destination, retention: Retention): Promise<void> {
-  const { series, holds, deleted } = retention;
+  const { series, daily, holds, deleted } = retention;
   const oldestMs = await hasOldest(destination, retention) ? retention.oldestMs : 0;
   const errors: Error[] = [];
   let outages = 0;
@@ -67,7 +79,7 @@ export async function expire(destination: Destination, retention: Retention): Pr
       losses.length > 0 && backup.atMs < oldestMs,
     );
     if (losses.length > 0) await label(destination, backup, losses).catch(failed);
-    else if (backup.atMs < oldestMs) {
+    else if (backup.atMs < oldestMs && !daily.includes(backup.atMs)) {
       await removeBackup(destination, backup.name).then(() => deleted.add(backup.name), failed);
     }
   }

@@ -29,10 +29,11 @@ import { isAfter, lossesIn, supersedes } from "../stored/losses.ts";
 import { type Part, partsOf, withUncovered } from "../stored/parts.ts";
 import { probe } from "../stored/probe.ts";
 import { nextDueMs, restoresIn, soonMs } from "./due.ts";
+import { DirectoryMarker } from "./directory_marker.ts";
 import { type Hold, Ledger } from "./ledger.ts";
 import { otherSeriesIn } from "./other_series.ts";
 import type { BackupPlan } from "./plan.ts";
-import { expire } from "./retention.ts";
+import { expire, firstOfDays } from "./retention.ts";
 import { type Attempt, writePart } from "./writer.ts";
 
 export interface ScheduleOptions {
@@ -89,6 +90,7 @@ export class Schedule {
   readonly #options: ScheduleOptions;
   readonly #closing = new AbortController();
   readonly #ledger: Ledger;
+  readonly #marker: DirectoryMarker;
   readonly #running = new Map<Job, Promise<void>>();
   /** The parts whose latest attempt has failed, and "" if the latest expiry has. */
   readonly #failing = new Set<string>();
@@ -110,6 +112,7 @@ export class Schedule {
   constructor(options: ScheduleOptions) {
     this.#options = options;
     this.#ledger = new Ledger(options.kv, options.runtime, this.#closing.signal);
+    this.#marker = new DirectoryMarker(options.data);
     void this.#run();
     void this.#follow();
   }
@@ -339,6 +342,7 @@ export class Schedule {
         sleep: (ms, signal) => this.#sleep(ms, signal),
         isVerified: (file) => this.#ledger.isVerified(atMs, part, file).catch(() => false),
       });
+      await this.#marker.set(destination, this.#series!);
       if (manifest.file.startsWith(`${writer}.carillon`)) {
         tell({ kind: "backup-stored", backup, part, to: destination.name, bytes: manifest.bytes });
       }
@@ -424,7 +428,7 @@ export class Schedule {
   }
 
   async #poll(): Promise<void> {
-    const { plan: { keep, everyMs }, topology, self, nowMs } = this.#options;
+    const { plan: { keep, keepDays, everyMs }, topology, self, nowMs } = this.#options;
     const series = this.#series = await this.#ledger.series(this.#series);
     this.#searching ??= this.#warnOfOtherSeries();
     const restores = everyMs > soonMs ? restoresIn(topology) : null;
@@ -445,16 +449,18 @@ export class Schedule {
     this.#expiredBeforeMs = oldestMs;
     const own = partsOf(topology).filter(({ writers }) => writers.includes(self)).map(({ name }) => name);
     if (own.length === 0) return void this.#failing.delete("");
-    const retention = { series, oldestMs, holds, own, deleted: this.#deleted };
+    const daily = firstOfDays(complete, keepDays);
+    const retention = { series, oldestMs, daily, holds, own, deleted: this.#deleted };
     await this.#withDestination(this.#closing.signal, (destination) => expire(destination, retention))
       .then(() => this.#failing.delete(""), (error) => this.#fail("", error));
-    await this.#ledger.forgetBefore(oldestMs);
+    await this.#ledger.forgetBefore(oldestMs, daily);
   }
 
   async #withDestination<T>(signal: AbortSignal, use: (destination: Destination) => Promise<T>): Promise<T> {
     const { plan: { locationOf, credentials }, runtime, ca } = this.#options;
     const destination = openDestination(locationOf(this.#node.region), { runtime, credentials, ca, signal });
     try {
+      await this.#marker.check(destination);
       return await use(destination);
     } finally {
       await destination.close();

@@ -37,7 +37,7 @@ export async function save(call: Call): Promise<number> {
     // The suggested command must save the same backup, with the same encryption and destination.
     const flags = ["recipient", "endpoint"].flatMap((name) =>
       [call.text(name) ?? call.all(name)].flat().flatMap((value) => [`--${name}`, value])
-    );
+    ).concat(call.on("unencrypted") ? "--unencrypted" : []);
     throw restated(error, error.message, { facts: { ...call.on("partial") && { partial: true }, flags } });
   }
 }
@@ -92,6 +92,9 @@ async function saveToBucket(call: Call, url: string, recipients: readonly string
     call.fail(`this saves all regions in one file, so the URL cannot have ${regionMark}`);
   }
   checkRecipients(recipients, "--recipient");
+  if (call.on("unencrypted") === recipients.length > 0) {
+    call.fail("an s3:// URL needs either --recipient with the public key from age-keygen, or --unencrypted");
+  }
   const destination = await destinationOf(call, url);
   const backup = formatName({ atMs: call.clock.unixMs(), series: manualSeries });
   const manifest = await withNode(call, async (carillon) => {

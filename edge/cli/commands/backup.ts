@@ -41,6 +41,7 @@ export const backupCommands: readonly Command[] = [
         many: true,
         help: "for s3://, encrypt the backup to this age public key",
       },
+      { name: "unencrypted", help: "for s3://, store the backup without encryption" },
       endpoint,
     ],
     client: true,
@@ -114,9 +115,11 @@ export const backupCommands: readonly Command[] = [
         value: "add|replace|skip",
         help: "how to restore tokens and issuers (default: add, if the cluster has no data)",
       },
+      { name: "insist", help: "accept another cluster's backup although this cluster has data" },
       {
         name: "dry-run",
-        help: "verify the backup and only show the changes of the layout, quotas and credentials",
+        help:
+          "only verify the backup, compare its logs, and show the changes of the layout, quotas and credentials",
       },
     ],
     client: true,

@@ -88,6 +88,7 @@ const flags: readonly Flag[] = [
     name: "backup-encrypt",
     help: "encrypt the backups to a new key, secrets/backup.key, which no node gets",
   },
+  { name: "backup-unencrypted", help: "store the backups in S3 without encryption" },
   { name: "out", value: "DIR", help: "output directory (default: deploy/PLATFORM)" },
   { name: "print", help: "print the files instead of writing them" },
   {

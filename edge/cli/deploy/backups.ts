@@ -24,9 +24,10 @@ export async function withBackups(
   directory: string,
 ): Promise<Cluster> {
   const [to, endpoint, every] = ["to", "endpoint", "every"].map((name) => call.text(`backup-${name}`));
-  const encrypts = call.on("backup-encrypt");
+  const [encrypts, isPlain] = [call.on("backup-encrypt"), call.on("backup-unencrypted")];
+  if (encrypts && isPlain) call.fail("give --backup-encrypt or --backup-unencrypted, not both");
   if (to === undefined) {
-    if (endpoint ?? every ?? encrypts) call.fail("the other --backup flags need --backup-to");
+    if (endpoint ?? every ?? (encrypts || isPlain)) call.fail("the other --backup flags need --backup-to");
     return await withEarlierBackups(cluster, joinPath(directory, configFile));
   }
   if (isS3(to) && endpoint === undefined && !/[?&]endpoint=/.test(to)) {
@@ -76,6 +77,9 @@ export async function withBackups(
     files.push({ path, text: before === null ? text : null, purpose: "decrypts the backups" });
     settings.push({ key: "backup.recipients", value: await recipientsOf(identitiesIn(text, path)) });
     notes.push(`keep a copy of ${path} elsewhere: no node has it, and no backup can be restored without it`);
+  } else if (isPlain) settings.push({ key: "backup.recipients", value: [] });
+  else if (isS3(to) && !own.some(({ key }) => key === "backup.recipients")) {
+    call.fail("--backup-to s3://… needs --backup-encrypt, or --backup-unencrypted");
   }
   if (!isS3(to)) {
     notes.push(`mount storage at ${to} that outlasts the machines, writable for the nodes' user`);

@@ -35,7 +35,14 @@ test("stored manifests and ledger entries keep and choose the backup from before
   expect(await ledger.isVerified(latest.atMs, "eu", "eu1.carillon")).toBe(true);
   const [series, holds] = [await ledger.series(null), await ledger.hold(() => 0)];
   expect(holds.map(({ lastMs }) => lastMs)).toEqual([before.atMs, before.atMs]);
-  await expire(destination, { series, oldestMs: latest.atMs, holds, own: ["eu"], deleted: new Set() });
+  await expire(destination, {
+    series,
+    oldestMs: latest.atMs,
+    daily: [],
+    holds,
+    own: ["eu"],
+    deleted: new Set(),
+  });
   expect([...bucket.objects.keys()]).toEqual(Object.keys(stored.files));
 });
 

@@ -305,7 +305,7 @@ for (const kind of ["directory", "bucket"]) {
         await using minio = kind === "bucket" ? await startMinio(folder) : null;
         const to = minio === null ? small : `s3://backups?endpoint=${minio.url}`;
         const events: NodeEvent[] = [];
-        const backup = { to, every: "1s", keep: 1, credentials };
+        const backup = { to, every: "1s", keep: 1, keepDays: 0, recipients: [], credentials };
         await using node = await open({ backup, onEvent: (event) => events.push(event) });
         await until("a backup is stored", () => events.some(({ kind }) => kind === "backup-stored"));
         for (let index = 0; index < 20; index++) await node.kv.put(`k${index}`, new Uint8Array(mebibyte));

@@ -4,7 +4,7 @@ import { expect, test } from "bun:test";
 import { metaId } from "../../../core/topology.ts";
 import { openDestination } from "../../../edge/backups/destinations/open.ts";
 import { Ledger } from "../../../edge/backups/schedule/ledger.ts";
-import { expire } from "../../../edge/backups/schedule/retention.ts";
+import { expire, firstOfDays } from "../../../edge/backups/schedule/retention.ts";
 import { formatName, type Manifest, parseName } from "../../../edge/backups/stored/layout.ts";
 import type { DataLoss } from "../../../services/api.ts";
 import { reaching } from "../../harness/marks.ts";
@@ -26,6 +26,12 @@ import {
 } from "./scheduled.ts";
 
 onVirtualTime();
+
+test("daily backups are the first of the last days that have any", () => {
+  const hours = (...all: number[]): number[] => all.map((hour) => hour * 3_600_000);
+  const complete = hours(2_401, 2_400, 49, 48, 47, 25, 3);
+  expect([firstOfDays(complete, 3), firstOfDays(complete, 0)]).toEqual([hours(25, 48, 2_400), []]);
+});
 
 slow.test(
   "a given-up region's last backups outlast retention, and doctor fails until its data is back",
@@ -214,8 +220,8 @@ test.each<[string, History, number[]]>([
   // The second round is that of a node which comes after the ledger was trimmed.
   for (let round = 0; round < 2; round++) {
     const holds = await ledger.hold(() => oldestMs);
-    await expire(destination, { series, oldestMs, holds, own: ["us"], deleted: new Set() });
-    await ledger.forgetBefore(oldestMs);
+    await expire(destination, { series, oldestMs, daily: [], holds, own: ["us"], deleted: new Set() });
+    await ledger.forgetBefore(oldestMs, []);
     expect(namesIn(bucket, "us").map((name) => parseName(name)!.atMs / 1_000)).toEqual(remaining);
   }
 });

@@ -1,6 +1,15 @@
 /** Whole nodes that make backups on a schedule, on virtual time. */
 import { afterAll, expect, spyOn, test } from "bun:test";
-import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { Ledger } from "../../../edge/backups/schedule/ledger.ts";
@@ -71,7 +80,9 @@ slow.test("each region stores only its own data in its own directory, and the pa
 
   await using target = await startRegional({ regions: { eu: 1, us: 1 } });
   const at = to.replace("{region}", "eu");
-  for (const name of readdirSync(at)) writeFileSync(join(at, name, ".DS_Store"), "");
+  for (const name of readdirSync(at).filter((name) => !name.startsWith("."))) {
+    writeFileSync(join(at, name, ".DS_Store"), "");
+  }
   const half = await target.carillon("eu1", ["backup", "restore", to.replace("{region}", "eu")]);
   expect(half.stderr).toContain("lacks us; name the locations of all regions");
   expect(await target.carillon("eu1", ["backup", "restore", to])).toMatchObject({ code: 0 });
@@ -305,7 +316,9 @@ slow.test("save stores a backup beside the scheduled ones, which retention leave
   await using bucket = await startBucket();
   await using cluster = await start({ ...inBucket(bucket), keep: 1 }, { eu: 1 });
   await cluster.node("eu1").kv.put("a", "1");
-  const { name } = JSON.parse((await command(cluster, bucket, "save", "s3://b/orders", "--json")).stdout);
+  const { name } = JSON.parse(
+    (await command(cluster, bucket, "save", "s3://b/orders", "--unencrypted", "--json")).stdout,
+  );
   for (let count = 0; count < 3; count++) await nextBackup(cluster, "eu1");
   await until("old backups have expired", () => namesIn(bucket, "eu").length === 1);
   expect(namesIn(bucket, "all")).toEqual([name]);
@@ -433,4 +446,31 @@ test("retention that cannot read the ledger is reported until it can", async () 
   }
   await cluster.sleep(everyMs);
   expect(await metric(cluster, "eu1", "failing")).toBe(0);
+});
+
+test("the first backup of the day outlasts keep, also a restart", async () => {
+  const to = join(root, "daily");
+  await using cluster = await start({ to, keep: 1, keepDays: 7 }, { eu: 1 }, { durability: "sync" });
+  const names = (): string[] => readdirSync(to).filter((name) => !name.startsWith(".")).sort();
+  await nextBackup(cluster, "eu1");
+  const [first] = names();
+  await cluster.sleep(3 * everyMs);
+  await cluster.restart(["eu1"]);
+  await cluster.sleep(3 * everyMs);
+  await until("the others expire", () => names().length === 2 && names()[0] === first);
+});
+
+test("a directory that has lost the earlier backups gets no more, until the advice is followed", async () => {
+  const to = join(root, "mount");
+  await using cluster = await start({ to }, { eu: 1 }, { durability: "sync" });
+  await nextBackup(cluster, "eu1");
+  renameSync(to, `${to}-away`);
+  await cluster.restart(["eu1"]);
+  await cluster.sleep(2 * everyMs);
+  expect([existsSync(to), await metric(cluster, "eu1", "failing")]).toEqual([false, 1]);
+  mkdirSync(to);
+  const { error } = await cluster.node("eu1").admin.checkBackups();
+  expect(readdirSync(to)).toEqual([]);
+  writeFileSync(/touch (\S+)$/.exec(error!)![1]!, "");
+  await nextBackup(cluster, "eu1");
 });

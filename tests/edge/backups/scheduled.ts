@@ -18,7 +18,7 @@ export async function start(
 ): Promise<Cluster & { readonly events: NodeEvent[] }> {
   const events: NodeEvent[] = [];
   const options = (): NodeOptions => ({
-    backup: { every: "4s", ...backup },
+    backup: { every: "4s", keepDays: 0, ...backup },
     onEvent: (event) => events.push(event),
   });
   return Object.assign(await startRegional({ regions, options, ...more }), { events });
@@ -28,6 +28,7 @@ export const inBucket = ({ url }: FakeBucket, to = "s3://b/orders"): Settings =>
   to,
   endpoint: url,
   credentials,
+  recipients: [],
 });
 
 export function namesIn({ objects }: FakeBucket, part: string): string[] {

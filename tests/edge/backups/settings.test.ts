@@ -18,7 +18,7 @@ const root = newFolder();
 afterAll(() => rmSync(root, { recursive: true, force: true }));
 
 const load = (text: string): Config => loadAsNode({ path: "carillon.toml", text });
-const keys = 'accessKeyId = "a"\nsecretAccessKey = "b"\n';
+const keys = 'accessKeyId = "a"\nsecretAccessKey = "b"\nrecipients = []\n';
 const endpoint = "http://127.0.0.1:9";
 
 test("the endpoint and the region of the signature can depend on the node's region", () => {
@@ -52,6 +52,10 @@ test.each([
   [`${keys}to = "s3://b"\nendpoint = "localhost:9"`, "backup.endpoint must look like"],
   ['to = "s3://me:hunter2@b/x"', '"s3://***@b/x": it must look like s3://BUCKET/PREFIX'],
   ['to = "s3://me:hunter/2@b/x"', '"s3://***@b/x": it must look like s3://BUCKET/PREFIX'],
+  [
+    `accessKeyId = "a"\nsecretAccessKey = "b"\nregions = ["fra=s3://b"]\nendpoint = "${endpoint}"`,
+    "S3 needs backup.recipients",
+  ],
   ['to = "gs://b"', "it must be a directory, or s3://BUCKET/PREFIX"],
   ['to = "/mnt/{node}"', "the only placeholder is {region}"],
   ['regions = ["/mnt"]', 'each must look like "fra=s3://BUCKET/PREFIX"'],
@@ -139,6 +143,7 @@ test("deploy adds backups to an existing deployment, and never changes them sile
 test.each([
   [["systemd", "--backup-encrypt"], {}, "need --backup-to"],
   [["systemd", "--backup-to", "s3://b"], {}, "needs --backup-endpoint"],
+  [["systemd", "--backup-to", "s3://b", "--backup-endpoint", endpoint], {}, "or --backup-unencrypted"],
   [["systemd", "--backup-to", "backups"], {}, "an absolute path"],
   [["docker", "--backup-to", "/mnt"], {}, "would be lost with its container"],
   [["systemd", ...flags], { AWS_ACCESS_KEY_ID: "" }, "needs the variable AWS_ACCESS_KEY_ID"],

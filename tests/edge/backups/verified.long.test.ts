@@ -70,7 +70,7 @@ const faults: [string, string, FakeBucket["intercept"]][] = [
 test("save fails if what it has stored is damaged, and warns if it cannot read or find that", async () => {
   await using bucket = await startBucket();
   await using cluster = await startRegional({ regions: { eu: 1 } });
-  const save = () => command(cluster, bucket, "save", "s3://b/orders");
+  const save = () => command(cluster, bucket, "save", "s3://b/orders", "--unencrypted");
   for (const [fault, reason, intercept] of faults.filter(([fault]) => fault !== "changes the manifest")) {
     bucket.objects.clear();
     bucket.intercept = intercept;

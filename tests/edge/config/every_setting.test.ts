@@ -73,6 +73,7 @@ function casesIn(
     "backup.regions": passes("iad=s3://b/p", ({ backup }) => `iad=${backup!.regions!.iad}`),
     "backup.every": shows("2s", ({ metrics }) => metrics.includes("carillon_backup_interval_seconds 2\n")),
     "backup.keep": passes("7", ({ backup }) => backup!.keep),
+    "backup.keepDays": passes("3", ({ backup }) => backup!.keepDays),
     "backup.recipients": passes("age1a,age1b", ({ backup }) => backup!.recipients),
     "backup.endpoint": passes("https://s3.example", ({ backup }) => backup!.endpoint),
     "backup.s3Region": passes("north", ({ backup }) => backup!.s3Region),

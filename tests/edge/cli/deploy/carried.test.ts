@@ -85,12 +85,14 @@ test("secrets move into files that every node gets", async () => {
   const folder = folderWith({
     "backup.to": "s3://bucket/prefix",
     "backup.endpoint": "https://s3.example",
+    "backup.recipients": [],
     "backup.accessKeyId": "written-out",
     "backup.secretAccessKey": `file:${file}`,
   });
   await deployment(folder, ["kubernetes"]);
   expect(generated(folder, "kubernetes")).toMatchObject({
     "backup.to": "s3://bucket/prefix",
+    "backup.recipients": [],
     "backup.accessKeyId": "file:/etc/carillon/backup-access-key-id",
     "backup.secretAccessKey": "file:/etc/carillon/backup-secret-access-key",
   });

@@ -23,7 +23,7 @@ export async function expectShareable(operator: Shell, platform: string, via: st
 
   // The node's check finds that this secret is missing.
   await operator.run(`cd theirs; echo third-value > secrets/node/extra
-    printf '[backup]\\nto = "s3://b/c"\\nendpoint = "http://localhost:9"\\naccessKeyId = "file:/etc/carillon/extra"\\nsecretAccessKey = "file:/etc/carillon/none"\\n' >> carillon.toml`);
+    printf '[backup]\\nto = "s3://b/c"\\nrecipients = []\\nendpoint = "http://localhost:9"\\naccessKeyId = "file:/etc/carillon/extra"\\nsecretAccessKey = "file:/etc/carillon/none"\\n' >> carillon.toml`);
   expect(await up("theirs")).toMatch(/Cannot install .*none[^]*exit 2/);
   expect(await up(mine)).toMatch(unchanged);
 
