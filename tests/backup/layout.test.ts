@@ -32,9 +32,23 @@ let directory: string;
 let appToken: string;
 let saved: unknown;
 
-function run(cluster: Cluster, command: string, input?: Uint8Array): Promise<Ended> {
+/** Every restore is preceded by its dry run, which must report the same layout and end in the same way. */
+async function run(cluster: Cluster, command: string, input?: Uint8Array): Promise<Ended> {
   const options = { cwd: directory, env: { CARILLON_TOKEN: root }, ...input && { input } };
-  return cluster.carillon(1, command.split(" "), options);
+  const once = (...more: string[]): Promise<Ended> =>
+    cluster.carillon(1, [...command.split(" "), ...more], options);
+  if (!command.startsWith("backup restore") || command.includes("--dry-run")) return await once();
+  const [dry, real] = [await once("--dry-run"), await once()];
+  const layoutIn = ({ code, stderr }: Ended): unknown => {
+    const lines = stderr.replace(/layout: would (make (?=\d))?|layout: made /g, "layout: ").match(
+      /^(layout:|  (?!try)).*/gm,
+    ) ?? [];
+    // Concurrent moves end in any order, and only the first are listed.
+    // Only a real run can fail after some writes, which has exit code 6.
+    return { code: code === 6 ? 1 : code, lines: lines.length > 100 ? lines.at(-1) : lines.sort() };
+  };
+  expect(layoutIn(dry)).toEqual(layoutIn(real));
+  return real;
 }
 
 async function must(cluster: Cluster, command: string): Promise<string[]> {

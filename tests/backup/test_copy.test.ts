@@ -41,9 +41,37 @@ test.each([
   await target.sleep(2_000);
   await kv.put("own", "1");
   expect(/try: .*--credentials add/.test((await restore(target, backup)).stderr)).toBe(isLost);
-  expect(await restore(target, backup, "--existing", "replace"))
+  if (source !== name) {
+    for (const flags of [["replace"], ["keep", "--dry-run"]]) {
+      expect(await restore(target, backup, "--existing", ...flags))
+        .toMatchObject({ code: 4, stderr: expect.stringContaining("add --insist") });
+    }
+    expect(await kv.get("a")).toBeNull();
+  }
+  expect(await restore(target, backup, "--existing", "replace", ...source === name ? [] : ["--insist"]))
     .toMatchObject({ code: isLost ? 4 : 0, stderr: expect.stringContaining("shop") });
   expect([await kv.get("a") === null, (await admin.credentials()).credentials]).toEqual([isLost, []]);
+});
+
+test("a dry run fails as the restore does, for a log with other records or a damaged pipe", async () => {
+  await using cluster = await start("test", "n1");
+  const { log, admin } = cluster.node(1);
+  const fill = async (text: string): Promise<void> => {
+    await log("a").create();
+    await log("a").append(text);
+  };
+  await fill("saved");
+  const backup = Buffer.concat(await Array.fromAsync(admin.backup()));
+  const codes = async (input: Uint8Array): Promise<unknown[]> => [
+    (await restore(cluster, input, "--existing", "keep", "--dry-run")).code,
+    (await restore(cluster, input, "--existing", "keep")).code,
+  ];
+  expect(await codes(backup)).toEqual([0, 0]);
+  const [dry, real] = await codes(backup.subarray(0, -3));
+  expect([dry, real === 0]).toEqual([real, false]);
+  await log("a").delete();
+  await fill("other");
+  expect(await codes(backup)).toEqual([4, 4]);
 });
 
 test("an empty backup of another cluster gives a warning", async () => {

@@ -34,8 +34,21 @@ export interface Step {
   readonly text: string;
   /** Moves do not depend on each other. Any other step changes the rest of the plan. */
   readonly isMove?: true;
-  run(admin: AdminChanges, options: ChangeOptions): Promise<ClusterConfig>;
+  run(admin: LayoutChanges, options: ChangeOptions): Promise<Pick<ClusterConfig, "version">>;
 }
+
+type Method =
+  | "addGroup"
+  | "addGroups"
+  | "setGroup"
+  | "addRegion"
+  | "setRegion"
+  | "addGlobal"
+  | "moveKeys"
+  | "moveLogs";
+export type LayoutChanges = {
+  readonly [Name in Method]: (...args: Parameters<AdminChanges[Name]>) => ReturnType<Step["run"]>;
+};
 
 export interface Plan {
   readonly steps: readonly Step[];

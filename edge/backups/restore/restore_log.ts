@@ -28,7 +28,7 @@ import { witness } from "../file/older_readers.ts";
 import type { RestoredConsumer } from "./consumer_report.ts";
 import { QueueRestore, type QueueRestoreOptions } from "./restore_queue.ts";
 import { SavedJobs } from "./saved_jobs.ts";
-import { LogWriter } from "./write_log.ts";
+import { checkReaches, LogWriter } from "./write_log.ts";
 
 /** A backup has these if it was taken during a restore. */
 const temporary: readonly string[] = [restoreConsumer, witness];
@@ -356,12 +356,8 @@ export class LogRestore {
       // The log already exists with another group or retention. Its records decide whether it is the same log.
       const info = await withRetries(() => this.#log.info(call));
       if (group !== undefined && info.group !== group) return await this.#create(undefined);
-      if (info.next >= first) return info;
-      if (info.first === info.next) return await withRetries(() => this.#log.create({ first, ...call }));
-      throw new CarillonError(
-        "exists-differently",
-        `Cannot write record ${first} of log "${name}": it has other records, and its next offset is ${info.next}`,
-      );
+      checkReaches(info, this.#saved);
+      return info.next >= first ? info : await withRetries(() => this.#log.create({ first, ...call }));
     }
   }
 }

@@ -77,6 +77,13 @@ export class LogWriter {
     for (const batch of batchesOf(records)) await this.#options.withRetries(() => this.#append(batch));
   }
 
+  /** Throws the `exists-differently` of `write`, and writes nothing. */
+  async check(records: readonly NumberedRecord[]): Promise<void> {
+    for (const batch of batchesOf(records.filter(({ offset }) => offset < this.#next))) {
+      await this.#options.withRetries(() => this.#compare(batch));
+    }
+  }
+
   async #append(records: readonly NumberedRecord[]): Promise<void> {
     const { offset } = records[0]!;
     if (offset > this.#next) {
@@ -145,6 +152,15 @@ export class LogWriter {
       { facts: { log: this.#log.name, offset } },
     );
   }
+}
+
+/** Throws if the log has records, and ends before the saved ones begin. */
+export function checkReaches(info: LogInfo, { name, first }: Pick<LogInfo, "name" | "first">): void {
+  if (info.next >= first || info.first === info.next) return;
+  throw new CarillonError(
+    "exists-differently",
+    `Cannot write record ${first} of log "${name}": it has other records, and its next offset is ${info.next}`,
+  );
 }
 
 /** Whether the node runs an earlier version, or reports that other nodes may. */

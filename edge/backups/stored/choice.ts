@@ -21,6 +21,8 @@ export interface Wanted {
   readonly targetSeries?: string | undefined;
   /** The target may be a test cluster, so it takes the backups of another name if there is only one. */
   readonly mayBeCopy?: boolean;
+  /** Do not choose one that lacks data which an earlier one has. */
+  readonly refusesGaps?: boolean;
   /** The backup from which the cluster with `series` was restored. It serves until that has one of its own. */
   readonly restoredFrom?: string | undefined;
   /** Only these groups are restored, so their parts suffice. */
@@ -83,6 +85,18 @@ export function choose(backups: History, wanted: Wanted, where: string): Choice 
       ? "incomplete or empty"
       : "of another cluster";
   const choice = chosen(backups, backup, wanted);
+  if (wanted.refusesGaps) {
+    const [gap] = [
+      ...giveUps(backups, backup, wanted),
+      ...stored.some((one) => hasData(one)) ? emptiness(stored, backup, wanted) : [],
+    ];
+    if (gap !== undefined) {
+      throw new CarillonError(
+        "config",
+        `Cannot choose a backup in ${where}. ${gap}. To restore the latest as it is, pass --backup ${backup.name}`,
+      );
+    }
+  }
   return {
     ...choice,
     warnings: [...choice.warnings, ...emptiness(stored, backup, wanted)],
@@ -90,7 +104,7 @@ export function choose(backups: History, wanted: Wanted, where: string): Choice 
   };
 }
 
-/** The data may have been deleted on purpose, so this is no reason to choose another. */
+/** The data may have been deleted on purpose, so only the user can choose another. */
 function emptiness(history: History, backup: StoredBackup, wanted: Wanted): string[] {
   if (hasData(backup, wanted)) return [];
   const earlier = history.slice(0, history.indexOf(backup)).findLast((one) => hasData(one, wanted));
@@ -117,13 +131,25 @@ export function checkAwaited(backups: History, { awaited, groups, targetSeries }
 
 /** What there is to say about a backup that has been chosen, also by the user. */
 export function chosen(backups: History, backup: StoredBackup, wanted: Wanted): Choice {
-  const older = backups.slice(0, backups.indexOf(backup))
-    .filter((one) => one.parts.length > 0 && originOf(one) === originOf(backup));
-  const usable = older.filter((one) =>
+  const usable = olderThan(backup, backups).filter((one) =>
     isStored(one, wanted) && !neededParts(one, wanted).some(({ damage }) => damage)
   );
+  const warnings = giveUps(backups, backup, wanted);
+  if (wanted.cluster !== undefined && clusterOf(backup) !== wanted.cluster) {
+    warnings.push(otherCluster(clusterOf(backup), wanted.cluster));
+  }
+  return { backup, skipped: [], before: usable.at(-1)?.name, warnings };
+}
+
+function olderThan(backup: StoredBackup, backups: History): History {
+  return backups.slice(0, backups.indexOf(backup))
+    .filter((one) => one.parts.length > 0 && originOf(one) === originOf(backup));
+}
+
+function giveUps(backups: History, backup: StoredBackup, wanted: Wanted): string[] {
+  const older = olderThan(backup, backups);
   const groups = wanted.groups ?? backup.parts.flatMap(({ groups = [] }) => groups.map(({ name }) => name));
-  const warnings = groups.flatMap((group) => {
+  return groups.flatMap((group) => {
     const only = { groups: [group] };
     const earlier = beforeGiveUp(
       older.filter((one) => isStored(one, only)),
@@ -134,10 +160,6 @@ export function chosen(backups: History, backup: StoredBackup, wanted: Wanted): 
     return earlier === undefined ? [] : `Group ${group} was given up before this backup. ` +
       `Unless it was restored then, its data needs: --group ${group} --backup ${earlier.name} --existing keep`;
   });
-  if (wanted.cluster !== undefined && clusterOf(backup) !== wanted.cluster) {
-    warnings.push(otherCluster(clusterOf(backup), wanted.cluster));
-  }
-  return { backup, skipped: [], before: usable.at(-1)?.name, warnings };
 }
 
 export function otherCluster(source: string, target: string): string {

@@ -16,6 +16,7 @@ import { Restore, type RestoreOptions } from "../../backups/restore/restore.ts";
 import { retriesOn } from "../../backups/restore/retry.ts";
 import { shardsOfLogs } from "../../backups/restore/shards.ts";
 import { writeEntries, type Written } from "../../backups/restore/write_entries.ts";
+import { checkReaches, LogWriter, noRecords } from "../../backups/restore/write_log.ts";
 import { otherCluster } from "../../backups/stored/choice.ts";
 import { parseName } from "../../backups/stored/layout.ts";
 import { rangeText } from "../../cluster/changes/keys.ts";
@@ -54,7 +55,14 @@ export function restore(call: Call): Promise<number> {
   return withInput(
     call,
     (input) => restoreFrom(call, input),
-    () => withRestoringNode(call, async (carillon) => wantedBy(call, await targetOf(call, carillon))),
+    () =>
+      withRestoringNode(
+        call,
+        async (carillon) => ({
+          ...wantedBy(call, await targetOf(call, carillon)),
+          refusesGaps: call.text("group") === undefined,
+        }),
+      ),
   );
 }
 
@@ -70,7 +78,7 @@ export async function restoreFrom(
   );
   // By then, another scheduled backup may be the latest.
   if (name !== undefined) flags.push("--backup", name);
-  if (call.on("dry-run")) flags.push("--dry-run");
+  flags.push(...["insist", "dry-run"].filter((name) => call.on(name)).map((name) => `--${name}`));
   try {
     return await withRestoringNode(call, (carillon) => restoreInto(call, carillon, input, request, flags));
   } catch (error) {
@@ -121,10 +129,10 @@ async function restoreInto(
   const { head } = backup;
   const target = await targetOf(call, carillon);
   const { awaited, status: { cluster } } = target;
-  if (input.files && head.layout && head.layout.cluster !== cluster) {
-    await call.output.note(`! ${otherCluster(head.layout.cluster, cluster)}`);
-  }
+  const source = head.layout?.cluster ?? cluster;
+  if (input.files && source !== cluster) await call.output.note(`! ${otherCluster(source, cluster)}`);
   const only = await selection(call, carillon, backup);
+  if (input.files && !head.joined && only === undefined) await noteGivenUp(call, head);
   const { missing } = only ?? head;
   if (!request.partial && missing) refusePartial({ missing });
   const prefix = call.text("prefix");
@@ -140,7 +148,7 @@ async function restoreInto(
   const existing = request.existing ?? (isAwaited && resumes ? "keep" : undefined);
   const isSomething = isAwaited || only === undefined && asksForSettings(request, head) ||
     Boolean(only?.problems.size) || await selectsData(backup, only);
-  const isCopy = (head.layout?.cluster ?? cluster) !== cluster && only === undefined && !recordsLoss(target);
+  const isCopy = source !== cluster && only === undefined && !recordsLoss(target);
   const onNothing = (): Promise<void> =>
     isCopy ? call.output.note("! This backup has no key or log") : refuseNothing(call);
   if (isSomething === false) await onNothing();
@@ -176,6 +184,17 @@ async function restoreInto(
       remark: ["; nothing was written", ...omissions.map(({ text }) => text)].join(". "),
     }, { facts: existing === "replace" ? { replaces: true } : {} });
   }
+  if (source !== cluster && !isAwaited && !call.on("insist")) {
+    if (await isInUse()) {
+      throw errorFrom("check-failed", {
+        action: `restore a backup of cluster "${source}" into "${cluster}"`,
+        text: `that has data, such as ${await found()}`,
+        remark: "; nothing was written. Check the backup and the URL. If both are right, add --insist",
+      });
+    }
+    // The command that resumes this one finds data.
+    flags.push("--insist");
+  }
   // In a cluster that is in use, a credential that is absent may have been revoked.
   const addsCredentials = savedCredentials.length > 0 && !await isInUse() &&
     !await hasRevoked(call, carillon.admin, savedCredentials);
@@ -203,7 +222,11 @@ async function restoreInto(
         ? shardsOfLogs(await carillon.admin.config(timeoutOf(call)))
         : undefined,
   });
-  for (const [name, problem] of only?.problems ?? []) restoring?.problems.set(name, problem);
+  // `rollout restore` sends only the head, to learn what a group needs, and then restores what it can.
+  const isHeadOnly = head.joined !== undefined && group !== undefined;
+  const problems = restoring?.problems ??
+    (isHeadOnly ? new Map() : await conflictingLogs(call, carillon, backup, only, isEmpty));
+  for (const [name, problem] of only?.problems ?? []) problems.set(name, problem);
   if (isSomething === undefined && restoring?.problems.size === 0) {
     const { keys, logs, existing, ended } = restoring.counts;
     if (keys + logs + existing + ended === 0) await onNothing();
@@ -225,6 +248,15 @@ async function restoreInto(
     await finishRestore(call, carillon, target, head);
   }
   if (restoring !== null) return await report(call, restoring, { ...missing && { missing }, ...settings });
+  if (problems.size > 0 && !isHeadOnly) {
+    throw new CarillonError(
+      "exists-differently",
+      `${
+        [...problems.values()].join("; ")
+      }. Everything else would be restored; nothing was changed (dry run)`,
+      { facts: { logs: [...problems.keys()] } },
+    );
+  }
   const needed = head.joined && only && neededOf(only, backup);
   if (call.output.format !== "text") await call.output.json({ dryRun: true, ...settings, needed });
   else await call.output.note("Nothing was changed (dry run)");
@@ -331,6 +363,51 @@ async function isTarget(call: Call, carillon: CarillonWithAdmin, group: string):
     groups.some(({ name, keys }) =>
       name === group && keys.some((range) => overlap(range, prefixRange(prefix)))
     );
+}
+
+/** A file cannot name the earlier backup that has the data, as a location does. */
+async function noteGivenUp({ output }: Call, { layout }: Head): Promise<void> {
+  for (const { name, untilMs, isRestored } of layout?.lostGroups ?? []) {
+    if (isRestored || untilMs === undefined) continue;
+    await output.note(
+      `! Group ${name} was given up before this backup. For its earlier data, restore an older backup ` +
+        `with --group ${name} --existing keep`,
+    );
+  }
+}
+
+/** For a dry run: reads the backup as the restore would, and compares the records of the logs that exist. */
+async function conflictingLogs(
+  call: Call,
+  carillon: Carillon,
+  backup: Joined,
+  only: RestoreOptions["only"],
+  isEmpty: boolean,
+): Promise<Map<string, string>> {
+  const problems = new Map<string, string>();
+  if (isEmpty && !backup.isReadOnce) return problems;
+  const options = { counts: noRecords(), call: timeoutOf(call), withRetries: retriesOn(call.runtime) };
+  let name = "";
+  let writer = null as LogWriter | null;
+  for await (const { kind, content } of backup.sections()) {
+    try {
+      if (kind === "records") await writer?.check(content);
+      if (kind !== "log") continue;
+      [name, writer] = [content.name, null];
+      if (isEmpty || only?.hasLog(content) === false) continue;
+      const log = carillon.log(name);
+      const info = await options.withRetries(() => log.info(options.call));
+      checkReaches(info, content);
+      writer = new LogWriter(log, info, options);
+    } catch (error) {
+      if (!(error instanceof CarillonError) || !["not-found", "exists-differently"].includes(error.code)) {
+        throw error;
+      }
+      if (error.code !== "not-found") problems.set(name, error.message);
+      writer = null;
+    }
+  }
+  return problems;
 }
 
 async function noteStale({ output }: Call, { staleKeys }: Joined): Promise<void> {

@@ -6,7 +6,15 @@ import type { Admin, CarillonWithAdmin, ClusterConfig } from "../../admin/api.ts
 import { pendingReasonsOf } from "../../admin/older_reasons.ts";
 import type { Head } from "../../backups/file/content.ts";
 import type { Layout } from "../../backups/file/layout.ts";
-import { displacement, type Plan, planLayout, type Scope, type Step } from "../../backups/restore/plan.ts";
+import { Forecast } from "../../backups/restore/forecast.ts";
+import {
+  displacement,
+  type LayoutChanges,
+  type Plan,
+  planLayout,
+  type Scope,
+  type Step,
+} from "../../backups/restore/plan.ts";
 import { retriesOn } from "../../backups/restore/retry.ts";
 import { rangesMaxHeader } from "../../cluster/document/range_lists.ts";
 import { shardNames } from "../../cluster/regions/owner.ts";
@@ -63,8 +71,11 @@ export async function restoreLayout(
     if (!isRefusal(error)) throw error;
     return await uncompared(call, mode, `the cluster's layout cannot be read (${error.message})`);
   }
+  let forecast: Forecast | undefined;
+  const logGroups = async (): Promise<Scope["existingLogs"]> =>
+    request.mayHaveData ? await groupsOf(call, carillon, logs) : new Map();
   const planned = async (isAllowed: (step: Step) => boolean): Promise<Plan> => {
-    const existingLogs = request.mayHaveData ? await groupsOf(call, carillon, logs) : new Map();
+    const existingLogs = forecast ? forecast.logs : await logGroups();
     return planLayout(saved, config, { ranges, logs, existingLogs, isForced: mode !== undefined }, isAllowed);
   };
   // An interrupted restore may have left changes in progress, which a plan would take as complete.
@@ -85,15 +96,11 @@ export async function restoreLayout(
   if (mode === "exact") refuseDifferences(plan, false);
 
   const isDry = call.on("dry-run");
-  const changes = isDry ? plan.steps.map(({ text }) => text) : [];
-  for (const text of changes.slice(0, notesMax)) await call.output.note(`layout: would ${text}`);
-  if (changes.length > notesMax) {
-    await call.output.note(`layout: would make ${changes.length - notesMax} more changes`);
-  }
+  const changes: string[] = [];
   const tried = new Set<string>();
   const failures: string[] = [];
   /** Resolves to the version of the configuration that has the change. */
-  const take = async (admin: Admin, step: Step): Promise<number> => {
+  const take = async (admin: LayoutChanges, step: Step): Promise<number> => {
     tried.add(step.text);
     try {
       const { version } = await retriesOn(call.runtime)(() =>
@@ -105,8 +112,8 @@ export async function restoreLayout(
         })
       );
       const count = changes.push(step.text);
-      if (count <= notesMax) await call.output.note(`layout: ${step.text}`);
-      else if (count % 1_000 === 0) await call.output.note(`layout: ${count} changes so far`);
+      if (count <= notesMax) await call.output.note(`layout: ${isDry ? "would " : ""}${step.text}`);
+      else if (!isDry && count % 1_000 === 0) await call.output.note(`layout: ${count} changes so far`);
       return version;
     } catch (error) {
       if (!isRefusal(error)) throw unfinished(error);
@@ -115,16 +122,14 @@ export async function restoreLayout(
       return 0;
     }
   };
-  while (!isDry && plan.steps.length > 0) {
-    const [first] = plan.steps as [Step];
-    const steps = first.isMove ? plan.steps.filter(({ isMove }) => isMove) : [first];
+  const commit = async (steps: readonly Step[]): Promise<ClusterConfig> => {
     // Nodes of earlier releases commit each change by itself, so concurrent ones would conflict.
     const { atOnce, batch, openMax } =
       steps.length > notesMax && ((await carillon.status(timeoutOf(call))).commandLevel ?? 0) >= 4
         ? pacing.concurrent
         : pacing.serial;
     const before = config;
-    config = await withoutLists(call, async (admin, polled) => {
+    return await withoutLists(call, async (admin, polled) => {
       let { version } = before;
       for (let next = 0; next < steps.length; next += atOnce) {
         if (next >= openMax && next % batch === 0) {
@@ -137,14 +142,27 @@ export async function restoreLayout(
       }
       return await wholeConfig(call, carillon.admin, await settled(call, polled, before, version));
     });
+  };
+  const foresee = async (steps: readonly Step[]): Promise<ClusterConfig> => {
+    forecast ??= new Forecast(config, await logGroups());
+    for (const step of steps) await take(forecast.changes, step);
+    return forecast.config();
+  };
+  while (plan.steps.length > 0) {
+    const [first] = plan.steps as [Step];
+    config = await (isDry ? foresee : commit)(
+      first.isMove ? plan.steps.filter(({ isMove }) => isMove) : [first],
+    );
     plan = await planned(({ text }) => !tried.has(text));
   }
-  if (!isDry && changes.length > notesMax) {
-    await call.output.note(`layout: made ${changes.length - notesMax} more changes`);
+  if (changes.length > notesMax) {
+    await call.output.note(
+      `layout: ${isDry ? "would make" : "made"} ${changes.length - notesMax} more changes`,
+    );
   }
 
   const result = { ...plan, changes, differences: [...failures, ...plan.differences] };
-  if (mode === "exact") refuseDifferences(result, changes.length > 0);
+  if (mode === "exact") refuseDifferences(result, !isDry && changes.length > 0);
   await list(call, "This cluster's layout differs from the backup's:", result.differences);
   await list(call, "This layout stores data in regions where it was not:", result.relocations);
   return result;

@@ -52,7 +52,12 @@ export async function restoreQuotas(
     differing = saved.filter((rule) => stored.get(rule.pattern) !== setCommand(rule));
     for (const { pattern, ...quota } of differing) {
       if (mode === "report" || mode === "add" && stored.has(pattern)) continue;
-      await retry(() => admin.setQuota(pattern, quota, { ...timeoutOf(call), dryRun }));
+      const set = (more = {}): Promise<unknown> =>
+        retry(() => admin.setQuota(pattern, quota, { ...timeoutOf(call), dryRun, ...more }));
+      // Only after a refusal, since nodes of earlier releases do not know these options.
+      await set().catch((error) =>
+        error?.facts?.option ? set({ replace: true, insist: true }) : Promise.reject(error)
+      );
       restored.push(pattern);
     }
   } catch (error) {
@@ -68,7 +73,11 @@ export async function restoreQuotas(
   }
   const skipped = differing.filter(({ pattern }) => !restored.includes(pattern));
   for (const rule of skipped) {
-    await call.output.note(`! A quota of the backup is not restored. To set it: ${setCommand(rule)}`);
+    await call.output.note(
+      `! A quota of the backup is not restored. To set it: ${
+        setCommand(rule).replace(" set ", " set --replace ")
+      }`,
+    );
   }
   return differing.length === 0 ? undefined : { restored, skipped: skipped.map(({ pattern }) => pattern) };
 }
