@@ -299,11 +299,14 @@ async function damageOf(call: Call, admin: Admin): Promise<CheckReport["findings
 
 /** Throws a retryable error while commands may still wait for a group that was given up. */
 async function checkGivenUp(call: Call, admin: Admin, givenUp: readonly Uncopied[]): Promise<void> {
-  const config = await admin.config(timeoutOf(call));
+  const afterwards = (error: unknown): never => {
+    throw error instanceof CarillonError ? partlyApplied(error, "the give-up was applied") : error;
+  };
+  const config = await admin.config(timeoutOf(call)).catch(afterwards);
   const pending = pendingReasonsOf(config).find(({ kind }) => kind === "giving-up")?.text;
   if (pending === undefined) return;
   // A loss may be reported late. The nodes of that group acknowledge nothing until it is recovered too.
-  const { losses, emptied } = await admin.recoveryStatus(timeoutOf(call));
+  const { losses, emptied } = await admin.recoveryStatus(timeoutOf(call)).catch(afterwards);
   const others = uncopiedGroups(config, emptied?.nodes ?? [], emptied)
     .filter(({ name }) => givenUp.every((group) => group.name !== name));
   const stopped = losses.filter(({ group, missing }) =>

@@ -58,7 +58,7 @@ export async function addRegion(call: Call): Promise<number> {
     group: call.text("group"),
   };
   const prefix = region.prefix ?? defaultPrefix(name);
-  if (!call.on("dry-run")) await withNode(call, (carillon) => untilJoined(call, carillon, name));
+  await withNode(call, (carillon) => untilJoined(call, carillon, name));
   const judge: AskingJudge = async (now, asked) => {
     const owns = ({ keys }: RegionConfig): boolean =>
       keys.some((range) => contains(range, prefixRange(prefix)));

@@ -35,6 +35,7 @@ import {
   quoted,
   refuse,
 } from "../document/refusals.ts";
+import { plainName } from "../regions/spelling.ts";
 import { votersAfterChange } from "../document/placement.ts";
 import { type Domains, hasDomains } from "../document/domains.ts";
 import { nodesToRemove, selectedNodes } from "../document/selection.ts";
@@ -83,6 +84,13 @@ export function invite({ name, listing, ...given }: Invited): Change {
       });
     }
     const region = given.region ?? known?.region ?? "local";
+    const twin = nodes.find((node) => node !== known && plainName(node.region) === plainName(region));
+    if (twin !== undefined && nodes.every((node) => node.region !== region)) {
+      refuse(
+        `region ${quote(region)} would be another than ${quote(twin.region)}, where ${twin.name} is`,
+        `nodes invite ${name} --region ${quoted(twin.region)}`,
+      );
+    }
     const link = given.link ?? known?.link ?? `${name}:4101`;
     const http = given.http ?? known?.http ?? `http://${name}:4100`;
     // Every node adopts these addresses, so they must be valid.
