@@ -5,6 +5,7 @@ import { checkTtl } from "../../services/kv/ttl.ts";
 import type { ServiceLimits } from "../../services/limits.ts";
 import { parseKey } from "../../services/machines/keys.ts";
 import { isTime } from "../../services/machines/log/time.ts";
+import { encodeText } from "../../services/call/arguments/values.ts";
 import { fromBase64, utf8OrNull } from "../../services/memory/text.ts";
 import { decodeCbor } from "../codec/cbor.ts";
 import { checkedType } from "./content_type.ts";
@@ -181,7 +182,7 @@ function valueIn(
   if (text !== undefined && base64 !== undefined) {
     throw badRequest(`Cannot read ${what}: it has both "text" and "base64"`);
   }
-  const bytes = text === undefined ? fromBase64(base64!) : utf8.encode(text);
+  const bytes = text === undefined ? fromBase64(base64!) : encodeText(text);
   if (bytes === null) throw badRequest(`Cannot read ${what}: "base64" is not base64`);
   return { type, bytes };
 }

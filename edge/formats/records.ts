@@ -1,4 +1,5 @@
 /** Parses a batch of log records in one of three formats. */
+import { encodeText } from "../../services/call/arguments/values.ts";
 import { CarillonError } from "../../core/errors.ts";
 import type { ServiceLimits } from "../../services/limits.ts";
 import { fromBase64 } from "../../services/memory/text.ts";
@@ -63,13 +64,11 @@ function contentOf(record: JsonObject, what: string): Typed {
     return { bytes: json.subarray(from, to), type: type ?? "application/json" };
   }
   const text = record.text(form)!;
-  if (form === "text") return { bytes: utf8.encode(text), type: type ?? "text/plain;charset=utf-8" };
+  if (form === "text") return { bytes: encodeText(text), type: type ?? "text/plain;charset=utf-8" };
   const bytes = fromBase64(text);
   if (bytes === null) throw badRequest(`Cannot read ${what}: "base64" is not base64`);
   return { bytes, type: type ?? "" };
 }
-
-const utf8 = new TextEncoder();
 
 /** Each line is stored as it was sent, so numbers keep all digits and fields their order. */
 function ndjsonRecords(json: Uint8Array, limits: BatchLimits): Typed[] {

@@ -1,18 +1,50 @@
 /**
  * Copies the arguments of a library call, so that the program may reuse them while the call waits, is forwarded or is
- * retried. An invalid argument stays invalid, and the call reports it.
+ * retried. A value that cannot be stored as given is refused here. Any other invalid argument stays invalid, and the call
+ * reports it.
  */
+import { CarillonError } from "../../core/errors.ts";
 import type { Value } from "../../services/api.ts";
 import { encodeValue } from "../../services/call/arguments/values.ts";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
+import { lossIn } from "../util/storable.ts";
 
 type Fields = Record<string, unknown>;
 
 const cbor = { encodeCbor, decodeCbor };
 
-/** For a key, a value, or a list. `{ json }` and `{ cbor }` are encoded, which is their only exact copy. */
-export function copyOfOperand<T>(given: T): T {
-  return Array.isArray(given) ? given.map(copyOfValue) as T : copyOfValue(given);
+/** `{ json }` and `{ cbor }` are encoded, which is their only exact copy. Throws `bad-request`. */
+export function copyOfValue(given: unknown): unknown {
+  if (!isRecord(given)) return copyOfData(given);
+  const format = "json" in given ? "json" : "cbor" in given ? "cbor" : "bytes";
+  if (!(format in given)) return given;
+  if (typeof given["bytes"] === "function") {
+    throw unstorable("it is an entry or a record; pass { bytes: entry.bytes(), type: entry.type }");
+  }
+  for (const name in given) {
+    if (name === format || name === "type" && format === "bytes") continue;
+    throw unstorable(
+      `it has the field ${
+        JSON.stringify(name.slice(0, 64))
+      } beside ${format}; pass options in the next argument, ` +
+        "and put all data inside { json }",
+    );
+  }
+  if (format === "bytes") return { type: given["type"], bytes: copyOfData(given["bytes"]) };
+  const loss = lossIn(given[format], format);
+  if (loss === null) return encodeValue(given as Value, cbor);
+  const name = format.toUpperCase();
+  throw unstorable(`it contains ${loss}, which ${name} does not keep; ${conversions[format]}`);
+}
+
+const conversions = {
+  json:
+    "convert it to plain objects, arrays, strings, finite numbers or null. { cbor } keeps maps, sets, bytes and NaN",
+  cbor: "convert it to plain objects, arrays, well-formed strings or numbers",
+} as const;
+
+function unstorable(why: string): CarillonError {
+  return new CarillonError("bad-request", `Cannot store this value: ${why}`);
 }
 
 /** `known` has the names of the options, which an instance of a class may inherit. */
@@ -44,24 +76,6 @@ export function copyOfData<T>(given: T, parents: readonly unknown[] = []): T {
 
 function copyOfField(name: string, field: unknown, parents: readonly unknown[]): unknown {
   return name === "signal" ? field : copyOfData(field, parents);
-}
-
-function copyOfValue<T>(given: T): T {
-  if (typeof given !== "object" || given === null) return given;
-  if (given instanceof Uint8Array) return new Uint8Array(given) as T;
-  const { json, cbor: document, bytes, type, version } = given as Fields;
-  // An entry, which has methods of these names.
-  if (typeof json === "function") return given;
-  if (json === undefined && document === undefined) {
-    return bytes instanceof Uint8Array ? { ...given, type, bytes: new Uint8Array(bytes) } : copyOfData(given);
-  }
-  try {
-    const encoded = encodeValue(given as unknown as Value, cbor);
-    // It may be the program's own record of an entry, for `txn.check`.
-    return (version === undefined ? encoded : { ...encoded, version }) as T;
-  } catch {
-    return given;
-  }
 }
 
 /** False for built-in objects, such as a signal or a date. */

@@ -5,7 +5,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type * as api from "../../services/api.ts";
 import { unusableKey } from "../../services/call/idempotency/idempotency.ts";
-import { missingLimit, unclearArgument } from "../../services/machines/destructive.ts";
+import { missingLimit, refuseUndefined, unclearArgument } from "../../services/machines/destructive.ts";
 import { carillonOperations } from "../../services/operations/carillon.ts";
 import { bounds, InvokedKv, kvOperations } from "../../services/operations/kv.ts";
 import {
@@ -28,7 +28,7 @@ import { tenantOperations } from "../../services/operations/tenants.ts";
 import type { Admin, CarillonWithAdmin } from "../admin/api.ts";
 import type { grantWarnings } from "../security/credentials/grant_warnings.ts";
 import { checkOptions, warnOnce } from "../util/warnings.ts";
-import { copyOfOperand, copyOfOptions } from "./copies.ts";
+import { copyOfData, copyOfOptions, copyOfValue } from "./copies.ts";
 import { settingExitCode } from "./exit_code.ts";
 import type { CarillonHandle } from "./handle.ts";
 
@@ -91,7 +91,14 @@ function checkedAdmin(admin: Admin, warningsOf: WarningsOf): Admin {
   return {
     ...admin,
     createToken: (...args) => admin.createToken(...args).then(warn),
-    createIssuer: (...args) => admin.createIssuer(...args).then(warn),
+    async createIssuer(...args) {
+      refuseUndefined(Object(args[1]), ["requires"]);
+      return await warn(await admin.createIssuer(...args));
+    },
+    async finishRestore(...args) {
+      refuseUndefined(Object(args[0]), ["groups"]);
+      return await admin.finishRestore(...args);
+    },
     setQuota: (...args) => admin.setQuota(...args).then((rule) => (rule.warnings?.forEach(warnOnce), rule)),
   };
 }
@@ -170,7 +177,17 @@ class CheckedLog extends InvokedLog {
 
   work(...args: Parameters<api.Queue["work"]>): api.Worker {
     checkOptions("log.work (backoff)", args[2]?.backoff, backoff);
-    const worker = checkedCall<api.Worker>(this.#log, workSignature, args);
+    const started = checkedCall<api.Worker>(this.#log, workSignature, args);
+    const worker: api.Worker = {
+      ...started,
+      async stop(options) {
+        // `process.on("SIGTERM", worker.stop)` passes the name of the signal, and an event listener gets an event.
+        if (typeof options !== "string" && !(options instanceof Event)) {
+          checkOptions("worker.stop", options, { timeoutMs: true });
+        }
+        await started.stop(options);
+      },
+    };
     return args[2]?.onError === undefined ? settingExitCode(worker) : worker;
   }
 }
@@ -261,8 +278,10 @@ function checkedCall<Result>(target: object, signature: Signature, args: unknown
   if (args.length > parameters.length + 1) args = withoutSurplus(signature, args);
   for (let at = 0; at < args.length; at++) {
     const names = parameters[at] ?? options;
-    if (typeof names === "string") args[at] = copyOfOperand(args[at]);
-    else checkOptions(label, args[at] = copyOfOptions(args[at], names), names);
+    const given = args[at];
+    if (typeof names !== "string") checkOptions(label, args[at] = copyOfOptions(given, names), names);
+    else if (names === "value") args[at] = copyOfValue(given);
+    else args[at] = names === "values" && Array.isArray(given) ? given.map(copyOfValue) : copyOfData(given);
   }
   return callOn<Result>(target, signature, args);
 }

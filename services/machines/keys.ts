@@ -111,7 +111,7 @@ export function parseBounds(bounds: KeyBounds, limits: Pick<ServiceLimits, "keyB
   return parseRange({ prefix, start, end } as WatchRange, limits);
 }
 
-/** Throws `bad-request` unless the range has either bounds or `everything`, and for a missing bound that leaves it open. */
+/** Throws `bad-request` unless the range has either bounds or `everything`, and for a bound that is undefined. */
 export function parseErased(
   range: DeletedRange,
   limits: Pick<ServiceLimits, "keyBytesMax">,
@@ -128,9 +128,9 @@ export function parseErased(
   }
   const keys = parseRange(given, limits);
   if (keys.from !== "" || keys.to !== null) {
-    // A key, a prefix or both ends close the range, so a missing field cannot extend it beyond what is named.
-    if (key !== undefined || prefix?.length || start !== undefined && end !== undefined) return keys;
-    refuseUndefined(given, ["key", "prefix", "start", "end"]);
+    if (key !== undefined) return keys;
+    refuseUndefined(given, ["prefix", "start", "end"]);
+    if (start !== undefined && end !== undefined) return keys;
     if (prefix?.length === 0) throw missingLimit("prefix", "empty");
     return keys;
   }

@@ -54,7 +54,7 @@ export function parseValue(
 
 /** Bytes are not copied. Throws `bad-request`. */
 export function encodeValue(value: Value, cbor: Cbor): Content {
-  if (typeof value === "string") return { type: "text/plain;charset=utf-8", bytes: encoder.encode(value) };
+  if (typeof value === "string") return { type: "text/plain;charset=utf-8", bytes: encodeText(value) };
   if (value instanceof Uint8Array) return { type: "", bytes: value };
   if (typeof value === "object" && value !== null) {
     if ("json" in value) return { type: "application/json", bytes: encoder.encode(json(value.json)) };
@@ -66,6 +66,16 @@ export function encodeValue(value: Value, cbor: Cbor): Content {
   throw new CarillonError(
     "bad-request",
     "Cannot store this value: it is neither text, bytes, { json }, { cbor } nor { bytes, type }",
+  );
+}
+
+/** Throws `bad-request` for a text that UTF-8 would change. */
+export function encodeText(text: string): Uint8Array {
+  if (text.isWellFormed()) return encoder.encode(text);
+  throw new CarillonError(
+    "bad-request",
+    "Cannot store this text: it contains half of a surrogate pair, which UTF-8 does not keep; " +
+      "cut text only between characters, or store it as JSON",
   );
 }
 

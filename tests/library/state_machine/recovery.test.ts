@@ -177,7 +177,7 @@ slow.test("a snapshot that fails is reported, and nothing is trimmed", async () 
   const { reported, replica } = await process.serve("a/m", { ...listing(), snapshot }, { snapshotEvery: 4 });
   await process.callAll("a/m", 20);
   expect(reported.length).toBeWithin(2, 6);
-  expect(reported[0]).toContain("it contains a value of type Map, which JSON does not keep");
+  expect(reported[0]).toContain("it contains a value of type Map");
   expect(await failure(replica.snapshot())).toMatchObject({ code: "unsupported-type" });
   const fresh = listing();
   await process.serve("a/m", fresh);
