@@ -8,7 +8,7 @@ import { commandHelp, familyHelp, overview } from "./help.ts";
 import { Output } from "./io/output.ts";
 import { ownSystem, type System } from "./system.ts";
 import { version } from "../version.ts";
-import { durationWarnings } from "../../services/call/arguments/duration.ts";
+import { monthsTrouble } from "../../services/call/arguments/duration.ts";
 
 type Environment = Readonly<Record<string, string | undefined>>;
 
@@ -49,13 +49,12 @@ export async function run(
       await commandHelp(output, command);
       return exits.fine;
     }
+    const call = new Call({ command, operands, flags, output, environment, system });
     for (const { name, value = "" } of flagsOf(command)) {
-      if (!timePlaceholders.includes(value)) continue;
-      for (const warning of durationWarnings(flags.get(name), `--${name}`)) {
-        await output.note(`${output.paint("yellow", "!", "stderr")} ${warning}`);
-      }
+      const trouble = timePlaceholders.includes(value) ? monthsTrouble(flags.get(name)) : null;
+      if (trouble !== null) call.fail(`--${name} ${trouble}`);
     }
-    return await command.run(new Call({ command, operands, flags, output, environment, system }));
+    return await command.run(call);
   } catch (error) {
     let failure = failureOf(error, words, given, target, own);
     if (usesDefaultUrl && failure.next === startOrConnect) {

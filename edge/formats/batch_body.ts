@@ -1,7 +1,8 @@
 /** Parses a batch from JSON or CBOR: `{ "calls": [ … ] }`. Each call is parsed separately, so an invalid one fails alone. */
 import { CarillonError } from "../../core/errors.ts";
 import type { CallOptions, Key } from "../../services/api.ts";
-import { checkDuration, parseDuration } from "../../services/call/arguments/duration.ts";
+import { checkDuration, parseDuration, refuseMonths } from "../../services/call/arguments/duration.ts";
+import { encodeText } from "../../services/call/arguments/values.ts";
 import type { ServiceLimits } from "../../services/limits.ts";
 import { parseOperandText } from "../../services/machines/txn/numbers.ts";
 import { fromBase64 } from "../../services/memory/text.ts";
@@ -10,7 +11,6 @@ import { dueAtOf } from "./due_at.ts";
 import { DecodeError } from "../codec/bytes.ts";
 import { CborReader } from "../codec/cbor_reader.ts";
 import { didYouMean } from "../util/suggest.ts";
-import { warnOfMonths } from "../util/warnings.ts";
 import { type Field, type Verb, verbs } from "./batch_verbs.ts";
 import { checkedType } from "./content_type.ts";
 import { isArray, isObject, type Span, spansOf, textAt } from "./json.ts";
@@ -61,7 +61,6 @@ class RawJson {
   }
 }
 
-const encoder = new TextEncoder();
 const decoder = new TextDecoder();
 
 /** The calls, for `parseCall`. Throws `bad-request` or `too-large`. */
@@ -266,7 +265,7 @@ function valueOf({ json, text, base64, bytes, type }: Fields): Typed {
     };
   }
   if (text !== undefined) {
-    return { bytes: encoder.encode(textOf("text", text)), type: given ?? "text/plain;charset=utf-8" };
+    return { bytes: encodeText(textOf("text", text)), type: given ?? "text/plain;charset=utf-8" };
   }
   if (base64 !== undefined) {
     return { bytes: fromBase64(textOf("base64", base64)) ?? refuse("base64", "base64"), type: given ?? "" };
@@ -278,7 +277,7 @@ function valueOf({ json, text, base64, bytes, type }: Fields): Typed {
 /** Milliseconds, to the microsecond. */
 function durationOf(name: string, value: unknown): number {
   if (typeof value === "number") return Math.round(value * 1_000_000) / 1_000;
-  warnOfMonths(value, name);
+  refuseMonths(value, name);
   return (typeof value === "string" ? parseDuration(value) : null) ??
     refuse(name, 'a number of seconds, or a duration such as "10m"');
 }

@@ -5,12 +5,12 @@
 import { CarillonError } from "../../core/errors.ts";
 import { extended } from "../../core/reasons.ts";
 import type { CheckOptions, JobOptions, JobTxn, Key, KeyBounds, Txn, TxnResult } from "../../services/api.ts";
-import { parseDuration } from "../../services/call/arguments/duration.ts";
+import { parseDuration, refuseMonths } from "../../services/call/arguments/duration.ts";
+import { encodeText } from "../../services/call/arguments/values.ts";
 import { parseOperandText } from "../../services/machines/txn/numbers.ts";
 import { fromBase64 } from "../../services/memory/text.ts";
 import { decodeCbor } from "../codec/cbor.ts";
 import { didYouMean } from "../util/suggest.ts";
-import { warnOfMonths } from "../util/warnings.ts";
 import { checkedType } from "./content_type.ts";
 import { dueAtOf } from "./due_at.ts";
 import { isArray, isObject, type Span, spansOf, textAt } from "./json.ts";
@@ -403,7 +403,7 @@ class Item {
     const value = this.get(name);
     if (value === undefined && !this.has(name)) return undefined;
     if (typeof value === "number" || value instanceof JsonNumber) return this.number(name)! * 1_000;
-    warnOfMonths(value, name);
+    refuseMonths(value, name);
     return (typeof value === "string" ? parseDuration(value) : null) ??
       this.#refuse(name, 'a number of seconds, or a duration such as "10m"');
   }
@@ -432,7 +432,7 @@ class Item {
     if (typeof type !== "string") return this.#refuse("type", "text");
     if (value instanceof Uint8Array) return { bytes: value, type: checkedType(type) };
     if (typeof value !== "string") return this.#refuse(form, form === "bytes" ? "a byte string" : "text");
-    const bytes = form === "base64" ? fromBase64(value) : utf8.encode(value);
+    const bytes = form === "base64" ? fromBase64(value) : encodeText(value);
     return bytes === null ? this.#refuse(form, "base64") : { bytes, type: checkedType(type) };
   }
 
@@ -447,7 +447,6 @@ const defaultTypes: Readonly<Record<string, string>> = {
   base64: "",
   bytes: "",
 };
-const utf8 = new TextEncoder();
 
 const ranges: readonly string[] = ["range", "deleteRange"];
 

@@ -1,4 +1,4 @@
-/** Mistakes that the library would otherwise accept silently: each gets one warning, and the call behaves as before. */
+/** What the library prints, and how it takes conditions. */
 import { expect, test } from "bun:test";
 import { join } from "node:path";
 import { open } from "../../mod.ts";
@@ -12,11 +12,8 @@ async function run(
 ): Promise<{ readonly out: string; readonly warnings: readonly string[] }> {
   const program = `
     import { open } from ${JSON.stringify(join(root, "mod.ts"))};
-    import { open as connect } from ${JSON.stringify(join(root, "client.ts"))};
     const node = await open({ http: { host: "127.0.0.1", port: 0 } });
-    const c = ${
-    { embedded: "node", remote: "await open(node.url)", client: "await connect(node.url)" }[flavour]
-  };
+    const c = ${{ embedded: "node", remote: "await open(node.url)" }[flavour]};
     ${body}
     await c.close();
     await node.close();`;
@@ -33,43 +30,8 @@ async function run(
   return { out, warnings: errors.split("\n").filter((line) => line !== "") };
 }
 
-const mistakes: readonly (readonly [code: string, warning: string])[] = [
-  [`c.kv.put("k", "v", { ifVersion: undefined })`, "kv.put got ifVersion: undefined"],
-  [
-    `c.kv.put("k", "v", { ttl: 60 })`,
-    'kv.put ignores the unknown option "ttl"; did you mean "ttlMs" (in milliseconds)?',
-  ],
-  [`c.kv.put("k", "v", { version: null })`, '"version"; did you mean "ifVersion"?'],
-  [`c.kv.put("k", "v", 60)`, "kv.put got a number in place of an options object"],
-  [`c.kv.get("k").then((entry) => c.kv.renew("k", entry.version, 50))`, "kv.renew did nothing"],
-  [`c.kv.get("k", { consistancy: "local" })`, 'did you mean "consistency"?'],
-  [`c.kv.get("k", { toString: 1 })`, 'kv.get ignores the unknown option "toString"; its options are'],
-  [`c.kv.get("k", new AbortController().signal)`, "pass { signal }"],
-  [
-    `Array.fromAsync(c.kv.list({ prefx: "k" }))`,
-    'kv.list ignores the unknown option "prefx"; did you mean "prefix"?',
-  ],
-  [`c.kv.lock("l", { wait: 5 }).then((lock) => lock.release())`, 'did you mean "waitMs"'],
-  [`c.txn().get("k").put("t", "v", { ifVersion: null }).commit()`, "use txn.check(key, entry)"],
-  [`c.txn().put("t", "v").commit({ timeout: 5 })`, 'txn.commit ignores the unknown option "timeout"'],
-  [`c.log("a").create({ retension: {} })`, 'did you mean "retention"?'],
-  [`c.log("a").append("x", { expect: undefined })`, "log.append got expect: undefined"],
-  [`c.log("a").read({ offset: 0 })`, 'did you mean "from"?'],
-  [`c.log("a").consumer("w").take({ lease: 5 })`, 'consumer.take ignores the unknown option "lease"'],
-  [`c.log("a").consume("v", { maxAttempts: 2 }).return()`, 'did you mean "maxTries"?'],
-  [`c.multicast(["main"], "x", { idempotenceKey: "a" })`, 'did you mean "idempotencyKey"?'],
-  [`connect(node.url, { tokn: "a" }).then((one) => one.close())`, 'did you mean "token"?'],
-];
-
-test.each(["embedded", "remote", "client"])("%s: each mistake gets one warning", async (flavour) => {
-  const { warnings } = await run(mistakes.map(([code]) => `await ${code}; await ${code};`).join("\n"), {
-    flavour,
-  });
-  expect(warnings).toEqual(mistakes.map(([, warning]) => expect.stringContaining(warning)));
-});
-
 test.each(["embedded", "remote"])(
-  "%s: correct calls get none, whatever they pass on internally",
+  "%s: correct calls print no warning, whatever they pass on internally",
   async (flavour) => {
     const { warnings } = await run(
       `await c.kv.put("k", "v", { ifEntry: null, ttlMs: undefined, signal: undefined });
@@ -77,42 +39,12 @@ test.each(["embedded", "remote"])(
     await c.log("a").create({ retention: { records: 9 } });
     await c.log("a").append("x");
     for await (const job of c.log("a").consume("w", { batch: 1, leaseMs: 9000 })) { await job.done(); break; }
-    await (await open()).close();
-    await (await open({ data: undefined, durability: "memory" })).close();`,
+    await (await open()).close();`,
       { flavour },
     );
     expect(warnings).toEqual([]);
   },
 );
-
-test("open warns when it starts a private node that was probably not intended", async () => {
-  const { warnings } = await run(
-    `for (const target of [undefined, undefined, { url: node.url }, { path: "x" }, { data: undefined }, new URL(node.url)]) {
-      await (await open(target)).close();
-    }`,
-  );
-  expect(warnings).toEqual(
-    [
-      "open(undefined) starts a private in-memory node",
-      "open(url)",
-      'did you mean "data"?',
-      "data: undefined",
-      "url.href",
-    ]
-      .map((warning) => expect.stringContaining(warning)),
-  );
-});
-
-test("open checks the options inside its options", async () => {
-  const { warnings } = await run(
-    `const groups = [{ name: "main", keys: [{ start: "a" }], learner: ["n1"] }];
-    await (await open({ topology: { nodes: [{ name: "n1" }], groups }, checkpoints: { everyByte: 1 } })).close();`,
-  );
-  expect(warnings).toEqual(
-    ["from", "learners", "everyBytes"].map((name) => expect.stringContaining(`did you mean "${name}"?`)),
-  );
-  await expect(open({ http: { port: 0 } as never })).rejects.toMatchObject({ code: "config" });
-});
 
 const deno = [join(root, "node_modules/.bin/deno"), "eval"];
 

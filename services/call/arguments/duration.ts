@@ -24,14 +24,15 @@ export interface DurationRange {
 
 const bareNumber = /^\d+(\.\d+)?$/;
 const part = /(\d+(?:\.\d+)?) ?(ms|[smhdw])/giy;
-/** After a larger unit, as in `1H30M`, it is clearly minutes. */
-const months = /^\s*(\d{1,9}(?:\.\d{1,9})?) ?M(?![a-zA-Z])/;
+/** Units are case-insensitive, but many programs write a month as `1M`. After a larger unit, as in `1H30M`, it is clearly minutes. */
+const months = /^\s*(\d+(?:\.\d+)?) ?M(?![a-zA-Z])/;
 
 /**
- * Milliseconds from `250ms`, `1.5s`, `1h30m`, `7d` or `2w`, to the microsecond; null for any other text. A number
+ * Milliseconds from `250ms`, `1.5s`, `1h30m`, `7d` or `2w`, to the microsecond; null for any other text, also `6M`. A number
  * without a unit is in `bareUnit`, and is refused if that is null.
  */
 export function parseDuration(text: string, bareUnit: "s" | "ms" | null = "s"): number | null {
+  if (months.test(text)) return null;
   const trimmed = text.trim();
   const whole = bareNumber.test(trimmed) ? trimmed + (bareUnit ?? "") : trimmed;
   let ms = 0;
@@ -57,7 +58,23 @@ export function readDuration(
     : ms > maxMs || maxMs < durationMsMax
     ? `, at most ${formatDuration(maxMs)}`
     : "";
-  return { trouble: `must be a duration such as 250ms or 2s${limit}` };
+  return { trouble: monthsTrouble(text) ?? `must be a duration such as 250ms or 2s${limit}` };
+}
+
+/** An error phrase to put after the name of the input, if it is a duration or an age such as `6M`. */
+export function monthsTrouble(value: unknown): string | null {
+  const count = typeof value === "string" ? months.exec(value)?.[1]?.slice(0, 20) : undefined;
+  if (count === undefined) return null;
+  return `must be written ${count}m for minutes or ${Math.round(Number(count) * 30)}d for months`;
+}
+
+/** Throws `bad-request`, with a better message than the caller has for other text that `parseDuration` refuses. */
+export function refuseMonths(value: unknown, parameter: string): void {
+  const trouble = monthsTrouble(value);
+  if (trouble === null) return;
+  throw new CarillonError("bad-request", `Cannot use the unit M: ${parameter} ${trouble}`, {
+    facts: { parameter },
+  });
 }
 
 /**

@@ -4,7 +4,7 @@ import { type Micros, wallBeginsAtMs } from "../../../core/ids.ts";
 import { parsePosition, type Position } from "../../../core/position.ts";
 import { errorFrom } from "../../../core/reasons.ts";
 import type { Moment } from "../../api.ts";
-import { parseDuration } from "./duration.ts";
+import { monthsTrouble, parseDuration } from "./duration.ts";
 import { whyNoPosition } from "./parse.ts";
 
 export type ParsedMoment =
@@ -39,7 +39,12 @@ export function parseMoment(moment: Moment): ParsedMoment {
 
 /** As a request carries it. Throws `bad-position`. */
 export function momentText(moment: Moment): string {
-  if (typeof moment === "string") return moment;
+  if (typeof moment === "string") {
+    // The client refuses it too, because an older node would take it for minutes.
+    const trouble = monthsTrouble(moment);
+    if (trouble === null) return moment;
+    throw unusableMoment(moment, `the age ${trouble}`);
+  }
   if (moment instanceof Date && !Number.isNaN(moment.getTime())) return moment.toISOString();
   // JavaScript may pass a field such as `oldestAtMs` as it is.
   if (typeof moment === "number" && unixTime.test(String(moment))) return asRfc3339(String(moment));
@@ -66,7 +71,7 @@ export function unusableMoment(text: string, why: string): CarillonError {
 
 /** Also reads `10 minutes` and `1h 30m`. */
 function durationIn(text: string): number | null {
-  const short = text.replace(unitWord, (word) => word[0]!).replace(/(?<=[a-z]) (?=\d)/gi, "");
+  const short = text.replace(unitWord, (word) => word[0]!.toLowerCase()).replace(/(?<=[a-z]) (?=\d)/gi, "");
   return parseDuration(short, null);
 }
 
