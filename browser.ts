@@ -21,8 +21,6 @@ export function open(
 ): Promise<CarillonHandle> {
   return new Promise((resolve) => {
     checkConnectOptions(options);
-    resolve(checked(connectWith(lazyParts, urls, options), async (credential) =>
-      // The call that has created the credential has loaded this part.
-      (await import("./edge/client/management.ts")).grantWarnings(credential)));
+    resolve(checked(connectWith(lazyParts, urls, options)));
   });
 }

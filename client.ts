@@ -20,7 +20,6 @@ import { type ClientOptions, connect } from "./edge/client.ts";
 import { checkConnectOptions } from "./edge/client/option_warnings.ts";
 import type { CarillonHandle } from "./edge/library/handle.ts";
 import { checked } from "./edge/library/warnings.ts";
-import { grantWarnings } from "./edge/security/credentials/grant_warnings.ts";
 
 export type {
   Admin,
@@ -88,6 +87,7 @@ export type {
   ShardPressure,
   StopAnswer,
   TokenCredential,
+  TokenOptions,
   TokenTerms,
   UnmetGoal,
   UnmetList,
@@ -161,6 +161,7 @@ export type {
   ListedConsumer,
   Located,
   LocateOptions,
+  LiveReadOptions,
   Lock,
   LockOptions,
   Log,
@@ -201,7 +202,6 @@ export type {
   Reverted,
   RevertedKey,
   RevertOptions,
-  Revived,
   RunningJob,
   ScanOptions,
   Schedule,
@@ -244,6 +244,6 @@ export function open(
 ): Promise<CarillonHandle> {
   return new Promise((resolve) => {
     checkConnectOptions(options);
-    resolve(checked(connect(urls, options), grantWarnings));
+    resolve(checked(connect(urls, options)));
   });
 }

@@ -8,6 +8,7 @@ const connect: Known<ConnectOptions> = {
     value === undefined || value === null
       ? `${call} got token: ${value}; is an environment variable unset? To connect without a token, leave the option out`
       : null,
+  allowHttp: true,
   ca: true,
   quietMs: true,
   send: true,

@@ -26,7 +26,6 @@ import { call, idempotent, type Known } from "../../services/operations/options.
 import { stepSignatures as steps } from "../../services/operations/steps.ts";
 import { tenantOperations } from "../../services/operations/tenants.ts";
 import type { Admin, CarillonWithAdmin } from "../admin/api.ts";
-import type { grantWarnings } from "../security/credentials/grant_warnings.ts";
 import { checkOptions, warnOnce } from "../util/warnings.ts";
 import { copyOfData, copyOfOptions, copyOfValue } from "./copies.ts";
 import { settingExitCode } from "./exit_code.ts";
@@ -50,13 +49,8 @@ const transact: Signature = {
 const commit: Signature = { ...carillonOperations.commit, label: "txn.commit", parameters: [] };
 const backoff: Known<NonNullable<api.WorkOptions["backoff"]>> = { firstMs: true, maxMs: true };
 
-type Credential = Parameters<typeof grantWarnings>[0];
-type WarningsOf = (credential: Credential) => readonly string[] | Promise<readonly string[]>;
-
-/** `warningsOf`: `grantWarnings`, which a page downloads only with `admin`. */
 export function checked(
   carillon: CarillonWithAdmin & api.Extensions,
-  warningsOf: WarningsOf = () => [],
 ): CarillonHandle {
   const checker = new Checker(carillon);
   return {
@@ -75,21 +69,17 @@ export function checked(
     locate: (...args) => checker.invoke(tenantOperations.locate, args),
     erasure: (...args) => checker.invoke(tenantOperations.erasure, args),
     erase: (...args) => checker.invoke(tenantOperations.erase, args),
-    admin: checkedAdmin(carillon.admin, warningsOf),
+    admin: checkedAdmin(carillon.admin),
     fetch: carillon.fetch,
     close: () => carillon.close(),
     [Symbol.asyncDispose]: () => carillon[Symbol.asyncDispose](),
   };
 }
 
-/** Warns after the call, which has validated the grants. */
-function checkedAdmin(admin: Admin, warningsOf: WarningsOf): Admin {
-  const warn = async <T extends Credential>(credential: T): Promise<T> => {
-    (await warningsOf(credential)).forEach(warnOnce);
-    return credential;
-  };
+function checkedAdmin(admin: Admin): Admin {
   return {
     ...admin,
+<<<<<<< ours
     createToken: (...args) => admin.createToken(...args).then(warn),
     async createIssuer(...args) {
       refuseUndefined(Object(args[1]), ["requires"]);
@@ -99,6 +89,8 @@ function checkedAdmin(admin: Admin, warningsOf: WarningsOf): Admin {
       refuseUndefined(Object(args[0]), ["groups"]);
       return await admin.finishRestore(...args);
     },
+=======
+>>>>>>> theirs
     setQuota: (...args) => admin.setQuota(...args).then((rule) => (rule.warnings?.forEach(warnOnce), rule)),
   };
 }
