@@ -5,6 +5,7 @@ import type { Known } from "../services/operations/options.ts";
 import { asCarillonError } from "./formats/problems.ts";
 import { hostOf, isAddress, mountMarks, nameOf } from "./protocols/http/guard.ts";
 import { mountable } from "./protocols/http/mountable.ts";
+import { partOf } from "./protocols/http/params.ts";
 import { problemReply } from "./protocols/http/reply.ts";
 import { copyOf, isCrossOrigin, lendToken } from "./requests/next_hop.ts";
 import { answerWith } from "./runtime/fetch_adapter.ts";
@@ -138,11 +139,14 @@ async function admits({ authorize }: Mount, request: Request, context: unknown):
   }
 }
 
-/** Any web page can make a browser send a cross-origin request, with the cookies that `authorize` looks for. */
 function forwardAdmitted(carillon: Api, request: Request): Response | Promise<Response> {
-  const hasToken = request.headers.has("authorization") ||
-    new URL(request.url).searchParams.has("access_token");
-  return carillon.fetch(hasToken || isCrossOrigin(request) ? request : lendToken(request));
+  const { href, searchParams } = new URL(request.url);
+  const lends = !request.headers.has("authorization") && !searchParams.has("access_token") &&
+    // Any web page can make a browser send such a request, with the cookies that `authorize` looks for.
+    !isCrossOrigin(request) &&
+    // KV Connect returns the token to its caller.
+    partOf(href, 1) !== "deno";
+  return carillon.fetch(lends ? lendToken(request) : request);
 }
 
 /** Only the node that gets a request knows whether it checks tokens. If it does not, it refuses a marked request. */

@@ -49,6 +49,21 @@ describe.each(["an embedded node", "a client"])("at the mount of %s", (kind) => 
     expect((await refusal.json()).detail).toContain('the option "authorize"');
   });
 
+  test("Deno KV's metadata, which contains the token, needs the caller's own", async () => {
+    await using node = await open({ http, token });
+    await using client = await open(node.url!, { token });
+    const handle = fetchHandler(kind === "a client" ? client : node, admitting(() => true));
+    const revealsToken = async (path: string, headers = {}): Promise<boolean> => {
+      const init = { method: "POST", headers, body: '{"supportedVersions":[1,2,3]}' };
+      return (await (await handle(new Request(`http://localhost${path}`, init))).text()).includes(token);
+    };
+    expect([
+      await revealsToken("/v1/deno/app", bearer(token)),
+      await revealsToken("/v1/deno/app"),
+      await revealsToken("/%761/%64eno/app"),
+    ]).toEqual([true, false, false]);
+  });
+
   test("a node without tokens serves only admitted requests", async () => {
     await using node = await open({ http });
     await using client = await open(node.url!, { token });
