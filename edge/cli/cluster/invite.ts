@@ -125,7 +125,7 @@ async function showInvitation(call: Call, joining: Joining): Promise<void> {
   if (tokenOf(call) === undefined && !isLoopback(new URL(http).hostname)) {
     await call.output.note(
       `\nIts HTTP API will be reachable only from that machine, because no access token is set here. To open it to others, ` +
-        `set ${tokenVariable} there, and add: --listen.http :${portOf(http)}`,
+        `set ${tokenVariable} there, and add: ${listenFlags(joining)}`,
     );
   }
 }
@@ -160,8 +160,13 @@ function joinCommand({ name, http, invitation, token, zone, host, hasTls }: Join
     ...zone === undefined ? [] : [`--node.zone ${word(zone)}`],
     ...host === undefined ? [] : [`--node.host ${word(host)}`],
     ...(hasTls ? [`--tls.cert ${name}.crt --tls.key ${name}.key`] : []),
-    ...(token === undefined || isOwn ? [] : [`--listen.http :${portOf(http)}`]),
+    ...(token === undefined || isOwn ? [] : [listenFlags({ http, hasTls })]),
   ].join(" ");
+}
+
+/** Without TLS, the new node is protected like the others: by a proxy or a private network. */
+function listenFlags({ http, hasTls }: Pick<Joining, "http" | "hasTls">): string {
+  return `--listen.http :${portOf(http)}${hasTls ? "" : " --listen.plaintext on"}`;
 }
 
 function portOf(http: string): string {

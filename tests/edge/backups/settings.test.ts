@@ -67,9 +67,7 @@ test.each([
 });
 
 test("settings that make no backups are not accepted silently", async () => {
-  expect(load('[backup]\nevery = "1d"').warnings).toEqual([
-    "backup.every has no effect: no backups are made without backup.to",
-  ]);
+  expect(() => load('[backup]\nevery = "1d"')).toThrow("no backups are made without backup.to");
   await expect(open({ backup: { every: "1h" } })).rejects.toThrow("they need backup.to or backup.regions");
   await expect(open({ backup: { to: root, recipients: ["age1typo"] } })).rejects.toThrow(
     "not an age public key",

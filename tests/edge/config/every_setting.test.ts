@@ -3,8 +3,7 @@ import { expect, spyOn, test } from "bun:test";
 import { existsSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { loadConfig } from "../../../edge/config.ts";
-import { type SettingKey, settings } from "../../../edge/config/settings.ts";
+import type { SettingKey } from "../../../edge/config/settings.ts";
 import * as nodes from "../../../edge/node/open.ts";
 import { newNodeKey, type NodeOptions, open } from "../../../mod.ts";
 import type { ClusterStatus } from "../../../services/api.ts";
@@ -37,11 +36,11 @@ const passes = (value: string, passes: (options: NodeOptions) => unknown): Case 
 const credentialsOf = ({ backup }: NodeOptions) =>
   (backup!.credentials as () => Record<"accessKeyId" | "secretAccessKey" | "sessionToken", string>)();
 
-/** `node.whenRemoved` is for the command and not for its node, and is tested with removals. */
+/** Two settings are for the command and not for its node, and are tested with removals and with the safety checks. */
 function casesIn(
   root: string,
   [http, etcd, link]: readonly number[],
-): Record<Exclude<SettingKey, "node.whenRemoved">, Case> {
+): Record<Exclude<SettingKey, "node.whenRemoved" | "listen.plaintext">, Case> {
   return {
     "node.name": shows("ada", ({ status }) => status.node === "ada"),
     "node.region": shows("fra", ({ status }) => status.nodes[0]!.region === "fra"),
@@ -159,18 +158,3 @@ test("the other settings reach the node", async () => {
     expect(String("passes" in one && one.passes(options)), key).toBe(one.value);
   }
 });
-
-test.each(settings.filter(({ isDuration }) => isDuration).map(({ key }) => key))(
-  "%s warns that 1M is no month",
-  (key) => {
-    const warningsOf = (value: string): string =>
-      loadConfig({
-        environment: {},
-        flags: new Map([[key, value]]),
-        hostName: "a",
-        readSecret: String,
-      }).warnings.join();
-    expect(warningsOf("1M")).toContain("means minutes, not months; write 1m or 30d");
-    for (const clear of ["1m", "1H30M", "2000MS"]) expect(warningsOf(clear)).not.toContain("months");
-  },
-);

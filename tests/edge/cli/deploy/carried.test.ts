@@ -47,6 +47,11 @@ const examples: Partial<Record<SettingKey, unknown>> = {
   "listen.hosts": ["kv.example"],
   "listen.origins": "https://app.example",
   "link.mtu": 1_400,
+  "backup.to": "s3://bucket/prefix",
+  "backup.endpoint": "https://s3.example",
+  "backup.recipients": [],
+  "backup.accessKeyId": "id",
+  "backup.secretAccessKey": "secret",
 };
 
 /** Undefined for a setting that has no default, and no example here. */
@@ -70,7 +75,7 @@ slow.test.each(["systemd", "docker", "compose", "kubernetes", "fly"])(
     const changed = Object.keys(values).filter((key) =>
       !named.includes(key) && !Bun.deepEquals(now[key], values[key]) && !isCopied(key)
     );
-    expect(changed).toEqual(["listen.token"]);
+    expect(changed).toEqual(["backup.accessKeyId", "backup.secretAccessKey", "listen.token"]);
     expect(named).toContain("[dev]");
     expect(named.filter((key) => /^store\.|etcd|denoKv|Mb$|watches|stateCheck/.test(key))).toEqual([]);
     if (platform === "systemd") return;
@@ -144,7 +149,14 @@ test("a setting that cannot work on the platform is refused by name", async () =
     .toMatch(/listen\.etcd .* several nodes on box/);
   expect(await complaint("docker", { "backup.regions": ["fra=/mnt/backups"] }))
     .toMatch(/backup\.regions: .* cannot keep backups in \/mnt\/backups/);
-  expect(await complaint("fly", { "tls.cert": file, "tls.key": file, "tls.etcdClientCa": "absent.crt" }))
+  expect(
+    await complaint("fly", {
+      "tls.cert": file,
+      "tls.key": file,
+      "tls.etcdClientCa": "absent.crt",
+      "listen.etcd": ":2379",
+    }),
+  )
     .toMatch(/tls\.etcdClientCa: .* absent\.crt, which cannot be read/);
 });
 
