@@ -5,6 +5,7 @@ import type { Carillon } from "../../../services/api.ts";
 import { encodeResponse } from "../../codec/cbor_response.ts";
 import { type NewEntry, remainingTtl } from "../../formats/entries.ts";
 import { failureOf } from "../../requests/failure.ts";
+import { lendToken } from "../../requests/next_hop.ts";
 import { globalPlatform } from "../../requests/platform.ts";
 import { joined } from "../../util/text.ts";
 import type { Platform, Timers } from "../../util/timer.ts";
@@ -106,7 +107,7 @@ async function writeTogether(
   });
   const cancelTimer = clock.after(2 * timeoutMs, () => stop.abort());
   try {
-    const response = await carillon.fetch(request);
+    const response = await carillon.fetch(lendToken(request));
     const bytes = new Uint8Array(await response.arrayBuffer());
     if (response.status === 200) return JSON.parse(new TextDecoder().decode(bytes)) as Written;
     if (response.status === 405 || response.status === 502) return null;
