@@ -26,6 +26,7 @@ import type {
   NewGlobal,
   NewGroup,
   NewRegion,
+  QuotaOptions,
   RecoveryOptions,
   RegionRemoval,
   RegionUpdate,
@@ -165,12 +166,8 @@ export interface AdminService extends AdminChanges, CredentialChanges {
   audit(options?: AuditOptions): Promise<AuditPage>;
   /** The quota rules, by pattern. Needs a quorum of the configuration group unless `local` is set. */
   quotas(options?: ListOptions): Promise<{ readonly quotas: readonly QuotaRule[] }>;
-  /** Limits each prefix that matches the pattern, and replaces the pattern's earlier rule. Data beyond a limit stays. It warns of a likely slip in the pattern. */
-  setQuota(
-    pattern: string,
-    quota: Quota,
-    options?: ChangeOptions,
-  ): Promise<QuotaRule & { readonly warnings?: readonly string[] }>;
+  /** Limits each prefix that matches the pattern. Data beyond a limit stays. To drop a limit of the pattern's earlier rule, set `replace`. */
+  setQuota(pattern: string, quota: Quota, options?: QuotaOptions): Promise<QuotaRule>;
   /** Deletes the rule of exactly this pattern. An unknown one is not an error, so check `existed`. */
   deleteQuota(pattern: string, options?: ChangeOptions): Promise<{ readonly existed: boolean }>;
   config(options?: AdminOptions): Promise<ClusterConfig>;

@@ -50,6 +50,14 @@ const local = optional(flag, "Reads the node's own replica, which needs no quoru
 export type ChangeOptions = Static<typeof ChangeOptions>;
 export const ChangeOptions = object({ ...call, dryRun });
 
+export type QuotaOptions = Static<typeof QuotaOptions>;
+export const QuotaOptions = object({
+  ...call,
+  replace: optional(flag, "Removes the limits of the pattern's earlier rule that are not given."),
+  insist: optional(flag, "Accepts a pattern that looks like a mistake, such as `tenant/{id}/`."),
+  dryRun,
+});
+
 export type MoveOptions = Static<typeof MoveOptions>;
 export const MoveOptions = object({
   ...call,

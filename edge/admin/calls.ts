@@ -145,7 +145,7 @@ export const adminCalls: Readonly<Record<AdminMethod, AdminCall>> = {
   ),
   revokeCredential: call("DELETE /v1/credentials/{credential}", { name: credentialName }, args.RevokeOptions),
   quotas: call("GET /v1/quotas", {}, args.ListOptions),
-  setQuota: change("PUT /v1/quotas", { pattern: quotaPattern, quota: quotaLimits }),
+  setQuota: call("PUT /v1/quotas", { pattern: quotaPattern, quota: quotaLimits }, args.QuotaOptions),
   deleteQuota: change("DELETE /v1/quotas", { pattern: quotaPattern }),
   checkBackups: call("GET /v1/backup/check"),
   links: call("GET /v1/links"),

@@ -68,12 +68,17 @@ export class QuotaStore {
     return structuredClone(this.#rules);
   }
 
-  /** Replaces the rule of a pattern, or deletes it. Returns whether there was one. */
-  async change(pattern: string, rule: QuotaRule | null, options: StoreCallOptions): Promise<boolean> {
+  /** Replaces the rule of a pattern, or deletes it. Returns whether there was one, which `check` may refuse to change. */
+  async change(
+    pattern: string,
+    rule: QuotaRule | null,
+    options: StoreCallOptions,
+    check?: (old: QuotaRule) => void,
+  ): Promise<boolean> {
     try {
       // Without a quorum, each change fails within its own timeout.
       await this.#read(options.signal ? { signal: options.signal } : {});
-      const changed = this.#lastChange.then(() => this.#write(pattern, rule, options));
+      const changed = this.#lastChange.then(() => this.#write(pattern, rule, options, check));
       this.#lastChange = changed.catch(() => {});
       return await changed;
     } catch (error) {
@@ -85,6 +90,7 @@ export class QuotaStore {
     pattern: string,
     rule: QuotaRule | null,
     { signal, effects, dryRun }: StoreCallOptions,
+    check?: (old: QuotaRule) => void,
   ): Promise<boolean> {
     const call = signal ? { signal } : {};
     for (let tries = 0; tries < triesMax; tries++) {
@@ -92,6 +98,7 @@ export class QuotaStore {
       const stored = decodeRules(entry);
       const old = stored.find((one) => one.pattern === pattern) ?? null;
       if (JSON.stringify(old) === JSON.stringify(rule)) return old !== null;
+      if (old !== null) check?.(old);
       const rules = stored.filter((one) => one !== old).concat(rule ?? []).sort((a, b) =>
         a.pattern < b.pattern ? -1 : 1
       );

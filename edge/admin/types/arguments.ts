@@ -15,6 +15,18 @@ export interface ChangeOptions {
   readonly dryRun?: boolean | undefined;
 }
 
+export interface QuotaOptions {
+  readonly signal?: AbortSignal | undefined;
+  /** Default 30 000 for a change, otherwise 10 000. */
+  readonly timeoutMs?: number | undefined;
+  /** Removes the limits of the pattern's earlier rule that are not given. */
+  readonly replace?: boolean | undefined;
+  /** Accepts a pattern that looks like a mistake, such as `tenant/{id}/`. */
+  readonly insist?: boolean | undefined;
+  /** Validates the change and returns its result, without applying it. */
+  readonly dryRun?: boolean | undefined;
+}
+
 export interface MoveOptions {
   readonly signal?: AbortSignal | undefined;
   /** Default 30 000 for a change, otherwise 10 000. */
@@ -359,6 +371,7 @@ export interface GlobalRemoval {
 export interface ArgumentsTypes {
   AdminOptions: AdminOptions;
   ChangeOptions: ChangeOptions;
+  QuotaOptions: QuotaOptions;
   MoveOptions: MoveOptions;
   InviteOptions: InviteOptions;
   GroupRoles: GroupRoles;
