@@ -113,15 +113,14 @@ export class KvWithinHorizon extends InvokedKv {
     const page = await this.#kv.scan(options);
     const { position, cursor, entries } = page;
     // A cursor may hold a position too.
-    if (options.at !== undefined || options.cursor !== undefined) {
-      const horizon = this.#after(position, kvOperations.scan, options);
-      if (
-        horizon !== null && !this.#horizons.expects(this.#caller, nextPage(options, position, options.cursor))
-      ) {
-        await this.#refuseGone(entries, horizon, options);
-      }
-    }
-    if (cursor !== null) this.#horizons.expect(this.#caller, nextPage(options, position, cursor));
+    const isCurrent = options.at === undefined && options.cursor === undefined;
+    const horizon = isCurrent ? null : this.#after(position, kvOperations.scan, options);
+    if (
+      horizon !== null && !this.#horizons.expects(this.#caller, nextPage(options, position, options.cursor))
+    ) {
+      // That says nothing about the next page.
+      await this.#refuseGone(entries, horizon, options);
+    } else if (cursor !== null) this.#horizons.expect(this.#caller, nextPage(options, position, cursor));
     return page;
   }
 

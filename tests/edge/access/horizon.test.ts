@@ -62,6 +62,9 @@ for (const kind of ["token", "jwt"]) {
       () => kv.scan({ prefix, at, reverse: true, limit: 1 }),
       () => kv.scan({ prefix, at, cursor: cursor! }),
       () => Array.fromAsync(kv.list({ prefix, at, keysOnly: true })),
+      () => kv.scan({ prefix, cursor: cursor! }),
+      // Its first page is harmless.
+      () => Array.fromAsync(kv.list({ prefix, start: `${prefix}kept`, at, limit: 1 })),
       () => kv.count({ prefix, at }),
       () => kv.revert({ prefix }, at, { dryRun: true }),
       () => kv.revert({ key: `${prefix}deleted` }, at),
@@ -121,10 +124,10 @@ test("a listing continues with a renewed JWT, but not with another subject's", a
   for (const key of ["a", "b"]) await node.kv.put(`pages/${key}`, "old");
   let token = await signer.sign();
   const kv = await kvOf(() => token);
-  const { cursor, position: at } = await kv.scan({ prefix: "pages/", limit: 1 });
+  const { cursor } = await kv.scan({ prefix: "pages/", limit: 1 });
   await node.kv.put("pages/b", "new");
   await Bun.sleep(5);
-  const next = { prefix: "pages/", cursor: cursor!, at };
+  const next = { prefix: "pages/", cursor: cursor! };
   token = await signer.sign({ sub: "eve" });
   expect((await failure(kv.scan(next))).code).toBe("compacted");
   token = await signer.sign();
