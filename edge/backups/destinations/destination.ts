@@ -17,9 +17,9 @@ export interface Destination {
   remove(name: string): Promise<void>;
   /**
    * What the operator should change although backups succeed, each with the remedy. It knows most after a write and a
-   * removal, and never throws. `data`: the node's data directory, which the backups should outlast.
+   * removal, and never throws.
    */
-  warnings(data?: string): Promise<string[]>;
+  warnings(): Promise<string[]>;
   close(): Promise<void>;
 }
 

@@ -65,10 +65,19 @@ export class Directory implements Destination {
     return this.#at("remove", name, (path) => inTurn(() => removeEntry(path)));
   }
 
-  async warnings(data?: string): Promise<string[]> {
+  warnings(): Promise<string[]> {
+    return Promise.resolve([]);
+  }
+
+  /** Throws `config` if its files would not outlast `data`, the node's data directory. */
+  async checkLasts(data: string | undefined): Promise<void> {
     const mount = await inTurn(() => mountOf(this.name));
     const why = mount && whyDiscarded(mount, data === undefined ? null : await mountOf(data));
-    return why === null ? [] : [`"${this.name}" ${why}; set backup.to to storage that outlasts the machine`];
+    if (why === null) return;
+    throw new CarillonError(
+      "config",
+      `Cannot use "${this.name}": it ${why}; set backup.to to storage that outlasts the machine`,
+    );
   }
 
   close(): Promise<void> {

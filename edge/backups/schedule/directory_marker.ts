@@ -11,17 +11,20 @@ import { Directory } from "../destinations/directory.ts";
 const prefix = ".carillon-";
 
 export class DirectoryMarker {
+  readonly #data: string | undefined;
   readonly #record: string | undefined;
   #path: string | null = null;
 
   /** `data`: the node's data directory. */
   constructor(data: string | undefined) {
+    this.#data = data;
     this.#record = data && joinPath(data, "backup-marker");
   }
 
-  /** Throws `config` if the directory has lost its marker. */
+  /** Throws `config` if the directory has lost its marker, or does not last. */
   async check(destination: Destination): Promise<void> {
     if (!(destination instanceof Directory)) return;
+    await destination.checkLasts(this.#data);
     const path = this.#path ??= this.#record ? await readTextIfThere(this.#record) : null;
     if (path === null) return;
     const file = path.slice(path.lastIndexOf(prefix));

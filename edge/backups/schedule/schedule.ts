@@ -137,7 +137,7 @@ export class Schedule {
 
   /** Tries this node's destination. Concurrent calls share one probe, so a hung mount collects none. */
   async check(): Promise<Omit<BackupCheck, "node">> {
-    const { plan, runtime, data } = this.#options;
+    const { plan, runtime } = this.#options;
     const { name, region } = this.#node;
     const ended = new AbortController();
     let to: string | null = null;
@@ -148,7 +148,7 @@ export class Schedule {
         ended.signal,
         async (
           destination,
-        ) => [...await probe(destination, id, data), ...await this.#otherSeries(destination)],
+        ) => [...await probe(destination, id), ...await this.#otherSeries(destination)],
       )
         .finally(() => this.#probing = null);
       const warnings = await Promise.race([this.#probing, this.#sleep(probeMs, ended.signal)]);

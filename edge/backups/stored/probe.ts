@@ -5,14 +5,14 @@ import { verifyFile, verifyListed } from "./verify.ts";
 
 /**
  * Throws if a backup could not be stored or restored, and returns warnings. `id` must be new each time, because a locked
- * bucket may refuse to replace a file. `data`: the node's data directory.
+ * bucket may refuse to replace a file.
  */
-export async function probe(destination: Destination, id: string, data?: string): Promise<string[]> {
+export async function probe(destination: Destination, id: string): Promise<string[]> {
   const folder = `check-${id}`;
   // Without the name, nodes that have the same problem report the same text.
   const general = (text: string): string => text.replaceAll(folder, "check-*");
   try {
-    return [...(await tryFolder(destination, folder)).map(general), ...await destination.warnings(data)];
+    return [...(await tryFolder(destination, folder)).map(general), ...await destination.warnings()];
   } catch (cause) {
     throw new Error(general((cause as Error).message), { cause });
   }

@@ -1,6 +1,8 @@
 /** A node recognizes a directory that its unit or container discards. */
-import { expect, test } from "bun:test";
-import { whyDiscarded } from "../../../edge/backups/destinations/directory.ts";
+import { expect, spyOn, test } from "bun:test";
+import { Directory, whyDiscarded } from "../../../edge/backups/destinations/directory.ts";
+import { DirectoryMarker } from "../../../edge/backups/schedule/directory_marker.ts";
+import * as mountTable from "../../../edge/runtime/mounts.ts";
 import { mountIn } from "../../../edge/runtime/mounts.ts";
 
 const mounts = String.raw`
@@ -20,4 +22,13 @@ test.each([
   ["/b", "/trial", "fine"],
 ])("backups in %s with data in %s: %s", (path, data, why) => {
   expect(whyDiscarded(mountIn(mounts, path)!, mountIn(mounts, data)) ?? "fine").toContain(why);
+});
+
+test("a node writes no backup to a directory that a reboot would delete", async () => {
+  using _ = spyOn(mountTable, "mountOf").mockImplementation((path) =>
+    Promise.resolve(mountIn(`1 0 0:1 / / rw - ${path.endsWith("/ram") ? "tmpfs" : "ext4"} none rw\n`, path))
+  );
+  await expect(new DirectoryMarker("/absent/data").check(new Directory("/absent/ram"))).rejects.toThrow(
+    "is in memory",
+  );
 });

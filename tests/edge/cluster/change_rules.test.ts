@@ -129,6 +129,7 @@ test.each<[string, ClusterDocument, Change]>([
   ["a node is named twice", plain, setGroup("a", { acceptors: ["n1", "n1"] })],
   ["q1 must be a whole number from 1 to 3", plain, setGroup("a", { q1: 4, q2: 2 })],
   ["n4 has not joined yet", invited, setGroup("a", { acceptors: ["n4"] })],
+  [`region "SYD" would be another than "syd"`, invited, inviting({ name: "n5", region: "SYD" })],
   ["n3 is leaving", leaving, setGroup("a", { acceptors: ["n3"] })],
   ["are fixed, because it spans others", spanned, setGroup("all", { learners: ["n1"] })],
   ['group "d" needs at least one acceptor', plain, adding("d")],
