@@ -81,7 +81,12 @@ export async function restoreCredentials(
     });
     const existing = mode === "replace" ? "replace" : "keep";
     const options = { ...timeoutOf(call), existing, dryRun: call.on("dry-run") } as const;
-    if (wanted.length > 0) await retry(() => admin.importCredentials(wanted, options));
+    // They were accepted once. Nodes of 0.5.0 neither ask for `insist` nor know it.
+    const insisting = (error: unknown): Promise<unknown> =>
+      error instanceof CarillonError && error.facts["option"] === "insist"
+        ? admin.importCredentials(wanted, { ...options, insist: true })
+        : Promise.reject(error);
+    if (wanted.length > 0) await retry(() => admin.importCredentials(wanted, options).catch(insisting));
   } catch (error) {
     if (!(error instanceof CarillonError)) throw error;
     if (!refusals.includes(error.code)) {
