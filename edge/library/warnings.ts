@@ -79,18 +79,14 @@ export function checked(
 function checkedAdmin(admin: Admin): Admin {
   return {
     ...admin,
-<<<<<<< ours
-    createToken: (...args) => admin.createToken(...args).then(warn),
     async createIssuer(...args) {
       refuseUndefined(Object(args[1]), ["requires"]);
-      return await warn(await admin.createIssuer(...args));
+      return await admin.createIssuer(...args);
     },
     async finishRestore(...args) {
       refuseUndefined(Object(args[0]), ["groups"]);
       return await admin.finishRestore(...args);
     },
-=======
->>>>>>> theirs
     setQuota: (...args) => admin.setQuota(...args).then((rule) => (rule.warnings?.forEach(warnOnce), rule)),
   };
 }
