@@ -1,16 +1,5 @@
 /** The schemas of the calls for quotas. Their types are in services/api/quota.ts. */
-import {
-  about,
-  flag,
-  integer,
-  list,
-  maybe,
-  nonEmpty,
-  object,
-  optional,
-  text,
-  withKeywords,
-} from "../util/schema.ts";
+import { about, flag, integer, nonEmpty, object, optional, withKeywords } from "../util/schema.ts";
 
 const limit = integer(0, Number.MAX_SAFE_INTEGER, "a whole number, 0 or more");
 
@@ -34,11 +23,3 @@ export const quotaLimits = object({
 });
 
 export const quotaRule = object({ pattern: quotaPattern, ...quotaLimits.entries });
-
-export const changedQuotaRule = object({
-  ...quotaRule.entries,
-  warnings: maybe(
-    list(text),
-    "Present if the pattern looks like a slip, with the one that was probably meant.",
-  ),
-});

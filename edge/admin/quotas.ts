@@ -3,7 +3,7 @@ import { CarillonError } from "../../core/errors.ts";
 import { errorFrom } from "../../core/reasons.ts";
 import { effectsOf } from "../../services/call/effects.ts";
 import { parsePattern } from "../../services/call/quotas/rules.ts";
-import { patternWarnings } from "../../services/call/quotas/slips.ts";
+import { slipIn } from "../../services/call/quotas/slips.ts";
 import type { Services } from "../../services/services.ts";
 import type { StoreCallOptions } from "../security/credentials/store.ts";
 import type { QuotaStore } from "../security/quota_store.ts";
@@ -35,6 +35,16 @@ export function quotaAdmin(
           remark,
         });
       }
+      const slip = options.insist ? null : slipIn(pattern);
+      if (slip !== null) {
+        throw errorFrom(
+          "bad-request",
+          { action, text: slip, remark: `, or \`insist\` on this one${remark}` },
+          {
+            facts: { field: "pattern", option: "insist" },
+          },
+        );
+      }
       if (quotaStore === undefined) {
         throw new CarillonError("config", `Cannot ${action}: this cluster has no configuration group`);
       }
@@ -47,9 +57,16 @@ export function quotaAdmin(
         });
       }
       const rule = { pattern, ...Object.fromEntries(limits) };
-      await quotaStore.change(pattern, rule, callOf(options));
-      const warnings = patternWarnings(pattern);
-      return { ...rule, ...warnings.length > 0 && { warnings } };
+      await quotaStore.change(pattern, rule, callOf(options), (old) => {
+        const dropped = names.filter((name) => old[name] !== undefined && quota[name] === undefined);
+        if (dropped.length === 0 || options.replace) return;
+        throw errorFrom("bad-request", {
+          action,
+          text: `its rule also has ${dropped.map((name) => `${name} ${old[name]}`).join(", ")}`,
+          remark: `; give those limits too, or remove them with \`replace\`${remark}`,
+        }, { facts: { option: "replace", rule: old } });
+      });
+      return rule;
     },
     async deleteQuota(pattern, options = {}) {
       parsePattern(pattern);

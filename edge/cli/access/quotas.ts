@@ -1,5 +1,6 @@
 /** carillon quota set, ls and rm. */
-import { errorFrom } from "../../../core/reasons.ts";
+import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom, reworded } from "../../../core/reasons.ts";
 import type { Quota, QuotaRule } from "../../../services/api/quota.ts";
 import { shellWord } from "../../util/escape.ts";
 import { bytesText } from "../../util/units.ts";
@@ -21,19 +22,21 @@ export function set(call: Call): Promise<number> {
   if (flagsOf(quota) === "") call.fail("give at least one limit, such as --bytes 100MiB");
   const dryRun = call.on("dry-run");
   return withNode(call, async ({ admin }) => {
-    const { quotas: before } = await admin.quotas(timeoutOf(call));
-    const rule = await admin.setQuota(call.operands[0]!, quota, { ...timeoutOf(call), dryRun });
+    const options = { ...timeoutOf(call), dryRun, replace: call.on("replace"), insist: call.on("insist") };
+    const rule = await admin.setQuota(call.operands[0]!, quota, options).catch((error: unknown) => {
+      if (!(error instanceof CarillonError) || error.facts["option"] === undefined) throw error;
+      const old = error.facts["rule"] as QuotaRule | undefined;
+      const given = Object.fromEntries(Object.entries(quota).filter(([, limit]) => limit !== undefined));
+      throw reworded(error, {
+        remark: old
+          ? "; to remove those limits, add --replace. Nothing was changed"
+          : ", or add --insist. Nothing was changed",
+        ...old && { next: setCommand({ ...old, ...given }) + (dryRun ? " --dry-run" : "") },
+      });
+    });
     const what = `the quota of ${JSON.stringify(rule.pattern)} to ${flagsOf(rule)}`;
     if (call.output.format !== "text") await call.output.json(rule);
     else await call.output.note(dryRun ? `Would set ${what}; nothing was changed` : `Set ${what}`);
-    for (const warning of rule.warnings ?? []) await call.output.note(`warning: ${warning}`);
-    const merged = { ...before.find(({ pattern }) => pattern === rule.pattern), ...rule };
-    const dropped = flagsOf(Object.fromEntries(Object.entries(merged).filter(([name]) => !(name in rule))));
-    if (dropped !== "") {
-      await call.output.note(
-        `warning: this removes the rule's other limits, ${dropped}. To keep them: ${setCommand(merged)}`,
-      );
-    }
     return exits.fine;
   });
 }

@@ -17,6 +17,8 @@ export const quotaCommands: readonly Command[] = [
       { name: "ranges", value: "N", help: "key ranges that may be placed in a region" },
       { name: "local-logs", help: "new logs must be in the prefix's region" },
       { name: "logs-anywhere", help: "override the --local-logs of a wider rule" },
+      { name: "replace", help: "remove the limits of the pattern's earlier rule that are not given" },
+      { name: "insist", help: "accept a pattern that looks like a mistake, such as tenant/{id}/" },
       dryRun,
     ],
     client: true,
@@ -26,7 +28,7 @@ export const quotaCommands: readonly Command[] = [
     ],
     notes: [
       "The limits apply in each region. Data beyond a limit stays, and can be read and deleted.",
-      "It replaces the pattern's earlier rule. A more specific pattern overrides only the limits that it sets.",
+      "A more specific pattern overrides only the limits that it sets.",
     ],
     run: async (call) => (await import("../access/quotas.ts")).set(call),
   },

@@ -15,15 +15,14 @@ export function meantPattern(pattern: string): string {
   return segments.length === 0 ? pattern : `${segments.join("/")}/`;
 }
 
-export function patternWarnings(pattern: string): string[] {
+/** Why the pattern probably limits nobody; null if it shows no slip. */
+export function slipIn(pattern: string): string | null {
   const meant = meantPattern(pattern);
-  if (meant === pattern) return [];
+  if (meant === pattern) return null;
   const shown = JSON.stringify(pattern).replace(
     /\p{Cf}|[^\S ]/gu,
     (one) => `\\u{${one.codePointAt(0)!.toString(16)}}`,
   );
-  return [
-    `the quota of ${shown} limits only names that have these exact characters, since "*" is the only wildcard; ` +
-    `if you meant ${JSON.stringify(meant)}, set that rule, and delete this one`,
-  ];
+  return `${shown} limits only names that have these exact characters, since "*" is the only wildcard; ` +
+    `use the pattern ${JSON.stringify(meant)}`;
 }

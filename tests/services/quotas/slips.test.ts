@@ -1,5 +1,5 @@
 /** A pattern that probably limits nothing is accepted, with a warning. */
-import { expect, spyOn, test } from "bun:test";
+import { expect, test } from "bun:test";
 import { open } from "../../../mod.ts";
 import { parsePattern } from "../../../services/call/quotas/rules.ts";
 import { meantPattern } from "../../../services/call/quotas/slips.ts";
@@ -46,27 +46,34 @@ test("placeholders, padding and stray slashes are slips, and unusual names are n
   }
 });
 
-test("the library, HTTP and the command line warn, and the advice gives a rule that limits", async () => {
-  using warn = spyOn(console, "warn").mockImplementation(() => {});
+test("a rule loses a limit only with replace", async () => {
+  await using node = await open({ http: { host: "127.0.0.1", port: 0 } });
+  const run = (...args: string[]) => runProgram(["quota", ...args], { env: { CARILLON_URL: node.url! } });
+  await node.admin.setQuota("t/*/", { keys: 1, logs: 2 });
+  for (const dryRun of [true, false]) {
+    await expect(node.admin.setQuota("t/*/", { keys: 5 }, { dryRun })).rejects.toThrow("also has logs 2");
+  }
+  expect((await run("set", "t/*/", "--keys", "5")).stderr).toContain(
+    "try: carillon quota set --keys 5 --logs 2 't/*/'",
+  );
+  expect(await node.admin.quotas()).toEqual({ quotas: [{ pattern: "t/*/", keys: 1, logs: 2 }] });
+  expect((await run("set", "t/*/", "--keys", "5", "--replace")).code).toBe(0);
+  expect(await node.admin.quotas()).toEqual({ quotas: [{ pattern: "t/*/", keys: 5 }] });
+});
+
+test("the library, HTTP and the command line refuse a slip, and the advice gives a rule that limits", async () => {
   await using node = await open({ http: { host: "127.0.0.1", port: 0 } });
   await using client = await open(node.url!);
   const run = (...args: string[]) => runProgram(["quota", ...args], { env: { CARILLON_URL: node.url! } });
-  const advice = 'if you meant "t/*/", set that rule, and delete this one';
-  await node.admin.setQuota("t/{sub}/", { keys: 0 });
-  await client.admin.setQuota("t/:id/", { keys: 0 }, { dryRun: true });
-  expect(warn.mock.calls.flat()).toEqual([expect.stringContaining(advice), expect.stringContaining(advice)]);
-  const response = await fetch(`${node.url}/v1/quotas?pattern=%20t/*/&keys=0&dry-run`, { method: "PUT" });
-  expect(await response.json()).toEqual({
-    pattern: " t/*/",
-    keys: 0,
-    warnings: [expect.stringContaining(advice)],
-  });
-  expect(await run("set", "t/{sub}/", "--keys", "0")).toMatchObject({
-    code: 0,
-    stderr: expect.stringContaining(advice),
-  });
+  const advice = 'use the pattern "t/*/"';
+  await expect(node.admin.setQuota("t/{sub}/", { keys: 0 })).rejects.toThrow(advice);
+  await expect(client.admin.setQuota("t/:id/", { keys: 0 }, { dryRun: true })).rejects.toThrow(advice);
+  expect((await fetch(`${node.url}/v1/quotas?pattern=%20t/*/&keys=0`, { method: "PUT" })).status).toBe(400);
+  expect((await run("set", "t/{sub}/", "--keys", "0")).stderr).toContain(`${advice}, or add --insist`);
+  expect(await node.admin.quotas()).toEqual({ quotas: [] });
 
-  expect((await run("set", "t/*/", "--keys", "0")).stderr).not.toContain("warning");
+  expect((await run("set", "t/{sub}/", "--keys", "0", "--insist")).code).toBe(0);
+  expect((await run("set", "t/*/", "--keys", "0")).code).toBe(0);
   const doctor = async (): Promise<unknown[]> => {
     const { stdout } = await runProgram(["doctor", "--json"], { env: { CARILLON_URL: node.url! } });
     return JSON.parse(stdout).findings.filter(({ what }: { what: string }) => what === "quotas");

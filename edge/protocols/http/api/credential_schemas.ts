@@ -1,6 +1,6 @@
 /** Schemas of credentials, quotas and the audit trail. */
 import { TokenTerms } from "../../../admin/arguments.ts";
-import { changedQuotaRule, quotaRule } from "../../../admin/quota_schemas.ts";
+import { quotaRule } from "../../../admin/quota_schemas.ts";
 import { AuditPage, CreatedToken, ImportResult } from "../../../admin/results.ts";
 import { Grant } from "../../../security/credentials/grants.ts";
 import { Credential, Identity } from "../../../security/credentials/record.ts";
@@ -18,7 +18,7 @@ export const credentialSchemas = {
   }),
   ImportedCredentials: ImportResult,
   Revoked: object({ existed: flag }),
-  QuotaRule: changedQuotaRule,
+  QuotaRule: quotaRule,
   QuotaRules: object({ quotas: list(quotaRule) }),
   DeletedQuota: object({ existed: flag }),
   AuditPage,

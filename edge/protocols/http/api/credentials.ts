@@ -72,7 +72,7 @@ export const credentialOperations: Readonly<Record<string, Operation>> = {
     id: "setQuota",
     summary: "Limit each prefix that matches a pattern",
     details:
-      "It replaces the pattern's earlier rule, and needs at least one limit. The limits apply in each region.",
+      "It needs at least one limit, and all those of the pattern's earlier rule unless `replace` is set. The limits apply in each region.",
     answers: { 200: { description: "The rule.", body: { json: "QuotaRule" } } },
     errors: [...revoking, "draining"],
     curl: 'curl -X PUT "localhost:4100/v1/quotas?pattern=example/*/&keys=10000&dry-run"',
