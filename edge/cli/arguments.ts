@@ -278,7 +278,7 @@ function parseFlags(
     );
     if (value === undefined || value === false || (Array.isArray(value) && value.length === 0)) continue;
     if (
-      flag.value !== undefined && flag.maybeEmpty !== true &&
+      flag.value !== undefined && !flag.maybeEmpty &&
       (value === "" || (Array.isArray(value) && value.includes("")))
     ) {
       throw new UsageError(`Cannot use --${flag.name}: it needs a value, ${flag.value}`, next);

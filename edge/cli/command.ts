@@ -18,7 +18,7 @@ export interface Flag {
   /** May be given several times. */
   readonly many?: boolean;
   /** `--name=` gives an empty value; without this it is an error. */
-  readonly maybeEmpty?: true | "if-written";
+  readonly maybeEmpty?: true;
   readonly help: string;
 }
 

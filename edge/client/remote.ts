@@ -111,12 +111,12 @@ export interface Path {
  */
 export function connectWith(
   parts: Parts,
-  urls: string | readonly string[],
+  urls: string | URL | readonly (string | URL)[],
   options: ClientOptions = {},
   pass?: Pass,
   path: Path = {},
 ): CarillonWithAdmin & Extensions {
-  const bases = (typeof urls === "string" ? [urls] : urls).map(baseOf);
+  const bases = [urls].flat().map((url) => baseOf(String(url)));
   if (bases.length === 0) throw new CarillonError("config", "Cannot connect: no URL is given");
   if (options.ca !== undefined) {
     throw new CarillonError(

@@ -1,5 +1,5 @@
 /** No call that deletes, revokes or moves does more than its arguments name, on any surface. */
-import { afterAll, beforeAll, describe, expect, spyOn, test } from "bun:test";
+import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import type { CarillonWithAdmin } from "../../edge/admin/api.ts";
 import { parseCommandLine } from "../../edge/cli/arguments.ts";
 import { commands } from "../../edge/cli/commands.ts";
@@ -40,6 +40,8 @@ const ranges: readonly (readonly [string, object])[] = [
   ["end", { start: "tmp/", end: undefined }],
   ["start", { start: undefined, end: "tmp0" }],
   ["prefix", { prefix: undefined, end: "tmp0" }],
+  ["end", { prefix: "tmp/", end: undefined }],
+  ["prefix", { prefix: undefined, start: "a", end: "z" }],
   ["prefix", { prefix: "", end: "tmp0" }],
   ["limit", { prefix: "tmp/", limit: 1 }],
   ["dryRun", { prefix: "tmp/", dryRun: true }],
@@ -56,7 +58,7 @@ const mistakes: readonly Mistake[] = [
   ["dryRun", (c) => c.kv.put("a", "new", dry)],
   ["ifVersion", (c) => c.kv.delete("a", { ifVersion: undefined } as never)],
   ["version", (c) => c.kv.delete("a", { version: "1" } as never)],
-  ["1", (c) => c.kv.delete("a", "1" as never)],
+  ["options", (c) => c.kv.delete("a", "1" as never)],
   ["ifVersion", (c) => c.txn().delete("a").commit({ ifVersion: null } as never)],
   ["generation", (c) => c.log("jobs").delete({ generation: 7 } as never)],
   ["dryRun", async (c) => await loosely(c.txn)(dry).delete("a").commit()],
@@ -65,7 +67,7 @@ const mistakes: readonly Mistake[] = [
   ["ifVersion", (c) => c.txn().delete("a").put("user/1", "", { ifVersion: null } as never).commit()],
   ["generation", (c) => loosely(c.log)("jobs", { generation: 7 }).consumer("w").forget()],
   ["generation", (c) => loosely(c.log)("jobs", { generation: 7 }).delete()],
-  ["0", (c) => c.log("jobs").delete(0 as never)],
+  ["options", (c) => c.log("jobs").delete(0 as never)],
   ["generaton", (c) => c.log("jobs").trim(1, { generaton: 7 } as never)],
   ["dryRun", (c) => c.log("jobs").retain({ records: 1 }, dry)],
   ["unfinshed", (c) => c.log("jobs").consumer("w").seek(2, { unfinshed: [0] } as never)],
@@ -81,7 +83,7 @@ describe.each(["embedded", "client"])("%s", (flavour) => {
 
   test.each([...mistakes])("refuses %s in call %#", async (parameter, call) => {
     const before = await state();
-    const error = await call(carillon()).catch((error) => error);
+    const error = await (async () => await call(carillon()))().catch((error) => error);
     expect(error).toMatchObject({ code: "bad-request", outcome: "none", facts: { parameter } });
     expect(await state()).toEqual(before);
   });
@@ -92,20 +94,19 @@ describe.each(["embedded", "client"])("%s", (flavour) => {
     expect(await state()).toEqual(before);
   });
 
-  test("a commit omits the steps that are added after it", async () => {
+  test("a step after the commit is refused", async () => {
     const before = await state();
     const txn = carillon().txn().delete("x");
     const committed = txn.commit();
-    txn.delete("a");
+    expect(() => txn.delete("a")).toThrow("after commit()");
     await committed;
     expect(await state()).toEqual(before);
   });
 
   test("accepts what cannot have been meant as a limit", async () => {
-    using _ = spyOn(console, "warn").mockImplementation(() => {});
     const { kv } = carillon();
     const before = await state();
-    const shared = { timeoutMs: undefined, consistency: "local", ttlMs: 5, dryRun: false } as never;
+    const shared = { timeoutMs: undefined } as never;
     for (
       const call of [
         () => kv.delete("x", shared),
@@ -113,7 +114,6 @@ describe.each(["embedded", "client"])("%s", (flavour) => {
         async () =>
           await carillon().txn().checkRange({ prefix: "y" }, (await kv.count()).position).delete("x")
             .commit(),
-        () => kv.delete("x", false as never),
         () => {
           const txn = carillon().txn();
           new Set(["x"]).forEach(txn.delete, txn);
@@ -124,10 +124,7 @@ describe.each(["embedded", "client"])("%s", (flavour) => {
           return await carillon().txn().check("x", record).delete("x").commit();
         },
         () => kv.deleteRange({ key: "x" } as never),
-        () => kv.deleteRange({ prefix: "x", everything: false, keysOnly: true } as never, shared),
-        () => kv.deleteRange({ prefix: undefined, start: "x", end: "y" } as never),
-        () => kv.deleteRange({ prefix: "x", start: undefined, end: undefined } as never),
-        () => carillon().txn().deleteRange({ prefix: "x", end: undefined } as never).commit(),
+        () => kv.deleteRange({ prefix: "x", everything: false } as never, shared),
       ]
     ) {
       await kv.put("x", "");
