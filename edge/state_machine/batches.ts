@@ -23,7 +23,10 @@ export function batchLength(records: readonly Text[]): number {
   return length;
 }
 
-export function appendTexts(log: Log, batch: readonly Text[], options: AppendOptions): Promise<AppendResult> {
+export function appendTexts(log: Log, batch: readonly Text[], given: AppendOptions): Promise<AppendResult> {
+  // Older nodes report no generation, and an append refuses one that is undefined.
+  const { generation, ...rest } = given;
+  const options = generation === undefined ? rest : given;
   // Over HTTP, a single record is not escaped, so even the largest fits.
   if (batch.length === 1) return log.append(valueOf(batch[0]!), options);
   return log.appendAll(batch.map(valueOf), options);
