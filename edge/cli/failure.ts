@@ -243,6 +243,7 @@ function resumeCommand(
 function nextForConfig(error: CarillonError, verb = ""): string {
   const { kind, subject = "" } = reasonOf(error) ?? {};
   const [port, directory] = [kind === "port-in-use", kind === "unusable-directory"];
+  if (error.facts["parameter"] === "allowHttp") return "the same command with an https:// URL";
   if (["init", "deploy", "cert", "backup"].includes(verb)) return `carillon ${verb} --help`;
   if (/^(tls\.|--ca|CARILLON_CA)/.test(subject)) {
     return "carillon cert --help   (creates a CA and certificates)";

@@ -1,9 +1,8 @@
 /** `Carillon.transact`, for an embedded node and for the client: optimistic concurrency control (docs/design/transactions.md). */
 import { CarillonError } from "../../core/errors.ts";
+import { formatPosition, start } from "../../core/position.ts";
 import { errorFrom } from "../../core/reasons.ts";
 import type * as api from "../../services/api.ts";
-import { withOutcome } from "../../services/call/effects.ts";
-import { refuseIdempotencyKey } from "../../services/call/idempotency/idempotency.ts";
 import { parseCount } from "../../services/call/arguments/parse.ts";
 import { Resends, withResends } from "../../services/call/idempotency/resends.ts";
 import { isTemporary } from "../../services/call/retry.ts";
@@ -22,10 +21,19 @@ import { binaryBytes, binaryString } from "../../services/memory/bytes.ts";
 import { binaryText } from "../../services/memory/text.ts";
 import { leaseLost } from "../../services/txn/errors.ts";
 import { hasCode } from "../util/errors.ts";
-import { type Platform, randomFraction, randomId, type Timers } from "../util/timer.ts";
-import { warnOnce } from "../util/warnings.ts";
+import { type Platform, randomFraction, type Timers } from "../util/timer.ts";
 import { Deadline } from "./transact_deadline.ts";
-import { continuations, type Fate, lateUse, Nesting, Read } from "./transact_misuse.ts";
+import { CommitKeys } from "./transact_keys.ts";
+import {
+  continuations,
+  continuingIn,
+  type Fate,
+  lateUse,
+  misuse,
+  Overlaps,
+  type Scope,
+  within,
+} from "./transact_misuse.ts";
 import { leadingPart, reached, type Scan, scanAt, scanCurrent } from "./transact_scans.ts";
 import { covers, ReadSet, type Snapshot } from "./transact_snapshots.ts";
 import { type AddTo, entryAfter, Writes } from "./transact_writes.ts";
@@ -41,20 +49,24 @@ interface Check {
   addTo(txn: api.Txn, options: api.CheckOptions): void;
 }
 
+interface Listing {
+  readonly reverse: boolean;
+  readonly keysOnly: boolean;
+}
+
+/** How a run ends. `repeated`: an earlier request with the caller's idempotency key has been applied. */
+type End = "done" | "repeated" | { readonly changed: string };
+
+type Result = api.TxnResult | "repeated";
+
 const pauseMsMax = 2_000;
 const resendMs = 100;
-
-/** As `Operation.refusesKey`. */
-export const transactRefusesKey = [
-  "run a transaction function",
-  "each of its commits gets a key of its own",
-] as const;
 
 export async function transact<T>(
   store: Store,
   platform: Platform,
   body: (tx: api.Transaction) => T | Promise<T>,
-  options: api.CallOptions | undefined,
+  options: api.IdempotentOptions | undefined,
 ): Promise<T> {
   if (typeof body !== "function") {
     throw new CarillonError(
@@ -62,36 +74,15 @@ export async function transact<T>(
       "Cannot run a transaction: pass a function, or build one with txn()",
     );
   }
-  refuseIdempotencyKey(options, ...transactRefusesKey);
   const deadline = new Deadline(platform.clock, options ?? {});
-  const nesting = new Nesting();
-  try {
-    return await retrying(
-      store,
-      (snapshot) => new Run(store, platform.clock, deadline, nesting, snapshot),
-      platform,
-      deadline,
-      body,
-    );
-  } catch (error) {
-    throw nesting.correct(error);
-  }
-}
-
-async function retrying<T>(
-  store: Store,
-  newRun: (snapshot: Snapshot | null) => Run,
-  platform: Platform,
-  deadline: Deadline,
-  body: (tx: api.Transaction) => T | Promise<T>,
-): Promise<T> {
+  const keys = new CommitKeys(platform, options?.idempotencyKey);
   const { clock } = platform;
   const readSet = new ReadSet();
   let snapshot: Snapshot | null = null;
   for (let tries = 1;; tries++) {
     deadline.checkSignal();
     const beganAt = clock.mono();
-    const run = newRun(snapshot);
+    const run = new Run(store, clock, deadline, keys, snapshot);
     let result: { readonly value: T } | { readonly thrown: unknown };
     try {
       result = { value: await run.execute(body) };
@@ -99,16 +90,19 @@ async function retrying<T>(
       result = { thrown };
     }
     // The function may have thrown because it saw parts of two states.
-    const conflict = "value" in result
-      ? await run.commit(randomId(platform))
-      : await run.abort(result.thrown);
-    if (conflict === null) {
+    const end = "value" in result ? await run.commit() : await run.abort(result.thrown);
+    if (end === "repeated") {
+      await run.acknowledge();
+      if ("value" in result && result.value === undefined) return result.value;
+      throw keys.applied("thrown" in result ? result.thrown : undefined);
+    }
+    if (end === "done") {
       if ("value" in result) return result.value;
       throw result.thrown;
     }
     // Rivals collide for about as long as a run takes, which is 1 ms in one region and 300 ms between several.
     const windowMs = Math.min(pauseMsMax, Math.max(1, clock.mono() - beganAt) * 2 ** (tries - 1));
-    if (!await deadline.pause(windowMs * randomFraction(platform))) throw deadline.gaveUp(tries, conflict);
+    if (!await deadline.pause(windowMs * randomFraction(platform))) throw deadline.gaveUp(tries, end.changed);
     // A commit needs the current state, so a snapshot helps only a run that commits nothing.
     snapshot = "value" in result && !run.isReadOnly ? null : await readSet.snapshotAfter(
       run.ranges,
@@ -118,8 +112,8 @@ async function retrying<T>(
   }
 }
 
-/** One run of the function. Its methods that end it resolve to what has changed since it was read, or null. */
-class Run implements api.JobTransaction {
+/** One run of the function. */
+class Run implements api.JobTransaction, Scope {
   /** What it has asked to read. */
   readonly ranges: KeyRange[] = [];
   /** The whole ranges of the scans that have ended at their limit. */
@@ -131,26 +125,30 @@ class Run implements api.JobTransaction {
   /** Whether some read was not served from the snapshot. */
   #hasReadCurrent = false;
   readonly #entries = new Map<string, Promise<api.Entry | null>>();
-  readonly #nesting: Nesting;
+  readonly #keys: CommitKeys;
   readonly #checks: Check[] = [];
-  /** The reads in progress, each with a promise of its end. */
-  readonly #pending = new Map<Read<unknown>, Promise<unknown>>();
+  /** The ends of the reads in progress. */
+  readonly #pending = new Set<Promise<unknown>>();
+  readonly #overlaps = new Overlaps();
   readonly #writes = new Writes();
   readonly #jobs: api.JobRef[] = [];
   /** Never committed. It makes an invalid write throw where the function makes it. */
   readonly #trial: api.Txn;
   readonly #failedReads = new Set<unknown>();
+  /** The key or the lower bound that the function has asked for first. */
+  #firstRead: string | null = null;
   /** A range whose snapshot was lost between two pages. */
   #lost: string | null = null;
   /** `returned`: the function has, but the commit has not begun. `unfinished`: some of its code outlasts the call, so there is none. */
   #state: "running" | "returned" | "unfinished" | "over" = "running";
   #fate: Fate = "discarded";
-  #checksRenewals = true;
+  /** The function's first mistake, which it cannot undo by catching the error. */
+  #refusal: CarillonError | null = null;
 
-  constructor(store: Store, clock: Timers, deadline: Deadline, nesting: Nesting, snapshot: Snapshot | null) {
+  constructor(store: Store, clock: Timers, deadline: Deadline, keys: CommitKeys, snapshot: Snapshot | null) {
     this.#clock = clock;
     this.#snapshot = snapshot;
-    this.#nesting = nesting;
+    this.#keys = keys;
     this.#store = store;
     this.#deadline = deadline;
     this.#trial = store.txn();
@@ -161,14 +159,19 @@ class Run implements api.JobTransaction {
   }
 
   execute<T>(body: (tx: api.Transaction) => T | Promise<T>): Promise<T> {
-    return this.#nesting.run(() =>
+    return within(this, () =>
       this.#deadline.limit(body(this), async () => {
         // The reads end now too, and their errors name the cause, such as a group without a quorum.
-        await Promise.all(this.#pending.values());
+        await Promise.all(this.#pending);
         await continuations();
         if (this.#state === "running") this.#state = "unfinished";
-      })
-    );
+      }));
+  }
+
+  refuse(error: CarillonError): CarillonError | null {
+    if (this.#state !== "running") return null;
+    this.#refusal ??= error;
+    return error;
   }
 
   get(key: api.Key): Promise<api.Entry | null> {
@@ -178,11 +181,14 @@ class Run implements api.JobTransaction {
   async #get(key: api.Key): Promise<api.Entry | null> {
     const binary = binaryOf(key);
     this.#checkOpen();
+    this.#firstRead ??= binary;
     // Writes that follow this call must not change its result.
     const write = this.#writes.of(binary);
+    const beganAt = this.#overlaps.now;
     const needsStored = write === undefined || write.keepTtl;
     if (needsStored && !this.#entries.has(binary)) this.#entries.set(binary, this.#load(binary));
     const stored = needsStored ? await this.#entries.get(binary)! : null;
+    this.#overlaps.read(binary, beganAt);
     return write === undefined ? stored : entryAfter(binary, write, stored, { nowMs: this.#clock.unixMs() });
   }
 
@@ -209,8 +215,16 @@ class Run implements api.JobTransaction {
   async #scan(wanted: api.TransactionScan): Promise<api.Entry[]> {
     const range = parseBounds(wanted, limits);
     this.#checkOpen();
+    this.#firstRead ??= range.from;
     const { reverse = false, keysOnly = false } = wanted;
     const limit = parseCount(wanted.limit, Infinity, Infinity, "limit");
+    const beganAt = this.#overlaps.now;
+    const entries = await this.#scanOwn(range, limit, { reverse, keysOnly });
+    this.#overlaps.scanned(reached({ range, limit, reverse }, entries), beganAt);
+    return entries;
+  }
+
+  async #scanOwn(range: KeyRange, limit: number, { reverse, keysOnly }: Listing): Promise<api.Entry[]> {
     const [writes, parts] = [this.#writes.within(range), this.#writes.remainsOf(range)];
     // Each own deletion may hide one stored entry.
     const needed = limit + [...writes.values()].filter(({ value }) => value === null).length;
@@ -233,7 +247,7 @@ class Run implements api.JobTransaction {
   async #scanStored(
     range: KeyRange,
     limit: number,
-    { reverse, keysOnly }: { readonly reverse: boolean; readonly keysOnly: boolean },
+    { reverse, keysOnly }: Listing,
   ): Promise<api.Entry[]> {
     const name = `the range from ${quoted(range.from)}`;
     const page: Scan["page"] = (part, state) =>
@@ -298,7 +312,8 @@ class Run implements api.JobTransaction {
   }
 
   increment(...[key, by, options]: Parameters<api.Transaction["increment"]>): void {
-    this.#writes.increment(this.#tryOn(key, (txn) => txn.increment(key, by, options)), by, options?.ttlMs);
+    const binary = this.#tryOn(key, (txn) => txn.increment(key, by, options), true);
+    this.#writes.increment(binary, by, options?.ttlMs);
   }
 
   deleteRange(range: api.DeletedRange): void {
@@ -323,110 +338,147 @@ class Run implements api.JobTransaction {
     this.#jobs.push(job);
   }
 
-  async commit(idempotencyKey: string): Promise<string | null> {
+  async commit(): Promise<End> {
     await this.#finish();
     if (this.isReadOnly || this.#lost !== null) return await this.#validate();
-    this.#fate = "sent";
+    const { isGiven } = this.#keys;
+    const commit = (): Promise<Result> => this.#sendOnce(this.#withChecks(this.#writes.addTo));
+    for (;;) {
+      this.#fate = "sent";
+      const result = await commit();
+      const isRepeated = result === "repeated" || isGiven && result.ok && result.replayed === true;
+      this.#fate = isRepeated || !result.ok ? "discarded" : "committed";
+      if (isRepeated) return "repeated";
+      if (result.ok) return "done";
+      if (isGiven && await this.#fence(commit) === "repeated") return "repeated";
+      this.#keys.advance();
+      // A stored refusal may be that of other checks.
+      if (!isGiven || !result.replayed) return this.#endOf(result);
+    }
+  }
+
+  async abort(thrown: unknown): Promise<End> {
+    const isAbandoned = this.#state === "unfinished";
+    if (!isAbandoned) this.#state = "over";
+    if (this.#refusal !== null) throw this.#refusal;
+    if (isAbandoned) return "done";
+    return this.#failedReads.has(thrown) && this.#lost === null ? "done" : await this.#validate();
+  }
+
+  /** The transaction may have been applied for another job, and this one would then be delivered until it is a dead letter. */
+  async acknowledge(): Promise<void> {
+    for (const job of this.#jobs) await this.#send((txn) => (txn as api.JobTxn).done(job), {});
+  }
+
+  /** Throws `bad-request` if the function has made a mistake, or has left work behind. */
+  async #finish(): Promise<void> {
+    this.#state = this.#pending.size > 0 ? "unfinished" : "returned";
+    await continuations();
+    if (this.#state === "returned") this.#state = "over";
+    if (this.#refusal !== null) throw this.#refusal;
+    if (this.#state !== "over") {
+      throw misuse(
+        "its function returned before its reads and writes had ended",
+        "Await every read and every helper, as with for…of in place of forEach(async …)",
+      );
+    }
+    this.#deadline.checkSignal();
+    const anchor = this.#anchor;
+    // The commit must include its group, which a scan in reverse may not have reached.
+    if (anchor !== null && !this.isReadOnly) await (this.#entries.get(anchor) ?? this.#load(anchor));
+  }
+
+  /** See transact_keys.ts. Null without a key of the caller, or without reads. */
+  get #anchor(): string | null {
+    return this.#keys.isGiven && this.#firstRead !== null ? this.#firstRead || "\0" : null;
+  }
+
+  /**
+   * Makes the anchor's group store a refusal under the current key, unless it has a record. `refused`: sends the commit that
+   * has just failed under that key.
+   */
+  async #fence(refused?: () => Promise<Result>): Promise<"repeated" | "fenced" | "was fenced"> {
+    const anchor = this.#anchor;
+    if (anchor === null) return "fenced";
+    // No entry has this version.
+    const result = await this.#sendOnce((txn) => txn.check(binaryBytes(anchor), formatPosition(start)))
+      // A node of 0.5.0 replays a record only for the same steps.
+      .catch((error) => refused && hasCode(error, "key-reused") ? refused() : Promise.reject(error));
+    return result === "repeated" || result.ok ? "repeated" : result.replayed ? "was fenced" : "fenced";
+  }
+
+  /** Sends a transaction under the current key until its outcome is known. */
+  async #sendOnce(build: AddTo): Promise<Result> {
     const attempts = new Resends(this.#clock);
-    const options = withResends({ idempotencyKey }, attempts);
+    const options = withResends({ idempotencyKey: this.#keys.current }, attempts);
     for (let isDoubtful = false;;) {
       try {
-        const conflict = await attempts.send(() => this.#send(this.#writes.addTo, options));
-        this.#fate = conflict === null ? "committed" : "discarded";
-        if (conflict === null) this.#nesting.noteCommit();
-        return conflict;
+        return await attempts.send(() => this.#send(build, options));
       } catch (error) {
         if (!(error instanceof CarillonError)) throw error;
+        if (this.#keys.isGiven && error.code === "key-reused") {
+          if (error.facts["replayed"] === true) return "repeated";
+          if (error.outcome === "none") throw this.#keys.undecided(error);
+        }
         isDoubtful ||= error.outcome === "unknown";
         // Running the function again could apply it twice. The same request gets the first one's result.
         const resends = isDoubtful ? isTemporary(error) : error.code === "overloaded";
         if (resends && await this.#deadline.pause(error.retryAfterMs ?? resendMs)) continue;
-        if (isDoubtful || error.outcome === "applied") this.#nesting.noteCommit();
-        else this.#fate = "discarded";
-        if (!isDoubtful) throw error;
-        throw withOutcome(error, "unknown");
+        if (isDoubtful) throw this.#keys.unknown(error);
+        if (error.outcome === "none") this.#fate = "discarded";
+        throw error;
       }
     }
   }
 
-  async abort(thrown: unknown): Promise<string | null> {
-    if (this.#state === "unfinished") return null;
-    this.#state = "over";
-    return this.#failedReads.has(thrown) ? this.#lost : await this.#validate();
-  }
-
-  /**
-   * Waits for the reads that some code still awaits. Throws `bad-request` if that code then uses `tx`, since it is part of
-   * the transaction. Otherwise the function has only read ahead.
-   */
-  async #finish(): Promise<void> {
-    this.#state = "returned";
-    if (this.#pending.size > 0) {
-      warnOnce(
-        "a function of transact has returned while a read is pending; code that waits for a read can no longer use tx, " +
-          "and delays the commit",
-      );
-    }
-    // After one read, the code may await another that was started earlier.
-    for (;;) {
-      const pending = [...this.#pending];
-      await continuations();
-      const awaited = pending.filter(([read]) => read.isAwaited).map(([, end]) => end);
-      if (awaited.length === 0 || this.#state !== "returned") break;
-      await Promise.all(awaited);
-    }
-    const isFinished = this.#state === "returned";
-    this.#state = isFinished ? "over" : "unfinished";
-    if (isFinished) return this.#deadline.checkSignal();
-    throw errorFrom("bad-request", {
-      action: "commit a transaction",
-      text: "its function returned before its reads and writes had ended",
-      remark:
-        "; nothing was written, so await them all, as with for…of or Promise.all in place of forEach(async …)",
-    });
-  }
-
-  async #send(
-    addWrites: AddTo,
-    options: api.IdempotentOptions,
-  ): Promise<string | null> {
+  async #send(build: AddTo, options: api.IdempotentOptions): Promise<api.TxnResult> {
     const txn = this.#store.txn();
-    const checksRenewals = this.#checksRenewals && this.#checks.some((check) => "unrenewedSince" in check);
-    for (const check of this.#checks) check.addTo(txn, checksRenewals ? check : {});
-    addWrites(txn);
-    try {
-      const result = await txn.commit({ ...this.#deadline.forCommit(), ...options });
-      if (result.ok) return null;
-      // The checks of jobs come last. Another run would not bring a lease back.
-      const lost = this.#jobs[result.failed.at(-1)!.check - this.#checks.length];
-      if (lost !== undefined) throw leaseLost(lost);
-      return this.#checks[result.failed[0]!.check]!.name;
-    } catch (error) {
-      if (!checksRenewals || !isFromEarlierRelease(error)) throw error;
-      warnOnce("transact cannot detect a concurrent renewal of a TTL until all nodes run 0.3.0 or later");
-      this.#checksRenewals = false;
-      return await this.#send(addWrites, options);
-    }
+    build(txn);
+    return await txn.commit({ ...this.#deadline.forCommit(), ...options });
   }
 
-  async #validate(): Promise<string | null> {
+  #withChecks(addWrites: AddTo): AddTo {
+    return (txn) => {
+      for (const check of this.#checks) check.addTo(txn, check);
+      addWrites(txn);
+    };
+  }
+
+  #endOf(result: api.TxnResult): End {
+    if (result.ok) return "done";
+    // The checks of jobs come last. Another run would not bring a lease back.
+    const lost = this.#jobs[result.failed.at(-1)!.check - this.#checks.length];
+    if (lost !== undefined) throw leaseLost(lost);
+    return { changed: this.#checks[result.failed[0]!.check]!.name };
+  }
+
+  /** Ends a run that commits nothing. */
+  async #validate(): Promise<End> {
+    if (this.#lost !== null) return { changed: this.#lost };
     // One linearizable read is a transaction already, and so are all reads of one snapshot. But that read was not strict.
-    const checksMin = this.#deadline.isStrict ? 1 : 2;
-    if (this.#checks.length < checksMin || !this.#hasReadCurrent || this.#lost !== null) return this.#lost;
-    return await this.#deadline.paced(() => this.#send(() => {}, {})).catch((error: unknown) => {
-      if (!(error instanceof CarillonError) || error.outcome === "none") throw error;
-      throw errorFrom(error.code, {
-        action: "check what a transaction has read",
-        text: "its groups did not respond",
-        remark: "; nothing was written",
-      }, { retryable: error.retryable, cause: error });
-    });
+    if (this.#checks.length >= (this.#deadline.isStrict ? 1 : 2) && this.#hasReadCurrent) {
+      const result = await this.#deadline.paced(() => this.#send(this.#withChecks(() => {}), {})).catch(
+        (error: unknown) => {
+          if (!(error instanceof CarillonError) || error.outcome === "none") throw error;
+          throw errorFrom(error.code, {
+            action: "check what a transaction has read",
+            text: "its groups did not respond",
+            remark: "; nothing was written",
+          }, { retryable: error.retryable, cause: error });
+        },
+      );
+      if (!result.ok) return this.#endOf(result);
+    }
+    // The function may have seen the writes of an earlier call. If not, they must not arrive after it has decided against them.
+    for (; this.#anchor !== null; this.#keys.advance()) {
+      const found = await this.#fence();
+      if (found !== "was fenced") return found === "repeated" ? found : "done";
+    }
+    return "done";
   }
 
   /** Only a function that depends on an expiry time conflicts with renewals. Others may read a key with a fast heartbeat. */
   #addCheck(check: Check, entries: readonly api.Entry[], position: api.Version): void {
-    // No write depends on a read that ends after the function. Its check would add a group to the commit, or change a resend.
-    if (this.#state !== "running" && !(this.#state === "returned" && this.isReadOnly)) return;
     this.#checks.push(check);
     for (const entry of entries) {
       const { expiresAtMs } = entry;
@@ -441,10 +493,10 @@ class Run implements api.JobTransaction {
   }
 
   #track<T>(reading: Promise<T>): Promise<T> {
-    const read = new Read<T>((resolve, reject) => void reading.then(resolve, reject));
-    const end = (): boolean => this.#pending.delete(read);
-    this.#pending.set(read, reading.then(end, end));
-    return read;
+    const ended = (): boolean => this.#pending.delete(end);
+    const end = reading.then(ended, ended);
+    this.#pending.add(end);
+    return continuingIn(this, reading);
   }
 
   async #read<T>(read: (options: api.CallOptions) => Promise<T>): Promise<T> {
@@ -464,10 +516,16 @@ class Run implements api.JobTransaction {
   }
 
   /** Validates a write to one key, which counts only once towards the limits. Returns the key as a binary string. */
-  #tryOn(key: api.Key, addTo: AddTo): string {
+  #tryOn(key: api.Key, addTo: AddTo, isIncrement = false): string {
     const binary = binaryOf(key);
     this.#try(addTo, this.#writes.has(binary) ? this.#store.txn() : this.#trial);
-    return binary;
+    if (this.#state !== "running" || !this.#overlaps.write(binary, isIncrement)) return binary;
+    throw this.refuse(misuse(
+      `its function has written ${
+        quoted(binary)
+      }, and writes it again while it holds an older read of it, which can lose an update`,
+      "Await one update of a key before the next reads it, or read it again before this write",
+    ));
   }
 
   #checkOpen(): void {
@@ -475,12 +533,6 @@ class Run implements api.JobTransaction {
     if (this.#state === "returned") this.#state = "unfinished";
     if (this.#state === "over") throw lateUse(this.#fate);
   }
-}
-
-/** Whether a check for renewals was refused by such a node, or because the cluster still has one. */
-function isFromEarlierRelease(error: unknown): boolean {
-  return error instanceof CarillonError && error.outcome === "none" &&
-    (error.facts["field"] === "unrenewedSince" || error.code === "joining" && "nodes" in error.facts);
 }
 
 /** Also in a session, where reads are weaker by default. */

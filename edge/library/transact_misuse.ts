@@ -1,30 +1,11 @@
-/** Detects two mistakes in a function of `transact`: a read that it has not waited for, and a nested call. */
+/** Detects the mistakes in a function of `transact` that would commit a wrong result. */
 import { CarillonError } from "../../core/errors.ts";
-import { reworded } from "../../core/reasons.ts";
-import { warnOnce } from "../util/warnings.ts";
+import { errorFrom } from "../../core/reasons.ts";
+import { contains, type KeyRange } from "../../services/machines/keys.ts";
 
-/** A read that knows whether any code waits for its result. `await` calls the `then` of a subclass. */
-export class Read<T> extends Promise<T> {
-  static override readonly [Symbol.species]: PromiseConstructor = Promise;
-  #isAwaited = false;
-  /** The results of its `catch`, which pass its value on. */
-  readonly #derived: { readonly isAwaited: boolean }[] = [];
-
-  get isAwaited(): boolean {
-    return this.#isAwaited || this.#derived.some(({ isAwaited }) => isAwaited);
-  }
-
-  override then<A = T, B = never>(
-    onValue?: ((value: T) => A | PromiseLike<A>) | null,
-    onError?: ((error: unknown) => B | PromiseLike<B>) | null,
-  ): Promise<A | B> {
-    this.#isAwaited ||= typeof onValue === "function";
-    const result = super.then(onValue, onError);
-    if (this.#isAwaited) return result;
-    const derived = new Read<A | B>((resolve, reject) => void result.then(resolve, reject));
-    this.#derived.push(derived);
-    return derived;
-  }
+export function misuse(text: string, advice: string): CarillonError {
+  const remark = `; the transaction has written nothing. ${advice}`;
+  return errorFrom("bad-request", { action: "commit a transaction", text, remark });
 }
 
 /** What has become of the writes of a run. */
@@ -52,10 +33,73 @@ export async function continuations(): Promise<void> {
   for (let tick = 0; tick < continuationTicks; tick++) await undefined;
 }
 
+interface KeyReads {
+  /** The `Overlaps.now` of the key's last write. */
+  writtenAt: number;
+  /** Whether the function holds a value that it has read since. */
+  isFresh: boolean;
+  /** Whether it holds an older one, on which no write has been based. */
+  isStale: boolean;
+  /** The number of scans that these flags reflect. */
+  scans: number;
+}
+
+/**
+ * Finds lost updates within one run. Nothing shows which read a write is based on, so each write takes one read that began after
+ * the key's last write. If there is none, but an older read is left over, the write may be based on that.
+ */
+export class Overlaps {
+  /** The number of writes so far. */
+  now = 0;
+  readonly #keys = new Map<string, KeyReads>();
+  readonly #scans: { readonly range: KeyRange; readonly beganAt: number }[] = [];
+
+  read(key: string, beganAt: number): void {
+    note(this.#of(key), beganAt);
+  }
+
+  scanned(range: KeyRange, beganAt: number): void {
+    this.#scans.push({ range, beganAt });
+  }
+
+  /** Whether the write may undo an earlier one. An increment cannot, and is based on no read. */
+  write(key: string, isIncrement: boolean): boolean {
+    const reads = this.#of(key);
+    for (; reads.scans < this.#scans.length; reads.scans++) {
+      const { range, beganAt } = this.#scans[reads.scans]!;
+      if (contains(range, key)) note(reads, beganAt);
+    }
+    if (isIncrement) reads.isStale ||= reads.isFresh;
+    else if (reads.isStale && !reads.isFresh) return true;
+    reads.isFresh = false;
+    reads.writtenAt = ++this.now;
+    return false;
+  }
+
+  #of(key: string): KeyReads {
+    let reads = this.#keys.get(key);
+    if (reads === undefined) {
+      this.#keys.set(key, reads = { writtenAt: 0, isFresh: false, isStale: false, scans: 0 });
+    }
+    return reads;
+  }
+}
+
+function note(reads: KeyReads, beganAt: number): void {
+  if (reads.isFresh || beganAt < reads.writtenAt) reads.isStale = true;
+  else reads.isFresh = true;
+}
+
+/** One run of a function. */
+export interface Scope {
+  /** Fails the run with this error, and returns it. Null if its function has ended. */
+  refuse(error: CarillonError): CarillonError | null;
+}
+
 /** The part of `AsyncLocalStorage` that is used here. */
 interface Storage {
-  run<T>(store: Nesting, work: () => T): T;
-  getStore(): Nesting | undefined;
+  run<T>(store: Scope, work: () => T): T;
+  getStore(): Scope | undefined;
   disable(): void;
 }
 
@@ -67,54 +111,51 @@ interface Host {
 
 /** Undefined until its first use, and null in a runtime without one, such as a browser. */
 let storage: Storage | null | undefined;
+/** Replaces the storage where it is certain whose code runs: before the function's first `await`, and right after a read. */
+let current: Scope | undefined;
 let running = 0;
 
-/** One call of `transact`, and what the calls inside its function have committed. */
-export class Nesting {
-  readonly #outer: Nesting | null;
-  #isRunning = false;
-  #innerCommits = 0;
+/** For a write that bypasses `tx`. Null unless the function of a `transact` makes it, which then fails too. */
+export function refusalInside(label: string): CarillonError | null {
+  const scope = running === 0 ? undefined : storage?.getStore() ?? current;
+  return scope?.refuse(misuse(
+    `its function calls ${label}, which would commit on its own, once in every run`,
+    "Write through tx and pass that to helpers, or make this call before or after the transaction",
+  )) ?? null;
+}
 
-  constructor() {
-    const outer = storage?.getStore();
-    this.#outer = outer !== undefined && outer.#isRunning ? outer : null;
-    if (this.#outer === null) return;
-    warnOnce(
-      "transact is nested in another transact: it commits on its own, and again each time the outer function is " +
-        "retried; pass the outer tx instead",
-    );
+export async function within<T>(scope: Scope, body: () => Promise<T>): Promise<T> {
+  if (storage === undefined) {
+    const hooks = (globalThis as Host).process?.getBuiltinModule?.("node:async_hooks");
+    storage = hooks === undefined ? null : new hooks.AsyncLocalStorage();
   }
+  running++;
+  try {
+    return await (storage === null ? asCurrent(scope, body) : storage.run(scope, body));
+  } finally {
+    if (--running === 0 && storage !== null) disable(storage);
+  }
+}
 
-  async run<T>(body: () => T | Promise<T>): Promise<T> {
-    if (storage === undefined) {
-      const hooks = (globalThis as Host).process?.getBuiltinModule?.("node:async_hooks");
-      storage = hooks === undefined ? null : new hooks.AsyncLocalStorage();
-    }
-    if (storage === null) return await body();
-    this.#isRunning = true;
-    running++;
-    try {
-      return await storage.run(this, body);
-    } finally {
-      this.#isRunning = false;
-      if (--running === 0) disable(storage);
-    }
+function asCurrent<T>(scope: Scope, body: () => T): T {
+  current = scope;
+  try {
+    return body();
+  } finally {
+    current = undefined;
   }
+}
 
-  /** This call has written, or may have. */
-  noteCommit(): void {
-    for (let outer = this.#outer; outer !== null; outer = outer.#outer) outer.#innerCommits++;
-  }
-
-  /** An error must not report that nothing was written if a nested call has committed. */
-  correct(error: unknown): unknown {
-    const nestedCommits = this.#innerCommits;
-    if (nestedCommits === 0 || !(error instanceof CarillonError) || error.outcome !== "none") return error;
-    return reworded(error, {
-      remark: `; its own writes were not applied, but those of ${nestedCommits} nested transact ` +
-        `${nestedCommits === 1 ? "call" : "calls"} may have been, and a repeat would apply them again`,
-    }, { outcome: "unknown", retryable: false, facts: { nestedCommits } });
-  }
+/** Without a storage, only the code that awaits the result runs between the two microtasks. */
+export function continuingIn<T>(scope: Scope, reading: Promise<T>): Promise<T> {
+  if (storage !== null) return reading;
+  return new Promise((resolve, reject) =>
+    reading.then((result) => {
+      queueMicrotask(() => current = scope);
+      resolve(result);
+      queueMicrotask(() => current = undefined);
+    }, reject)
+  );
 }
 
 /** Before Node 24, an enabled storage slows down every promise of the process. */

@@ -64,7 +64,7 @@ export async function scanAt(scan: Scan, position: Version): Promise<Scanned> {
 }
 
 /** The keys that the result depends on. Those beyond the limit have no effect on it. */
-export function reached({ range, limit, reverse }: Scan, entries: readonly Entry[]): KeyRange {
+export function reached({ range, limit, reverse }: Omit<Scan, "page">, entries: readonly Entry[]): KeyRange {
   if (entries.length < limit) return range;
   const last = binaryString(entries.at(-1)!.keyBytes);
   if (reverse) return { from: last, to: range.to };

@@ -11,7 +11,7 @@ export interface JobCalls {
   /** As `Carillon.txn`. Call `txn<JobTxn>()` to acknowledge or cancel jobs. */
   txn<T extends JobTxn = never>(): [T] extends [never] ? NewTxn : JobTxn;
   /** As `Carillon.transact`. The function can also acknowledge and cancel jobs. */
-  transact<T>(body: (tx: JobTransaction) => T | Promise<T>, options?: CallOptions): Promise<T>;
+  transact<T>(body: (tx: JobTransaction) => T | Promise<T>, options?: IdempotentOptions): Promise<T>;
 }
 
 /** A log of the handle that `open` returns. */

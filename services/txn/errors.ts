@@ -78,12 +78,13 @@ export function leaseLost({ id, log }: JobRef): CarillonError {
   }, { facts: { log, job: id } });
 }
 
+/** `replayed`: the first request was applied. */
 export function forgotten(): CarillonError {
   return errorFrom("key-reused", {
     action: what(),
     text: "its idempotency key has been used before, and not all groups remember the outcome",
     remark: "; nothing was done now",
-  });
+  }, { facts: { replayed: true } });
 }
 
 function quoted(key: string): string {

@@ -1,5 +1,5 @@
 /** `transact`, on an embedded node and through HTTP. The keys before "m" and the others are in different groups. */
-import { describe, expect, spyOn, test } from "bun:test";
+import { describe, expect, test } from "bun:test";
 import { CarillonError } from "../../core/errors.ts";
 import { parseTopology } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document/document.ts";
@@ -7,11 +7,11 @@ import { transact } from "../../edge/library/transact.ts";
 import { continuations } from "../../edge/library/transact_misuse.ts";
 import { checked } from "../../edge/library/warnings.ts";
 import { globalPlatform } from "../../edge/requests/platform.ts";
-import * as warnings from "../../edge/util/warnings.ts";
 import type { Carillon, Entry, Transaction, Txn } from "../../mod.ts";
 import { root } from "../edge/security/credentials/callers.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { failure } from "../harness/failure.ts";
+import { outside } from "../harness/outside.ts";
 import { slow } from "../harness/slow.ts";
 import { started } from "../services/revert/kit.ts";
 
@@ -51,7 +51,7 @@ describe.each(["embedded", "HTTP"])("%s", (kind) => {
   ): Promise<T[]> {
     const runs: T[] = [];
     await carillon.transact(async (tx) => {
-      if (runs.push(await body(tx)) === 1) await interfere();
+      if (runs.push(await body(tx)) === 1) await outside(interfere);
       tx.increment("commits");
     });
     return runs;
@@ -99,7 +99,7 @@ describe.each(["embedded", "HTTP"])("%s", (kind) => {
     const sums: number[] = [];
     const sum = async (tx: Transaction): Promise<number> => {
       const a = numberOf(await tx.get("a"));
-      if (sums.length % 2 === 0) await carillon.transact(transfer);
+      if (sums.length % 2 === 0) await outside(() => carillon.transact(transfer));
       sums.push(a + numberOf(await tx.get("z")));
       return sums.at(-1)!;
     };
@@ -123,7 +123,7 @@ describe.each(["embedded", "HTTP"])("%s", (kind) => {
     let runs = 0;
     const loses = async (tx: Transaction): Promise<void> => {
       await tx.get("a");
-      await carillon.kv.increment("a");
+      await outside(() => carillon.kv.increment("a"));
       tx.put("b", "1");
       runs++;
     };
@@ -156,6 +156,8 @@ describe.each(["embedded", "HTTP"])("%s", (kind) => {
       (tx) => void continuations().then(() => tx.delete("a")),
       (tx) => void tx.scan({ prefix: "z" }).then(() => tx.delete("z")),
       (tx) => void tx.getMany(["z"]).then(() => tx.delete("z")),
+      (tx) => void tx.get("z").then(() => cluster.sleep(50)).then(() => tx.delete("z")),
+      (tx) => void tx.get("z"),
     ];
     for (const body of bodies) {
       expect(await failure(carillon.transact((tx) => (tx.put("order", "paid"), body(tx)))))
@@ -163,27 +165,6 @@ describe.each(["embedded", "HTTP"])("%s", (kind) => {
     }
     await cluster.sleep(200);
     expect((await carillon.kv.getMany(["order", "a", "z"])).map(numberOf)).toEqual([0, 50, 50]);
-    await carillon.transact((tx) => (tx.get("z"), tx.increment("order")));
-    expect(numberOf(await carillon.kv.get("order")), "an unused read is harmless").toBe(1);
-  });
-
-  test("a function that reads ahead commits, whatever happens to the unused key", async () => {
-    await using cluster = await start();
-    const carillon = await handleOf(cluster);
-    using warn = spyOn(warnings, "warnOnce");
-    let runs = 0;
-    const body = async (tx: Transaction): Promise<void> => {
-      runs++;
-      const load = (key: string) => tx.get(key).then(numberOf, () => 0);
-      const [own, fallback] = [load("a"), load("z")];
-      // A check of "z" would need its group for the commit.
-      if (runs === 1) void fallback.then(() => cluster.pause(2));
-      tx.increment("b", await own || await fallback);
-    };
-    await carillon.transact(body);
-    await carillon.transact(body);
-    expect([runs, numberOf(await carillon.kv.get("b"))]).toEqual([2, 100]);
-    expect(warn).toHaveBeenCalledWith(expect.stringContaining("a read is pending"));
   });
 
   slow.test("code that misses the commit learns what has become of the rest", async () => {
@@ -193,7 +174,7 @@ describe.each(["embedded", "HTTP"])("%s", (kind) => {
     const body = (tx: Transaction): void => {
       tx.increment("z");
       for (const ms of [2, 500]) {
-        const writing = tx.get("a").then(() => cluster.sleep(ms)).then(() => tx.delete("a"));
+        const writing = cluster.sleep(ms).then(() => tx.delete("a"));
         late.push(failure(writing).then(({ message }) => /effect, (.*);/.exec(message)![1]!));
       }
     };
@@ -251,50 +232,6 @@ describe.each(["embedded", "HTTP"])("%s", (kind) => {
       .toMatchObject({ outcome: "none" });
   });
 
-  test("a function that only reads may leave a read behind", async () => {
-    await using cluster = await start();
-    const carillon = await handleOf(cluster);
-    const balance = async (tx: Transaction, key: string): Promise<number> => numberOf(await tx.get(key));
-    using warn = spyOn(warnings, "warnOnce");
-    const racing = (tx: Transaction) => Promise.race([balance(tx, "z"), "no time"]);
-    expect(await carillon.transact(racing)).toBe("no time");
-    expect(warn).toHaveBeenCalledWith(expect.stringContaining("waits for a read"));
-    expect(await carillon.transact((tx) => (balance(tx, "z"), "not needed"))).toBe("not needed");
-    const writing = (tx: Transaction) => void balance(tx, "z").then(() => tx.delete("z"));
-    expect(await failure(carillon.transact(writing))).toMatchObject({ code: "bad-request", outcome: "none" });
-  });
-
-  test("an unused read of an unavailable group does not hold up the commit", async () => {
-    await using cluster = await start();
-    const carillon = await handleOf(cluster);
-    cluster.pause(2);
-    const body = (tx: Transaction): void => (tx.get("z").catch(() => {}), tx.put("a", "1"));
-    expect(await cluster.time(() => carillon.transact(body, { timeoutMs: 1_000 }))).toBeLessThan(200);
-  });
-
-  slow.test("a nested call is warned of, and the outer error does not deny its writes", async () => {
-    await using cluster = await start();
-    const carillon = await handleOf(cluster);
-    using warn = spyOn(warnings, "warnOnce");
-    await Promise.all([carillon.transact(transfer), carillon.transact(transfer)]);
-    const { later } = await carillon.transact(() => ({
-      later: cluster.sleep(50).then(() => carillon.transact(transfer)),
-    }));
-    await later;
-    expect(warn).not.toHaveBeenCalled();
-    const { outcome, message, facts } = await failure(carillon.transact(async (tx) => {
-      await tx.get("a");
-      await carillon.transact(transfer);
-      tx.put("b", "1");
-    }, { timeoutMs: 1_000 }));
-    expect([outcome, facts!["nestedCommits"]]).toEqual([
-      "unknown",
-      47 - numberOf(await carillon.kv.get("a")),
-    ]);
-    expect(message).not.toContain("nothing was written");
-    expect(warn).toHaveBeenCalledWith(expect.stringContaining("nested"));
-  });
-
   slow.test.each(["login", "session"])(
     "a renewal of %s conflicts if the function has used the expiry time",
     async (key) => {
@@ -328,8 +265,7 @@ describe.each(["embedded", "HTTP"])("%s", (kind) => {
     ) {
       expect(await failure(clear(range))).toMatchObject({ code: "bad-request", outcome: "none" });
     }
-    expect(keysOf(await carillon.transact((tx) => tx.scan({ prefix: undefined } as object)))).toBe("a z");
-    await clear({ prefix: "z", start: undefined, pageSize: 10 });
+    await clear({ prefix: "z", start: undefined });
     await clear({ start: undefined, limit: 1 });
     expect((await carillon.kv.count()).count).toBe(0);
   });
@@ -353,9 +289,7 @@ describe.each(["embedded", "HTTP"])("%s", (kind) => {
     expect(await failure(carillon.transact(() => 1, { signal: AbortSignal.abort() }))).toMatchObject({
       code: "cancelled",
     });
-    using warn = spyOn(warnings, "warnOnce");
-    txn.put("late", "1");
-    expect(warn.mock.calls).toEqual([["txn.put has no effect after commit(); add all steps before it"]]);
+    expect(() => txn.put("late", "1")).toThrow("after commit()");
   });
 
   test("mistakes are refused, and write nothing", async () => {
@@ -368,11 +302,7 @@ describe.each(["embedded", "HTTP"])("%s", (kind) => {
     expect(await refusal((tx) => (tx.increment("b", 2 ** 53 - 1), tx.increment("b")))).toContain("rounded");
     expect(await refusal((tx) => tx.put("b", "1", { keepTtl: 1 } as object))).toContain("true or false");
     expect(await refusal((tx) => tx.put("b", "1", { ifVersion: null } as object))).toContain("ifVersion");
-    using warn = spyOn(console, "warn");
-    const keyed: object = { idempotencyKey: "k" };
-    expect(await refusal((tx) => tx.put("b", "1"), keyed)).toContain("idempotency key");
-    expect((await failure(carillon.log("jobs").create(keyed))).message).toContain("idempotency key");
-    expect(warn).not.toHaveBeenCalled();
+    expect(await refusal((tx) => tx.put("b", "1"), { idempotencyKey: "" })).toContain("idempotency key");
     expect(await refusal((tx) => tx.put("b", "1"), { dryRun: true })).toContain("dryRun");
     expect(await refusal(null as never)).toContain("pass a function");
     const leaked = await carillon.transact((tx) => tx);

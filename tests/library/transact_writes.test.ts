@@ -105,8 +105,10 @@ slow.test.each([["embedded", 50], ["HTTP", 10]])("%s functions act like a map", 
           results.push(awaitsEach ? await inTransaction(tx, one) : inTransaction(tx, one));
         }
         return await Promise.all(results);
-      });
-      expect(results).toEqual(steps.map((one) => inModel(model, one)));
+      }).catch((error: Error) => error);
+      // Steps that may lose an update are refused, and must then write nothing.
+      if (results instanceof Error) expect(results.message).toContain("holds an older read");
+      else expect(results).toEqual(steps.map((one) => inModel(model, one)));
       for (const one of model.values()) one.isOwn = false;
       const all = { kind: "scan", start: "a", end: "e", limit: 9, reverse: false, keysOnly: false } as const;
       expect((await carillon.kv.scan()).entries.map(shownOf)).toEqual(inModel(model, all) as unknown[]);

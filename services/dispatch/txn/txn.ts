@@ -6,6 +6,7 @@ import { formatPosition, type Position, start } from "../../../core/position.ts"
 import { groupById, groupsReaching } from "../../../core/topology.ts";
 import type { Entry, IdempotentOptions, TxnOutcome, TxnResult, Version } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
+import { generatedPrefix, isFunctionKey } from "../../call/idempotency/function_keys.ts";
 import { replayed } from "../../call/idempotency/idempotency.ts";
 import { KvEntry } from "../../kv/entry.ts";
 import { earlierAttempt, routeAdd } from "../../kv/added.ts";
@@ -23,7 +24,8 @@ import type { Content } from "../../memory/content.ts";
 import { orderParts } from "../../call/order.ts";
 import type { Partitions } from "../../call/partitions.ts";
 import { within } from "../../call/ready.ts";
-import { txnService } from "../../machines/command.ts";
+import { headerBytes, txnService } from "../../machines/command.ts";
+import { plainKey } from "../../machines/idempotency/tenant.ts";
 import { encodeTxn, groupsOf, type Known, type Operation } from "../../machines/txn/command.ts";
 import {
   committed,
@@ -320,6 +322,8 @@ export class Transaction extends Steps {
     const supported = ranged.length > 0 && context.upgraded.supports(6, options);
     const marksParts = typeof supported === "boolean" ? supported : await supported;
     const bytes = encodeTxn(operations);
+    const key = options?.idempotencyKey;
+    const isOfFunction = key !== undefined && isFunctionKey(key);
     const command = {
       service: txnService,
       group: groups[0]!,
@@ -331,7 +335,11 @@ export class Transaction extends Steps {
           operations.filter((one) => one.group === group),
           marksParts && ranged.some((one) => one.group !== group),
         ),
-      identity: options?.idempotencyKey === undefined ? bytes : encodeTxn(steps.map(asked)),
+      identity: key === undefined
+        ? bytes
+        : isOfFunction
+        ? functionIdentity(key)
+        : encodeTxn(steps.map(asked)),
       what: this.#what,
       options,
     };
@@ -390,6 +398,7 @@ export class Transaction extends Steps {
     }
     if (done.some((one) => one.kind === "number" && !isSafe(one.value))) throw rounded(position);
     const results = this.#outcomes(steps, done, position);
+    if (isDone && isOfFunction && !fit(results, steps)) throw forgotten();
     try {
       if (reads(steps)) await this.#addReads(results, steps, done, options);
     } catch (error) {
@@ -490,6 +499,19 @@ function asked(step: Step): Operation {
     default:
       return { ...step, group: 0 } as Operation;
   }
+}
+
+/** Two tenants may choose the same key. They cannot draw the same, so a drawn key survives a change of the tenant's claim. */
+function functionIdentity(key: string): Uint8Array {
+  return binaryBytes("\0".repeat(headerBytes) + (key.includes(generatedPrefix) ? plainKey(key) : key));
+}
+
+/** Whether a stored result, which may be that of other steps, has the form that these would have. */
+function fit(results: readonly TxnOutcome[], steps: readonly Step[]): boolean {
+  const kinds: Record<string, string> = { erase: "deleteRange", enqueue: "append", cancel: "delete" };
+  const operations = steps.filter((step) => !isCheck(step));
+  return results.length === operations.length &&
+    operations.every(({ kind }, at) => results[at]?.kind === (kinds[kind] ?? kind));
 }
 
 /** The check of one key's renewals has the form of a range too. */

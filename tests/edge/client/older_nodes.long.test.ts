@@ -74,8 +74,9 @@ needsRelease("3731bca9")("a node of 3731bca9 gets in batches only the calls that
 
   // It refuses a check for renewals.
   await client.kv.put("login", "v", { ttlMs: 60_000 });
-  await client.transact(async (tx) => tx.put("m", typeof (await tx.get("login"))!.expiresAtMs));
-  expect((await client.kv.get("m"))!.text()).toBe("number");
+  await expect(client.transact(async (tx) => tx.put("m", typeof (await tx.get("login"))!.expiresAtMs)))
+    .rejects
+    .toThrow("unrenewedSince");
 }, 120_000);
 
 for (const commit of ["d04397d", "c2bd5cb", "3731bca9", "a419f3e2", "1c42a026", "337f80f8"]) {

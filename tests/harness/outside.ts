@@ -1,0 +1,4 @@
+import { AsyncLocalStorage } from "node:async_hooks";
+
+/** Runs another caller's write from within a function of `transact`, which would refuse it as its own. */
+export const outside: <T>(work: () => T) => T = AsyncLocalStorage.snapshot();
