@@ -29,6 +29,7 @@ import type { Admin, CarillonWithAdmin } from "../admin/api.ts";
 import { checkOptions, warnOnce } from "../util/warnings.ts";
 import { copyOfData, copyOfOptions, copyOfValue } from "./copies.ts";
 import { settingExitCode } from "./exit_code.ts";
+import { refusalInside } from "./transact_misuse.ts";
 import type { CarillonHandle } from "./handle.ts";
 
 /** The methods that return a handle, and take no options. */
@@ -106,6 +107,8 @@ function checkedSession(
     append: (...args) => checker.invoke(carillonOperations.append, args),
     multicast: (...args) => checker.invoke(carillonOperations.multicast, args),
     transact<T>(body: (tx: api.JobTransaction) => T | Promise<T>, ...rest: unknown[]): Promise<T> {
+      const refusal = refusalInside(transact.label);
+      if (refusal !== null) return Promise.reject(refusal);
       const run = typeof body === "function" ? (tx: api.Transaction) => body(checkedTransaction(tx)) : body;
       return checkedPromise(carillon, transact, [run, ...rest]);
     },
@@ -130,7 +133,11 @@ class Checker implements Invoker {
 
   invoke<Args extends unknown[], Result>(operation: Operation<Args, Result>, args: Args): Result {
     try {
-      const { refusesKey } = operation;
+      const { refusesKey, effect, isRenewal } = operation;
+      const refusal = effect === "read" || effect === "ongoing" || isRenewal
+        ? null
+        : refusalInside(operation.label);
+      if (refusal !== null) throw refusal;
       if (refusesKey && optionsIn<api.IdempotentOptions>(operation, args)?.idempotencyKey !== undefined) {
         throw unusableKey(...refusesKey);
       }
@@ -182,6 +189,7 @@ class CheckedLog extends InvokedLog {
 
 function checkedTxn(txn: api.Txn): api.NewTxn {
   let isCommitted = false;
+  let writes = false;
   const add = (step: Signature, args: unknown[]): never => {
     if (isCommitted) {
       throw new CarillonError(
@@ -190,6 +198,7 @@ function checkedTxn(txn: api.Txn): api.NewTxn {
       );
     }
     checkedCall(txn, step, args);
+    writes ||= !/^(check|get|list)/.test(step.method);
     return checked as never;
   };
   const checked: api.JobTxn = {
@@ -211,6 +220,8 @@ function checkedTxn(txn: api.Txn): api.NewTxn {
     deleteRange: (...args: unknown[]) => add(steps.deleteRange, args),
     commit(...args) {
       try {
+        const refusal = writes ? refusalInside(commit.label) : null;
+        if (refusal !== null) throw refusal;
         const result = checkedCall<Promise<never>>(txn, commit, args);
         isCommitted = true;
         return result;
