@@ -60,6 +60,7 @@ export class LoggedStateMachine<Command, Result> implements api.StateMachine<Com
     if (!Array.isArray(names) || names.length === 0) {
       refuse('create a state machine: name its partitions, such as { partitions: ["fra/bank"] }');
     }
+    checkOptions("stateMachine", options, { partitions: true });
     for (const name of names) {
       if (!isPartitionName(name)) {
         refuse(

@@ -39,12 +39,13 @@ const synonyms: ReadonlyMap<string, readonly string[]> = new Map(Object.entries(
 }));
 
 const warned = new Set<string>();
-/** Bounds memory and output if a program passes its data as options. */
+/** Bounds memory. Beyond it, a message may be repeated, but none is suppressed. */
 const warningsMax = 100;
 
 /** Prints each message once per process. */
 export function warnOnce(message: string): void {
-  if (warned.has(message) || warned.size >= warningsMax) return;
+  if (warned.has(message)) return;
+  if (warned.size >= warningsMax) warned.clear();
   warned.add(message);
   console.warn(`carillon: ${printable(message)}`);
 }
