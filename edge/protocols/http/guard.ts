@@ -48,11 +48,12 @@ function isFromMount({ headers }: Request): boolean {
 }
 
 function cannotMount(): CarillonError {
-  return new CarillonError(
-    "forbidden",
-    `Cannot serve this request: the node has no tokens to check, and ${notAdmitted}; nothing was done, ` +
-      "so mount it with { authorize: (request) => …, hosts }, or give the node a token",
-  );
+  return errorFrom("forbidden", {
+    action: "serve this request",
+    text: `the node has no tokens to check, and ${notAdmitted}`,
+    remark:
+      "; nothing was done, so mount it with { authorize: (request) => …, hosts }, or give the node a token",
+  });
 }
 
 /** A node without a token lets every caller do everything, which would widen the rights of a scoped credential. */
