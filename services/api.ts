@@ -77,8 +77,11 @@ export interface Carillon extends AsyncDisposable {
    * the commit, it runs again after a pause, so it should have no other effects. Its writes are applied at most once.
    * If it throws on a consistent view, nothing is written and this call throws the same. `timeoutMs` covers all runs, and
    * is 30 000 by default. It and `signal` also end a call whose `body` hangs, which then commits nothing.
+   *
+   * Calls with the same `idempotencyKey` are applied at most once. The first result is not stored: a repeat resolves if
+   * `body` returns nothing, and otherwise throws `key-reused` with `outcome: "applied"`.
    */
-  transact<T>(body: (tx: Transaction) => T | Promise<T>, options?: CallOptions): Promise<T>;
+  transact<T>(body: (tx: Transaction) => T | Promise<T>, options?: IdempotentOptions): Promise<T>;
   /**
    * Starts a session, such as for one end user, or resumes the one with this token. It needs no request and no closing.
    * Throws `bad-position` for a malformed token.

@@ -22,7 +22,6 @@ import { whyNoPosition } from "../../../services/call/arguments/parse.ts";
 import { pathOf } from "../../formats/path.ts";
 import { badRequest, quote } from "../../formats/problems.ts";
 import { didYouMean } from "../../util/suggest.ts";
-import { warnOfMonths } from "../../util/warnings.ts";
 import type { HttpLimits } from "./limits.ts";
 import { admittedOf, timed, traced } from "./sessions.ts";
 
@@ -193,7 +192,6 @@ export function checkedPosition(text: string, name: string, advice = ""): string
 export function checkedMoment(text: string, name: string): string {
   try {
     parseMoment(text);
-    warnOfMonths(text, name);
     return text;
   } catch (error) {
     const action = `use ${name} ${JSON.stringify(reasonOf(error)?.subject)} as a position or time`;
@@ -206,7 +204,6 @@ export function checkedMoment(text: string, name: string): string {
 /** Whole milliseconds; a number without a unit is in seconds. */
 export function duration(text: string, name: string, minMs: number, maxMs: number): number {
   const ms = readDuration(text, { minMs, maxMs });
-  warnOfMonths(text, name);
   if (typeof ms === "number") return ms;
   throw badRequest(`Cannot use ${name} ${quote(text)}: it ${ms.trouble}`, { parameter: name });
 }

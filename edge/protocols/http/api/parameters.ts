@@ -1,13 +1,12 @@
 /** The kinds of parameters with their parsers, and the parameters and headers that several routes have. */
 import { CarillonError } from "../../../../core/errors.ts";
 import type { From, Key } from "../../../../services/api.ts";
-import { durationMsMax, parseDuration } from "../../../../services/call/arguments/duration.ts";
+import { durationMsMax, parseDuration, refuseMonths } from "../../../../services/call/arguments/duration.ts";
 import { fromBase64 } from "../../../../services/memory/text.ts";
 import { msMax } from "../../../../services/queue/times.ts";
 import { everyMsMax } from "../../../../services/queue/schedule/timing.ts";
 import { badRequest, quote } from "../../../formats/problems.ts";
 import { positionPattern } from "../../../util/schema.ts";
-import { warnOfMonths } from "../../../util/warnings.ts";
 import { defaultHttpLimits as limits, type HttpLimits } from "../limits.ts";
 import { checkedMoment, checkedNames, duration as durationOf, fromOf, isOn, wholeNumber } from "../params.ts";
 import type { Parameter, Parameters, Parse, Parsed, Schema } from "./operation.ts";
@@ -358,8 +357,8 @@ export function ttl(description: string): Parsed<number> & { readonly fills: "tt
     "ttlMs",
     parsed(described, (text, header) => {
       const ttlMs = parseDuration(text);
-      warnOfMonths(text, "Carillon-TTL");
       if (ttlMs !== null) return ttlMs;
+      refuseMonths(text, "Carillon-TTL");
       const forms = "a number of seconds such as 30 or 0.5, or a duration such as 10m";
       throw badRequest(`Cannot use Carillon-TTL ${quote(text)}: it must be ${forms}`, { header });
     }),
