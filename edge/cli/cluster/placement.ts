@@ -1,12 +1,10 @@
 /** carillon place and locate. */
-import { reasonOf } from "../../../core/reasons.ts";
-import type { Home, Placed, Placement } from "../../../services/api.ts";
+import type { Home } from "../../../services/api.ts";
 import { quote, quoted } from "../../cluster/document/refusals.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 import { reportErasure } from "../data/erasure.ts";
 import { interruptible } from "../io/interruptible.ts";
-import { alsoCovered, lacksSeparator } from "../../../services/call/arguments/neighbours.ts";
 import { refuseWildcard } from "../prefixes.ts";
 import { warnOfHistory, withinMs } from "./cluster.ts";
 
@@ -15,26 +13,15 @@ const dayMs = 86_400_000;
 export function place(call: Call): Promise<number> {
   const [prefix, region] = call.operands as [string, string];
   const { output } = call;
-  const insist = call.on("insist");
   const options = {
     timeoutMs: call.on("wait") ? dayMs : withinMs,
     ...timeoutOf(call),
     keepHistory: call.on("keep-history"),
-    insist,
+    insist: call.on("insist"),
   };
   refuseWildcard(call, prefix);
   return withNode(call, async (carillon) => {
-    const planned = await carillon.place(prefix, region, { ...options, dryRun: true }).catch(
-      async (error) => {
-        if (reasonOf(error)?.kind === "covers-neighbour") {
-          await checkNeighbours(call, carillon, { prefix, region });
-        }
-        throw error;
-      },
-    );
-    if (planned.from.length > 0 && lacksSeparator(prefix) && !insist) {
-      await checkNeighbours(call, carillon, planned);
-    }
+    const planned = await carillon.place(prefix, region, { ...options, dryRun: true });
     if (planned.endsHistory) await warnOfHistory(call);
     const isDry = call.on("dry-run");
     const placed = isDry ? planned : await interruptible(
@@ -75,22 +62,6 @@ export function locate(call: Call): Promise<number> {
     }
     return exits.fine;
   });
-}
-
-/** Several homes show that other tenants begin with the prefix, unless the command repeats a move that has begun. */
-async function checkNeighbours(
-  call: Call,
-  carillon: Placement,
-  { prefix, region }: Pick<Placed, "prefix" | "region">,
-): Promise<void> {
-  const { homes, movingTo } = await carillon.locate(prefix, timeoutOf(call));
-  if (homes.length > 1 && movingTo !== region) {
-    call.fail(
-      `${alsoCovered(prefix)}. Its keys and logs are in ${homes.map(homeText).join(" and ")}. ` +
-        `Add the slash, or use "keys move" to move them all`,
-    );
-  }
-  await call.output.note(`warning: ${alsoCovered(prefix)}`);
 }
 
 function homeText({ region, group }: Home): string {
