@@ -36,6 +36,16 @@ const restored = { ...loss, isRestored: true } as const;
 const lostAgain: Wanted = { ...sin, loss: "now", losses: [restored] };
 const twice = [restored, { ...loss, id: 2 }];
 
+test("a restore does not choose a backup that lacks the data of an earlier one", () => {
+  for (const later of [backup("2-a", givenUp), backup("2-a", { keys: 0 })]) {
+    expect(() => choose([first, later], { refusesGaps: true }, "here")).toThrow(
+      /--backup 1-a.*--backup 2-a$/,
+    );
+  }
+  const accepted = backup("2-a", { ...successor, losses: [restored] });
+  expect(choose([first, accepted], { refusesGaps: true }, "here").backup).toBe(accepted);
+});
+
 test.each<[string, StoredBackup[], Wanted, string]>([
   ["another cluster's backup", [first, backup("2-manual", { cluster: "staging" })], {}, "1-a"],
   ["its own manual backup", [first, backup("2-manual", { ...elsewhere, series: "a" })], {}, "2-manual"],

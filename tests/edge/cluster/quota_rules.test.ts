@@ -92,7 +92,7 @@ test("format 1 is read, and a full list can still be edited", async () => {
   const rules = Array.from({ length: quotaRulesMax }, (_, at) => `{"pattern":"t/${at}/","keys":1}`);
   await cluster.at(1).cluster!.put("quotas", `{"format":1,"rules":[${rules}]}`);
   expect((await failure(admin.setQuota("u/", { keys: 1 }))).code).toBe("too-large");
-  await admin.setQuota("t/1/", { logs: 2 });
+  await admin.setQuota("t/1/", { logs: 2 }, { replace: true });
   await cluster.at(1).cluster!.put("quotas", '{"format":2}');
   expect((await failure(admin.deleteQuota("t/1/"))).code).toBe("config");
   expect(cluster.at(1).quotas.rules.of("t/1/")?.limits).toEqual({ logs: 2 });
@@ -115,13 +115,10 @@ test("a restore brings the rules back, but not into a cluster that is in use", a
   await using target = await standalone();
   expect(await run(target, "backup restore saved")).toContain("restored 1 quota");
   expect(await run(target, "quota ls")).toContain("t/*/\t1\t1536\t2000000");
-  expect(await run(target, "quota set t/*/ --bytes 9")).toContain(
-    "To keep them: carillon quota set --keys 1 --bytes 9 --key-memory",
-  );
   await run(target, "quota rm t/*/");
   expect(await run(target, "backup restore saved --existing keep"))
-    .toContain("carillon quota set --keys 1 --bytes 1536 --key-memory 2000000 --local-logs 't/*/'");
-  await run(target, "quota set t/*/ --keys 2");
+    .toContain("carillon quota set --replace --keys 1 --bytes 1536 --key-memory 2000000 --local-logs 't/*/'");
+  await run(target, "quota set t/*/ --keys 2 --logs 1");
   for (const [mode, keys] of [["add", 2], ["replace", 1]]) {
     await run(target, `backup restore saved --existing keep --credentials ${mode}`);
     expect((await target.node(1).admin.quotas()).quotas).toMatchObject([{ keys }]);

@@ -64,7 +64,7 @@ function casesIn(
         (await request("/v1/kv/large", { method: "PUT", body: new Uint8Array(1_100 << 10) })).ok,
     ),
     "store.historyMb": passes("7", ({ store }) => store!.historyMb),
-    "store.history": shows("1M", ({ status }) => status.history![0]!.keepMs === 60_000),
+    "store.history": shows("1m", ({ status }) => status.history![0]!.keepMs === 60_000),
     "backup.to": shows(
       `${root}/{region}`,
       () => until("a backup begins", () => existsSync(`${root}/fra`)).then(() => true),

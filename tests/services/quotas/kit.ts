@@ -27,7 +27,7 @@ export async function startAlone(options: ClusterOptions = {}): Promise<Cluster>
 }
 
 export async function limit(cluster: Cluster, quota: Quota, pattern = "t/*/"): Promise<void> {
-  await cluster.node("a").admin.setQuota(pattern, quota);
+  await cluster.node("a").admin.setQuota(pattern, quota, { replace: true });
   await cluster.sleep(200);
 }
 
