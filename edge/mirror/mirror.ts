@@ -50,6 +50,7 @@ export class RunningMirror implements Mirror {
   #recheck = -1;
   /** Whether the program learns of a failure. */
   #isObserved: boolean;
+  #isReady = false;
   #resolveReady = (): void => {};
   #rejectReady: (error: unknown) => void = () => {};
 
@@ -262,9 +263,17 @@ export class RunningMirror implements Mirror {
     const error = thrown instanceof Error ? advised(thrown) : new Error(String(thrown), { cause: thrown });
     this.#abort();
     this.#options.signal?.removeEventListener("abort", this.#abort);
+    const isServing = !isClosed && this.#isReady && this.#waiters.size === 0;
     this.#rejectWaiters(error);
     const isExpected = error instanceof CarillonError && error.code === "closed";
-    if (!isExpected && !this.#isObserved) warnOnce(`a mirror has stopped: ${error.message}`);
+    if (!isExpected && !this.#isObserved) {
+      // The program would otherwise keep reading a copy that never changes again.
+      const stop = new Error(`A mirror has stopped: ${error.message}. To handle that, catch its "done"`, {
+        cause: error,
+      });
+      if (isServing) void Promise.reject(stop);
+      else warnOnce(stop.message);
+    }
     this.#report(isClosed ? stopped : { state: "stopped", error });
     if (!isClosed) throw error;
   }
@@ -288,6 +297,7 @@ export class RunningMirror implements Mirror {
     const { status } = this;
     const { state, error } = status;
     if (claimed.state === "live") {
+      this.#isReady = true;
       this.#resolveReady();
       if (state !== "live" && this.#copier.confirmed >= this.#recheck) this.#recheck = this.#copier.confirm();
     }
