@@ -5,7 +5,8 @@
  * An earlier position is not refused as such, because the current position of a quiet group may be years old. What is read
  * there is compared with the state at the horizon instead.
  */
-import { CarillonError } from "../../core/errors.ts";
+import type { CarillonError } from "../../core/errors.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import type * as api from "../../services/api.ts";
 import type { Entry, Moment, Version } from "../../services/api.ts";
 import { isPosition } from "../../services/call/arguments/moment.ts";
@@ -213,12 +214,13 @@ export class KvWithinHorizon extends InvokedKv {
     const { name, claims } = this.#caller;
     const since = claims === null ? `token "${name}"` : `this JWT of issuer "${name}"`;
     const gone = horizon === present ? "are gone" : `were gone before ${since} is known to have existed`;
-    return new CarillonError(
-      "compacted",
-      `Cannot go back that far: some of the values ${gone}; nothing was changed. Use a later position, ` +
-        `or a credential with the right "history" on these keys, as in the grant 'PREFIX*=read,history'`,
-      { facts: { right: "history", credential: name, ...horizon !== present && { oldest: horizon } } },
-    );
+    return errorFrom("compacted", {
+      action: "go back that far",
+      text: `some of the values ${gone}`,
+      remark:
+        `. Nothing was changed; use a later position, or a credential with the right "history" on these keys, ` +
+        "as in the grant 'PREFIX*=read,history'",
+    }, { facts: { right: "history", credential: name, ...horizon !== present && { oldest: horizon } } });
   }
 }
 

@@ -9,7 +9,6 @@ import { remoteInventory } from "./inventory.ts";
 import { remotePlacement } from "./placement.ts";
 import type { Transport } from "./transport.ts";
 
-export { grantWarnings } from "../security/credentials/grant_warnings.ts";
 export { remoteRevert } from "./revert.ts";
 
 /** `admin` has another `usage`. */

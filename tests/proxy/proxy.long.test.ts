@@ -164,7 +164,8 @@ behindNginx("no spelling of a path gets past the path rule", async () => {
     "/v1/watch?prefix=public/&prefix=secret/",
   ];
   expect(await Promise.all(reads.map((path) => status("GET", path)))).toEqual([403, 403, 403, 403]);
-  const { version } = await (await inside("/v1/kv/public/gone", { method: "PUT", body: "mistake" })).json();
+  const put = await inside("/v1/kv/public/gone", { method: "PUT", body: "mistake" });
+  const version = put.headers.get("etag")!.slice(1, -1);
   await inside("/v1/kv/public/gone", { method: "DELETE" });
   for (const name of ["at", "%61t"]) {
     expect(await status("GET", `/v1/kv/public/gone?${name}=${version}`)).toBe(403);

@@ -5,6 +5,7 @@ import { mirror } from "../../../mirror.ts";
 import { type Change, type Entry, type Kv, open } from "../../../mod.ts";
 import { failure } from "../../harness/failure.ts";
 import { claims, newSigner, nowSeconds } from "../../harness/provider.ts";
+import { elapse } from "../../harness/until.ts";
 import { bytes, Client, eventsOf, openWithEtcd, span } from "../protocols/facades/etcd/kit.ts";
 import { grants, root, sender, tokenFor } from "../security/credentials/callers.ts";
 
@@ -15,6 +16,8 @@ const opened: AsyncDisposable[] = [node];
 afterAll(async () => {
   for (const one of opened.reverse()) await one[Symbol.asyncDispose]();
 });
+
+const later = (): Promise<void> => elapse(5, "horizons count whole milliseconds");
 
 async function kvOf(token: string | (() => string), carillon = node): Promise<Kv> {
   const client = await open(carillon.url!, { token });
@@ -30,7 +33,7 @@ async function withSecrets(prefix: string, { kv } = node): Promise<string> {
   const { position } = await kv.read(`${prefix}kept`);
   await kv.put(`${prefix}replaced`, "public");
   await kv.delete(`${prefix}deleted`);
-  await Bun.sleep(5);
+  await later();
   return position;
 }
 
@@ -49,7 +52,7 @@ for (const kind of ["token", "jwt"]) {
     const prefix = `${kind}/`;
     const { position: before } = await node.kv.read(prefix);
     const began = new Date().toISOString();
-    await Bun.sleep(5);
+    await later();
     const at = await withSecrets(prefix);
     const token = kind === "jwt" ? await signer.sign() : await tokenFor(node, "later", ["keys *=write"]);
     const kv = await kvOf(token);
@@ -109,10 +112,10 @@ test("a token keeps the history since its creation when its grants change, but n
 test("a new JWT reads and reverts at its own position, also if the issuer's clock is ahead", async () => {
   for (const aheadSeconds of [0, 20]) {
     await node.kv.put("own/a", "1");
-    await Bun.sleep(5);
+    await later();
     const kv = await kvOf(await signer.sign({ iat: nowSeconds() + aheadSeconds }));
     const { position: at } = await kv.read("own/a");
-    await Bun.sleep(5);
+    await later();
     await node.kv.put("own/a", "2");
     expect((await kv.scan({ prefix: "own/", at })).entries.map((entry) => entry.text())).toEqual(["1"]);
     expect(await untilCaughtUp(kv.watch({ prefix: "own/" }, { after: at }))).toEqual(["own/a=2"]);
@@ -126,7 +129,7 @@ test("a listing continues with a renewed JWT, but not with another subject's", a
   const kv = await kvOf(() => token);
   const { cursor } = await kv.scan({ prefix: "pages/", limit: 1 });
   await node.kv.put("pages/b", "new");
-  await Bun.sleep(5);
+  await later();
   const next = { prefix: "pages/", cursor: cursor! };
   token = await signer.sign({ sub: "eve" });
   expect((await failure(kv.scan(next))).code).toBe("compacted");
@@ -169,7 +172,7 @@ test("the etcd port reports revisions before the token as compacted, and serves 
   using admin = new Client(node.etcdUrl, { token: root });
   const revision = await admin.put("app/a", "secret");
   await admin.put("app/a", "public");
-  await Bun.sleep(5);
+  await later();
   using etcd = new Client(node.etcdUrl, { token: await tokenFor(node, "app", ["keys etcd/*=write"]) });
   const past = { key: bytes("app/a"), revision };
   await expect(etcd.call("KV/Range", past)).rejects.toThrow("compacted");
