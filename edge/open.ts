@@ -11,7 +11,6 @@ import { newHttpClient, usesWrappedFetch } from "./requests/http_client.ts";
 import { type Outgoing, withHeaders } from "./requests/send.ts";
 import { detectingTlsPorts } from "./requests/tls_failure.ts";
 import type { Runtime } from "./runtime.ts";
-import { grantWarnings } from "./security/credentials/grant_warnings.ts";
 import { runtime } from "#runtime";
 
 export type { ConnectOptions } from "./client.ts";
@@ -40,7 +39,7 @@ export async function open(
   const [target, options = {}] = given;
   if (typeof target === "string" || target instanceof URL || Array.isArray(target)) {
     checkConnectOptions(options);
-    return checked(await connectFromHere([target].flat().map(String), options), grantWarnings);
+    return checked(await connectFromHere([target].flat().map(String), options));
   }
   // Loaded lazily, so that client commands start faster.
   const [{ openNode }, { checkedOptions, checkPorts }, { openShared }] = await Promise.all([
@@ -62,7 +61,7 @@ function handleOf(
   checkTokens: (tokens: readonly string[]) => void,
 ): CarillonHandle & LocalCarillon {
   return {
-    ...checked(node, grantWarnings),
+    ...checked(node),
     get url() {
       return node.url;
     },

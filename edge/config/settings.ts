@@ -338,6 +338,7 @@ export const clientVariables: readonly string[] = [
   "CARILLON_URL",
   "CARILLON_TOKEN",
   "CARILLON_CA",
+  "CARILLON_ALLOW_HTTP",
   "CARILLON_CONFIG",
   invitationVariable,
 ];

@@ -1,4 +1,5 @@
 /** systemd: each node is a service on its machine, run by an unprivileged user. */
+import { isExposed } from "../../client/clear_text.ts";
 import { hostName } from "../../runtime/system.ts";
 import { exits } from "../command.ts";
 import { configFile, dropInDirectory, secretPaths } from "./files.ts";
@@ -31,7 +32,7 @@ export const systemd: Platform = {
     "sh up.sh",
     `export CARILLON_TOKEN=$(cat secrets/token) CARILLON_URL=${first!.http}${
       shipsCertificates ? ` CARILLON_CA="$PWD/${secretPaths.ca}"` : ""
-    }`,
+    }${isExposed(new URL(first!.http)) ? " CARILLON_ALLOW_HTTP=1" : ""}`,
     `${command} kv put hello world`,
   ],
 };

@@ -17,7 +17,6 @@ import {
 } from "../../runtime/system.ts";
 import { identityFile } from "../../storage/journal/identity.ts";
 import { peek, superblockFile } from "../../storage/journal/superblock.ts";
-import { shellWord } from "../../util/escape.ts";
 import type { Call } from "../command.ts";
 
 /** Adds `data` if the file's `node.data` or the default can mean two directories. Throws `config` if both have the node's data. */
@@ -43,8 +42,8 @@ export async function withData(call: Call, sources: ConfigSources): Promise<Conf
 }
 
 /**
- * Throws `config` if a standalone node would begin an empty store, although it may have data elsewhere. A node with peers
- * gets its data from them. Call the result once the node has opened its directory.
+ * Throws `config` if the node would begin an empty store, although it may have data elsewhere. Call the result once the node has
+ * opened its directory.
  */
 export async function checkFirstStart(
   call: Call,
@@ -52,40 +51,42 @@ export async function checkFirstStart(
   { data, durability, topology, origins }: Config,
   isInvited: boolean,
 ): Promise<() => Promise<void>> {
-  const isStandalone = durability !== "memory" && topology.nodes.length === 1;
-  const isEmpty = isStandalone && !isInvited && !await hasJournal(data);
-  if (isEmpty && call.environment[invitationVariable] === "") {
+  if (durability === "memory") return async () => {};
+  // A node with peers gets its data from them.
+  const isStandalone = topology.nodes.length === 1;
+  // A cluster that waits for a restore serves no empty store.
+  const isEmpty = !isInvited && topology.restoredFrom === undefined && !await hasJournal(data);
+  if (isEmpty && isStandalone && call.environment[invitationVariable] === "") {
     refuse(
       `the variable ${invitationVariable}: it is empty; give it a value, or unset it to begin a new cluster`,
     );
   }
   const isOverridden = /^(flag|env) /.test(origins.find(({ key }) => key === "node.data")!.origin);
-  if (!isStandalone || file === undefined || isOverridden || isReadOnce(file.path)) return async () => {};
+  if (file === undefined || isOverridden || isReadOnce(file.path)) return async () => {};
+  if (isEmpty && file.text.trim() === "") {
+    refuse(`${file.path}: it is empty; restore it, or start without it`);
+  }
   const [record, path] = [`${file.path}.started`, absolutePath(data)];
   const earlier = (await readTextIfThere(record).catch(() => null))?.trim();
-  // A cluster that waits for a restore serves no empty store.
-  if (isEmpty && topology.restoredFrom === undefined) {
-    if (earlier) {
-      refuse(
-        `node.data: "${path}" has no data, but this node has run before${
-          earlier === path
-            ? "; check that its volume is mounted"
-            : ` in "${earlier}"; set node.data to that path`
-        }. Only to begin an empty store, delete "${record}"`,
-      );
-    }
-    if (chosen !== undefined && !await isDirectory(data)) {
-      refuse(
-        `node.data: "${path}" does not exist. If the node has run before, set node.data in ${file.path} to the absolute ` +
-          `path of its data. To begin an empty store, first run: carillon init --config ${
-            shellWord(file.path)
-          }`,
-      );
-    }
+  if (isEmpty && isStandalone && earlier) {
+    refuse(
+      `node.data: "${path}" has no data, but this node has run before${
+        earlier === path
+          ? "; check that its volume is mounted"
+          : ` in "${earlier}"; set node.data to that path`
+      }. If its disk is lost and it has peers, list them as "carillon config export" prints them. ` +
+        `Only to begin an empty store, delete "${record}"`,
+    );
+  }
+  if (isEmpty && chosen !== undefined && !await isDirectory(data)) {
+    refuse(
+      `node.data: "${path}" does not exist. If the node has run before, set node.data in ${file.path} to the absolute ` +
+        'path of its data. Otherwise create the directory, as "carillon init" does',
+    );
   }
   // Where the file's directory is read-only, `cluster.id` gives this protection.
   return async () => {
-    if (earlier !== path) await replacePrivateText(record, `${path}\n`).catch(() => {});
+    if (isStandalone && earlier !== path) await replacePrivateText(record, `${path}\n`).catch(() => {});
   };
 }
 

@@ -74,9 +74,15 @@ slow.test("two directories are ambiguous only if both are this node's", async ()
 
 slow.test("a first start from another directory needs init, since the data may be in a third", async () => {
   const { served, refusal, init } = scene();
-  expect(await refusal("other")).toContain("first run: carillon init --config");
+  expect(await refusal("other")).toContain('create the directory, as "carillon init" does');
   await init("other");
   expect(await served("other")).toBeUndefined();
+});
+
+slow.test("an empty file begins no store", async () => {
+  const { at, refusal } = scene();
+  writeFileSync(at("etc/c.toml"), "\n");
+  expect(await refusal("etc")).toContain("it is empty");
 });
 
 slow.test.each([
