@@ -117,7 +117,7 @@ async function store(
   options: TokenOptions,
 ): Promise<void> {
   if (added.length === 0) return;
-  if (tokens.none && !options.dryRun) {
+  if (tokens.none) {
     throw errorFrom("bad-request", {
       action: "add a credential",
       text: "this node has no root token, so it accepts every request anyway",
