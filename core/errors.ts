@@ -47,9 +47,9 @@ export const errorCodes = [
  */
 export type Outcome = "none" | "unknown" | "applied";
 
-/** For the outcome `unknown`. A read settles nothing, because the write can arrive after it. */
+/** For the outcome `unknown`. It names no read, after which the write can still arrive, and no option, which the call may refuse. */
 export const unknownAdvice: string =
-  "the write may have been applied, or may still be, so a repeat is safe only if both have the same idempotency key or condition";
+  "the write may have been applied, or may still be, so repeat it only if it is idempotent";
 
 export interface ErrorDetails {
   /** Default `none`. */

@@ -3,7 +3,9 @@ import { CarillonError, type ErrorCode } from "../../core/errors.ts";
 import { nextOf, partsOf, reasonOf, withoutNext } from "../../core/reasons.ts";
 import { shellWord as word } from "../util/escape.ts";
 import { suggest } from "../util/suggest.ts";
+import { flagsOf } from "./arguments.ts";
 import { exits, UsageError } from "./command.ts";
+import { commands } from "./commands.ts";
 
 /** All other codes map to `exits.failed`. */
 const exitOf: Readonly<Partial<Record<ErrorCode, number>>> = {
@@ -76,14 +78,14 @@ export function failureOf(
   const [reason, named] = [withoutNext(error), nextOf(partsOf(error))];
   if (error.outcome === "unknown") {
     const doubt = / may /.test(reason) ? "" : " (the write may have been applied)";
-    const next = resumeCommand(error, words, [...operands, ...target]) ?? named ??
-      afterUnknown(words, operands);
+    const next = resumeCommand(error, words, [...operands, ...target], own) ?? named ??
+      afterUnknown(words, operands, own);
     return { exit: exits.unknown, message: `${reason}${doubt}`, next };
   }
   // For a damaged backup, the message names a command if there are earlier ones.
   const resume = error.code === "corrupt" && named
     ? null
-    : resumeCommand(error, words, [...operands, ...target]);
+    : resumeCommand(error, words, [...operands, ...target], own);
   const next = resume ?? named ?? withKnownGroup(error, words, operands, [...own, ...target]) ??
     nextFor(error, words, operands) ?? help;
   return { exit: exitOf[error.code] ?? exits.failed, message: reason, next };
@@ -108,10 +110,18 @@ function withKnownGroup(
 
 function nextFor(error: CarillonError, words: readonly string[], operands: readonly string[]): string | null {
   if ("fullNode" in error.facts) return "carillon doctor   (shows what takes the memory)";
+  // Many commands share an error code, so advice depends on what this one takes.
+  const command = commands.find((one) => one.words.join(" ") === words.join(" "));
+  const accepts = (flag: string): boolean =>
+    command !== undefined && flagsOf(command).some(({ name }) => name === flag);
+  const [key, log] = ["KEY", "LOG"].map((name) =>
+    operands[command?.operands?.findIndex((one) => one.name === name) ?? -1]
+  );
+  const logInfo = log === undefined ? null : `carillon log info ${word(log)}`;
   switch (error.code) {
     case "unreachable":
       if ("endpoint" in error.facts) return null;
-      return nextForTls(error) ?? startOrConnect;
+      return nextForTls(error) ?? (accepts("url") ? startOrConnect : null);
     case "unauthenticated":
     case "forbidden":
       if (error.facts["right"] !== undefined) return "carillon token show   (lists the grants of your token)";
@@ -131,7 +141,7 @@ function nextFor(error: CarillonError, words: readonly string[], operands: reado
       if (words.join(" ") === "log append") {
         return `carillon log create ${word(error.facts["log"] as string | undefined ?? operands[0])}`;
       }
-      if (words[0] === "queue" && "consumer" in error.facts) return `carillon queue ls ${word(operands[0])}`;
+      if (log !== undefined && "consumer" in error.facts) return `carillon queue ls ${word(log)}`;
       if (words[0] === "journal") return "carillon config show --origin   (node.data is the data directory)";
       return words[0] === "log" || words[0] === "queue"
         ? "carillon log ls"
@@ -139,22 +149,22 @@ function nextFor(error: CarillonError, words: readonly string[], operands: reado
         ? "carillon kv ls"
         : "carillon status";
     case "exists-differently":
-      return `carillon log info ${
-        word(operands[0])
-      }   (log retain changes its retention; its group cannot change)`;
+      return logInfo && `${logInfo}   (log retain changes its retention; its group cannot change)`;
     case "no-spanning-group":
       return "carillon status   (shows the spanning groups)";
     case "check-failed":
-      return words[0] === "kv"
-        ? `carillon kv get ${word(operands[0])} --json   (shows the current value and version)`
+      return words[0] === "kv" && key !== undefined
+        ? `carillon kv get ${word(key)} --json   (shows the current value and version)`
         : null;
     case "unexpected-offset":
-      return `carillon log info ${word(operands[0])}`;
+      return logInfo;
     case "config":
       return nextForConfig(error, words[0]);
     case "trimmed":
     case "past-tail":
-      return "the same command with --clamp, which starts at the nearest record";
+      return accepts("clamp")
+        ? "the same command with --clamp, which starts at the nearest record"
+        : logInfo && `${logInfo}   (shows its offsets)`;
     default:
       return null;
   }
@@ -195,12 +205,15 @@ function resumeCommand(
   { code, outcome, facts, retryable }: CarillonError,
   words: readonly string[],
   operands: readonly string[],
+  own: readonly string[],
 ): string | null {
   const command = words.join(" ");
   const flags = facts["partial"] === true ? ["--partial"] : [];
   if (typeof facts["onlyGroup"] === "string") flags.push("--group", word(facts["onlyGroup"]));
   if (Array.isArray(facts["flags"])) flags.push(...facts["flags"].map(word));
-  const again = `carillon ${[command, ...operands.map(word), ...flags].join(" ")}`;
+  const again = `carillon ${
+    [command, ...operands.map(word), ...words[0] === "backup" ? flags : own.map(word)].join(" ")
+  }`;
   const isResumable = code === "cancelled" || outcome === "unknown" && code !== "corrupt";
   switch (command) {
     case "backup restore":
@@ -261,7 +274,11 @@ function nextForConfig(error: CarillonError, verb = ""): string {
 }
 
 /** What to do after an unknown outcome. It suggests no read of the data, since the write can arrive after that. */
-function afterUnknown(words: readonly string[], operands: readonly string[]): string {
+function afterUnknown(words: readonly string[], operands: readonly string[], own: readonly string[]): string {
+  // A key protects a repeat only if the first attempt had it too.
+  if (own.includes("--idempotency-key")) {
+    return "the same command, which its --idempotency-key applies at most once";
+  }
   if (words.join(" ") === "token create") {
     return `carillon token revoke ${word(operands[0])}   (the token cannot be recovered, so create it again)`;
   }
@@ -276,7 +293,7 @@ function afterUnknown(words: readonly string[], operands: readonly string[]): st
     return `carillon queue jobs ${word(operands[0])}   (a change that it does not show may still be applied)`;
   }
   if (["kv", "log", "txn"].includes(words[0]!)) {
-    return "carillon status   (a repeat may apply the write twice, unless both have the same idempotency key or condition)";
+    return "carillon status   (a repeat may apply the write twice, unless it is idempotent or has a condition)";
   }
   return "carillon status";
 }
