@@ -10,7 +10,6 @@ import type {
   Entry,
   Incremented,
   Key,
-  KeyBounds,
   Kv,
   KvReadOptions,
   LastingOptions,
@@ -23,6 +22,7 @@ import type {
   RangeDeleted,
   Refused,
   RenewResult,
+  ReplacingOptions,
   ScanOptions,
   Value,
   Version,
@@ -34,6 +34,7 @@ import type {
 } from "../../services/api.ts";
 import { refuseIdempotencyKey, whyNotDeleteNothing } from "../../services/call/idempotency/idempotency.ts";
 import { momentText } from "../../services/call/arguments/moment.ts";
+import { refuseNeighbours } from "../../services/call/arguments/neighbours.ts";
 import { parseAfter } from "../../services/call/arguments/parse.ts";
 import { requiredVersion } from "../../services/kv/condition.ts";
 import { splitCursor } from "../../services/kv/cursor.ts";
@@ -178,7 +179,7 @@ class RemoteKv implements PurgingKv {
     });
   }
 
-  put(key: Key, value: Value, options: WriteOptions & LastingOptions = {}): Promise<WriteResult> {
+  put(key: Key, value: Value, options: WriteOptions & ReplacingOptions = {}): Promise<WriteResult> {
     return rejecting(() => this.#put("put", key, value, options ?? {}));
   }
 
@@ -186,7 +187,7 @@ class RemoteKv implements PurgingKv {
     return rejecting(() => this.#put("insert", key, value, options ?? {}));
   }
 
-  update(key: Key, value: Value, options: LastingOptions = {}): Promise<WriteResult> {
+  update(key: Key, value: Value, options: ReplacingOptions = {}): Promise<WriteResult> {
     return rejecting(() => this.#put("update", key, value, options ?? {}));
   }
 
@@ -253,7 +254,9 @@ class RemoteKv implements PurgingKv {
   }
 
   async deleteRange(...[range, options = {}]: Parameters<Kv["deleteRange"]>): Promise<RangeDeleted> {
-    return await remoteDeleteRange(this.#transport, parseErased(range, { keyBytesMax }), options);
+    const keys = parseErased(range, { keyBytesMax });
+    refuseNeighbours("delete these keys", range, options);
+    return await remoteDeleteRange(this.#transport, keys, options);
   }
 
   revert(...args: Parameters<Kv["revert"]>): ReturnType<Kv["revert"]> {
@@ -267,18 +270,15 @@ class RemoteKv implements PurgingKv {
 
   async purge(...[range, options = {}]: Parameters<PurgingKv["purge"]>): Promise<Purged> {
     const keys = parseErased(range as DeletedRange, { keyBytesMax }, "purge");
-    // The node guards only a prefix. So `insist` needs no parameter, which an earlier release would refuse.
-    const { prefix }: KeyBounds = options.insist ? {} : range as KeyBounds;
-    const bounds = rangeQuery(keys);
+    refuseNeighbours("purge these keys", range, options);
     return await send(this.#transport, kvOperations.purge, options, {
       method: "POST",
-      path: withQuery("/v1/purge", prefix?.length && !bounds["key"] ? { ...bounds, prefix } : bounds),
+      path: withQuery("/v1/purge", rangeQuery(keys)),
       lane: laneOf(keys.from),
       result: (result) => ({
         position: textOf(result, "position"),
         groups: result["groups"] as string[],
         ...Array.isArray(result["unconfirmed"]) && { unconfirmed: result["unconfirmed"] },
-        ...Array.isArray(result["warnings"]) && { warnings: result["warnings"] },
         ..."erasure" in result && { erasure: textOf(result, "erasure") },
       }),
     }).catch((error: unknown) => {
@@ -393,7 +393,7 @@ class RemoteKv implements PurgingKv {
     verb: "put" | "insert" | "update",
     key: Key,
     value: Value,
-    options: WriteOptions & LastingOptions,
+    options: WriteOptions & ReplacingOptions,
   ): Promise<WriteResult> {
     const ifVersion = verb === "put" ? requiredVersion(options) : undefined;
     const condition = verb === "update"
@@ -402,11 +402,13 @@ class RemoteKv implements PurgingKv {
     const binary = parseKey(key, keyBytesMax);
     const content = contentOf(value);
     const { ttlMs } = options;
+    const removesTtl = options.keepTtl === false;
     const item: Record<string, unknown> = {};
     item[verb] = itemKey(key);
     if (ifVersion !== undefined) item.ifVersion = ifVersion;
     return this.#transport.run({
-      item: withTtl(withContent(item, content), ttlMs),
+      // An earlier release would refuse the field. It ignores the header, and removes the TTL too.
+      item: removesTtl ? null : withTtl(withContent(item, content), ttlMs),
       bytes: binary.length + content.bytes.byteLength,
       lane: laneOf(binary),
       key: binary,
@@ -421,6 +423,7 @@ class RemoteKv implements PurgingKv {
           condition,
           typeHeader(content),
           ttlMs === undefined ? null : headersOf({ ttlMs }),
+          removesTtl ? { "carillon-remove-ttl": "1" } : null,
           wantsCurrent,
         ),
         body: content.bytes,

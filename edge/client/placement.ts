@@ -2,6 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import { reasonOf, reworded } from "../../core/reasons.ts";
 import type { Located, LocateOptions, Placed, Placement, PlaceOptions } from "../../services/api.ts";
+import { refuseNeighbours } from "../../services/call/arguments/neighbours.ts";
 import { checkDuration } from "../../services/call/arguments/duration.ts";
 import { changeTimeoutMs } from "../admin/api.ts";
 import { checkedPlacement } from "../library/placement.ts";
@@ -42,6 +43,8 @@ async function place(
   };
   const path = `/v1/placement?${new URLSearchParams({ prefix, region, ...flags })}`;
   const what = `place ${JSON.stringify(prefix)} in ${JSON.stringify(region)}`;
+  // An earlier release would only warn.
+  refuseNeighbours(what, { prefix }, { insist });
   const isResumed = job !== undefined;
   let pollMs = Math.min(pollMsMax, Math.max(pollMsMin, Math.ceil(timeoutMs / 4)));
   const learnsLastJob = !dryRun && lastJob === undefined && !job;

@@ -1,5 +1,6 @@
 /** A revert over HTTP: one request for each step, so that no request outlasts its timeout. */
 import type { Kv, Reverted, RevertedKey } from "../../services/api.ts";
+import { refuseNeighbours } from "../../services/call/arguments/neighbours.ts";
 import { carrying, Effects } from "../../services/call/effects.ts";
 import { momentText } from "../../services/call/arguments/moment.ts";
 import { RatePacer } from "../../services/call/pacing/rate_pacer.ts";
@@ -16,6 +17,7 @@ export async function remoteRevert(
   ...[range, moment, options]: Parameters<Kv["revert"]>
 ): Promise<Reverted> {
   const keys = parseReverted(range, defaultServiceLimits);
+  refuseNeighbours("revert these keys", range, options);
   const asked = { ...rangeQuery(keys), to: momentText(moment), paged: true };
   return await inSteps(options || {}, ({ dryRun, cursor, ...options }) => {
     const path = withQuery("/v1/revert", { ...asked, dryRun, cursor });

@@ -45,6 +45,7 @@ const allFields: readonly (readonly [name: string, fills: string, kind: Kind])[]
   ["by", "by", "operand"],
   ["version", "version", "text"],
   ["ttl", "ttlMs", "duration"],
+  ["keepTtl", "keepTtl", "flag"],
   ["expect", "expect", "count"],
   ["generation", "generation", "count"],
   ["done", "done", "texts"],

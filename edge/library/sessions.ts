@@ -88,7 +88,7 @@ export class TrackedSession implements api.Session {
     return txn;
   }
 
-  transact<T>(body: (tx: api.Transaction) => T | Promise<T>, options?: api.CallOptions): Promise<T> {
+  transact<T>(body: (tx: api.Transaction) => T | Promise<T>, options?: api.IdempotentOptions): Promise<T> {
     // Reads at a position do not advance the session, so the snapshot does.
     const snapshot: TakeSnapshot = (...args) => this.#calls.snapshot(...args).then(this.#state.observe);
     return transact({ kv: this.kv, txn: () => this.txn(), snapshot }, this.#platform, body, options);

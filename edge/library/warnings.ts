@@ -62,11 +62,7 @@ export function checked(
     largest: (...args) => checker.invoke(tenantOperations.largest, args),
     queues: (...args) => checker.invoke(tenantOperations.queues, args),
     status: (...args) => checkedPromise(carillon, status, args),
-    async place(...args) {
-      const placed = await checker.invoke(tenantOperations.place, args);
-      for (const { text } of placed.warnings ?? []) warnOnce(text);
-      return placed;
-    },
+    place: (...args) => checker.invoke(tenantOperations.place, args),
     locate: (...args) => checker.invoke(tenantOperations.locate, args),
     erasure: (...args) => checker.invoke(tenantOperations.erasure, args),
     erase: (...args) => checker.invoke(tenantOperations.erase, args),

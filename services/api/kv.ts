@@ -5,10 +5,16 @@ import type { Reverted, RevertOptions } from "./revert.ts";
 /** Options of writes that can set a time to live (TTL). */
 export interface LastingOptions extends IdempotentOptions {
   /**
-   * The entry expires this long after the write, unless it is renewed or overwritten. A write without a TTL
-   * removes any existing one. At most 100 years.
+   * The entry expires this long after the write, unless it is renewed or overwritten. An unconditional put without
+   * a TTL removes any existing one. At most 100 years.
    */
   readonly ttlMs?: number;
+}
+
+/** Without `ttlMs`, an update or a compare-and-set keeps the time at which the entry expires. */
+export interface ReplacingOptions extends LastingOptions {
+  /** `false` removes the entry's TTL. */
+  readonly keepTtl?: false;
 }
 
 export interface WriteOptions extends IdempotentOptions {
@@ -17,7 +23,7 @@ export interface WriteOptions extends IdempotentOptions {
    * for null, still does not exist.
    */
   readonly ifEntry?: Pick<Entry, "version"> | null;
-  /** Compare-and-set by version. Null requires that the key does not exist; `undefined` sets no condition. */
+  /** Compare-and-set by version. Null requires that the key does not exist; `undefined` is refused. */
   readonly ifVersion?: Version | null;
 }
 
@@ -93,6 +99,8 @@ export type DeletedRange =
   | { readonly everything: true };
 
 export interface DeleteRangeOptions extends CallOptions {
+  /** Accepts a prefix that ends inside a name, such as `tenant/4`, although it also covers `tenant/42/`. */
+  readonly insist?: boolean | undefined;
   /** Returns after about a second, with `more` if entries may remain. Repeat the call to continue. */
   readonly paged?: boolean;
 }
@@ -311,11 +319,11 @@ export interface Kv {
     options?: KvReadOptions,
   ): Promise<{ readonly entry: Entry | null; readonly position: Version }>;
   /** Creates or overwrites an entry. Returns `ok: false` if `ifEntry` or `ifVersion` does not match. */
-  put(key: Key, value: Value, options?: WriteOptions & LastingOptions): Promise<WriteResult>;
+  put(key: Key, value: Value, options?: WriteOptions & ReplacingOptions): Promise<WriteResult>;
   /** Writes only if the key does not exist. */
   insert(key: Key, value: Value, options?: LastingOptions): Promise<WriteResult>;
-  /** Writes only if the key exists. */
-  update(key: Key, value: Value, options?: LastingOptions): Promise<WriteResult>;
+  /** Writes only if the key exists. It keeps its TTL. */
+  update(key: Key, value: Value, options?: ReplacingOptions): Promise<WriteResult>;
   /**
    * Creates an entry whose key is `prefix` followed by its version. Such sequential keys sort in the order in
    * which they were added.

@@ -1,5 +1,4 @@
 /** Choosing and finding the home region of a prefix, such as a tenant's. */
-import type { Reason } from "../../core/reasons.ts";
 
 /** The methods of the handle that `open` returns, besides those of `Carillon`. */
 export interface Placement {
@@ -56,8 +55,6 @@ export interface Placed extends Home {
   readonly from: readonly Home[];
   /** Keys leave a region, which erases them. Reads with `at` and reverts then cannot reach before the move. */
   readonly endsHistory: boolean;
-  /** Present if the prefix ends inside a name, unless the call has `insist`. */
-  readonly warnings?: readonly Reason[];
   /** The id for `carillon.erasure`. Absent after a dry run, and from a node before 0.4.0. */
   readonly erasure?: string;
   /** Only after a dry run with the option `lastJob`. */

@@ -1,5 +1,4 @@
 /** Erasing deleted and replaced values. It is apart from `Kv`, so that programs' own implementations of that stay valid. */
-import type { Reason } from "../../core/reasons.ts";
 import type { CallOptions, Key, Version } from "./common.ts";
 import type { DeletedRange, Kv } from "./kv.ts";
 
@@ -31,8 +30,6 @@ export interface Purged {
   readonly groups: readonly string[];
   /** The nodes that have not confirmed the purge in time, if there are any. They may serve old values until they catch up. */
   readonly unconfirmed?: readonly string[];
-  /** Present if the prefix ends inside a name, unless the call has `insist`. */
-  readonly warnings?: readonly Reason[];
   /** The id for `carillon.erasure`. Absent from a node before 0.4.0. */
   readonly erasure?: string;
 }

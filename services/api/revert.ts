@@ -5,6 +5,8 @@ import type { CallOptions, Version } from "./common.ts";
 export interface RevertOptions extends CallOptions {
   /** Reports the changes without making them. */
   readonly dryRun?: boolean;
+  /** Accepts a prefix that ends inside a name, such as `tenant/4`, although it also covers `tenant/42/`. */
+  readonly insist?: boolean | undefined;
   /** Returns after one step, which writes up to 1 000 keys, with a `cursor` if more may follow. */
   readonly paged?: boolean;
   /** The `cursor` of the previous step. It carries the position, so "10m ago" does not move. */

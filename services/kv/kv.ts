@@ -1,4 +1,6 @@
 /** The operations on one key, at this node's replica: validates arguments, orders writes, and waits before reads. */
+import { CarillonError } from "../../core/errors.ts";
+import { metaId } from "../../core/topology.ts";
 import { comparePositions, formatPosition, type Position } from "../../core/position.ts";
 import type {
   Added,
@@ -13,6 +15,7 @@ import type {
   ReadOptions,
   Refused,
   RenewResult,
+  ReplacingOptions,
   Value,
   Version,
   WriteOptions,
@@ -48,6 +51,9 @@ import {
 } from "../machines/kv/command.ts";
 import { requiredVersion } from "./condition.ts";
 import { KvEntry } from "./entry.ts";
+import { deadlineOf, keepingPut, lacksTtl } from "./kept_ttl.ts";
+import type { TxnResult } from "../machines/txn/machine.ts";
+import type { Content } from "../memory/content.ts";
 import { OverwrittenEntry } from "./overwritten.ts";
 import { contains, parseKey } from "../machines/keys.ts";
 import type { KvMachine } from "../machines/kv/machine.ts";
@@ -99,7 +105,7 @@ export class KvStore implements OnOneKey {
     return { entry, position: formatPosition(position) };
   }
 
-  put(key: Key, value: Value, options?: WriteOptions & LastingOptions): Promise<WriteResult> {
+  put(key: Key, value: Value, options?: WriteOptions & ReplacingOptions): Promise<WriteResult> {
     return this.#put("put", key, value, options);
   }
 
@@ -107,7 +113,7 @@ export class KvStore implements OnOneKey {
     return this.#put("insert", key, value, options);
   }
 
-  update(key: Key, value: Value, options?: LastingOptions): Promise<WriteResult> {
+  update(key: Key, value: Value, options?: ReplacingOptions): Promise<WriteResult> {
     return this.#put("update", key, value, options);
   }
 
@@ -186,12 +192,21 @@ export class KvStore implements OnOneKey {
     verb: "put" | "insert" | "update",
     key: Key,
     value: Value,
-    options: WriteOptions & LastingOptions | undefined,
+    options: WriteOptions & ReplacingOptions | undefined,
   ): Promise<WriteResult> {
     const wanted = verb === "put" ? condition(options) : verb === "insert" ? "absent" : "present";
     const binary = this.#key(key);
     const { type, bytes } = parseValue(value, this.#context.cbor, this.#context.limits);
     const ttl = parseTtl(this.#context, options?.ttlMs);
+    if (options?.keepTtl) {
+      throw new CarillonError(
+        "bad-request",
+        "Cannot use keepTtl true: an update or a compare-and-set keeps the TTL anyway, and other puts only in a transaction",
+      );
+    }
+    if (ttl === null && wanted !== "always" && wanted !== "absent" && options?.keepTtl !== false) {
+      return await this.#replace(verb, binary, { type, bytes }, wanted, options);
+    }
     const command = ttl === null
       ? encodePut(binary, type, bytes, wanted)
       : encodePutFor(binary, type, bytes, wanted, ttl);
@@ -208,6 +223,51 @@ export class KvStore implements OnOneKey {
     // Even empty spreads are a measurable part of a plain put.
     if (ttl === null && !reply.replayed) return written;
     return { ...written, ...expiryOf(this.#context, position, ttl), ...replayed(reply) };
+  }
+
+  /** A conditional write that keeps the entry's TTL. */
+  async #replace(
+    verb: string,
+    key: string,
+    content: Content,
+    wanted: Position | "present",
+    options: IdempotentOptions | undefined,
+  ): Promise<WriteResult> {
+    const context = this.#context;
+    const { replicas, orderer, upgraded } = context;
+    const what = (): string => `${verb} ${quoted(key)}`;
+    const group = this.#partitions.groupOf(key);
+    const { machine } = replicas.kv(group);
+    const attempt = (isPlain: boolean): Promise<Reply<KvResult | TxnResult>> =>
+      isPlain
+        ? this.#orderIn(group, key, verb, encodePut(key, content.type, content.bytes, wanted), options)
+        : order<TxnResult>(context, { ...keepingPut(group, key, content, wanted), what, options });
+    const isPossible = group !== metaId && orderer.topology.order.merge === "ts" &&
+      (upgraded.reached(4) || await upgraded.supports(4, options));
+    const isPlain = !isPossible || lacksTtl(machine, key, wanted);
+    const reply = await attempt(isPlain).catch((error: unknown) => {
+      // An earlier attempt with this idempotency key may have had the other form.
+      if (isPossible && error instanceof CarillonError && error.code === "key-reused") {
+        return attempt(!isPlain);
+      }
+      throw error;
+    });
+    const { result, position } = reply;
+    if (result.kind === "moved") {
+      await remapped(context, this.#partitions, { key, group, what, options });
+      return await this.#replace(verb, key, content, wanted, options);
+    }
+    if ("failed" in result) {
+      const found = await this.#conflicting(key, result.failed[0]!.version);
+      // A later entry fails the condition too, and has its value.
+      const isLater = found instanceof OverwrittenEntry && !reply.replayed;
+      const current = isLater ? this.#entry(await machine.read(key)) : found;
+      return { ok: false, current, position: formatPosition(position), ...replayed(reply) };
+    }
+    if (result.kind === "refused" || result.kind === "lost") return await this.#refused(key, reply, result);
+    const deadline = result.kind === "written" ? null : deadlineOf(machine, key, position);
+    const expiry = deadline === null ? {} : { expiresAtMs: unixMs(deadline, context.times()) };
+    return { ok: true, version: formatPosition(position), created: false, ...expiry, ...replayed(reply) };
   }
 
   #key(key: Key): string {
@@ -268,7 +328,7 @@ export class KvStore implements OnOneKey {
     return order<KvResult>(this.#context, { service: kvService, group, bytes, what, options });
   }
 
-  async #refused(key: string, reply: Reply<OrderedResult>, result: RefusedResult): Promise<Refused> {
+  async #refused(key: string, reply: Reply<unknown>, result: RefusedResult): Promise<Refused> {
     const current = result.kind === "refused"
       ? this.#entry(await (result.current?.stored ?? null))
       : await this.#conflicting(key, result.version);

@@ -3,17 +3,23 @@ import type * as api from "../api.ts";
 import type { PurgingKv as Kv } from "../api.ts";
 import { lockPrefix } from "../kv/lock_prefix.ts";
 import { type ArgsOf, type Invoker, type Operations, operationsOf, type ResultOf } from "./operation.ts";
-import { call, defined, idempotent, isIdempotent, type Known, moment, read } from "./options.ts";
+import { call, defined, idempotent, isIdempotent, type Known, read } from "./options.ts";
 
 export const bounds: Known<api.KeyBounds> = { prefix: true, start: true, end: true };
 const range: Known<api.WatchRange> = { ...bounds, key: true };
 export const deletedRange: Known<api.DeletedRange> = { ...range, everything: true };
 
-const kvRead: Known<api.KvReadOptions> = { ...read, at: moment };
+const kvRead: Known<api.KvReadOptions> = { ...read, at: true };
 const liveRead: Known<api.LiveReadOptions> = { ...kvRead, live: true };
 const expiring: Known<api.LastingOptions> = { ...idempotent, ttlMs: true };
+const replacing: Known<api.ReplacingOptions> = {
+  ...expiring,
+  keepTtl: (value, call) =>
+    value === undefined || value === false ? null : `${call} takes only keepTtl: false. An update or a ` +
+      "compare-and-set keeps the TTL without the option, and txn().put takes keepTtl: true",
+};
 const watching: Known<api.RenewalWatchOptions> = {
-  after: moment,
+  after: true,
   signal: true,
   onStalled: true,
   onReconnect: true,
@@ -45,9 +51,9 @@ export const kvOperations: Operations<Kv> = operationsOf<Kv>("kv.", {
   // It consists of gets, which are authorized and dispatched separately.
   getMany: { ...reads, scope: () => ({}), parameters: ["other"], options: liveRead },
   read: { ...reads, verb: "get", scope: "key", parameters: ["key"], options: kvRead },
-  put: { ...puts, verb: "put", parameters: ["key", "value"], options: { ...conditional, ...expiring } },
+  put: { ...puts, verb: "put", parameters: ["key", "value"], options: { ...conditional, ...replacing } },
   insert: { ...puts, verb: "insert", parameters: ["key", "value"], options: expiring },
-  update: { ...puts, verb: "update", parameters: ["key", "value"], options: expiring },
+  update: { ...puts, verb: "update", parameters: ["key", "value"], options: replacing },
   add: { ...writes, verb: "add", scope: "prefix", parameters: ["key", "value"], options: expiring },
   delete: {
     ...writes,
@@ -67,17 +73,13 @@ export const kvOperations: Operations<Kv> = operationsOf<Kv>("kv.", {
     parameters: ["key", "version", "ttlMs"],
     options: call,
     refusesKey: ["renew", isIdempotent],
-    warning: (result) =>
-      result.ok && !result.renewed
-        ? "kv.renew did nothing, because the key has no TTL; to give it one, put it again with { ttlMs }"
-        : null,
   },
   deleteRange: {
     ...writes,
     deletes: true,
     scope: erased,
     parameters: [deletedRange],
-    options: { ...call, paged: true },
+    options: { ...call, paged: true, insist: true },
     refusesKey: ["delete a range of keys", "a retry would also delete keys written since"],
   },
   revert: {
@@ -85,7 +87,7 @@ export const kvOperations: Operations<Kv> = operationsOf<Kv>("kv.", {
     deletes: true,
     scope: erased,
     parameters: [deletedRange, "moment"],
-    options: { ...call, dryRun: true, paged: true, cursor: true },
+    options: { ...call, dryRun: true, paged: true, cursor: true, insist: true },
     refusesKey: ["revert keys", "a revert to a position is safe to repeat"],
   },
   purge: {
@@ -95,7 +97,6 @@ export const kvOperations: Operations<Kv> = operationsOf<Kv>("kv.", {
     scope: erased,
     parameters: [deletedRange],
     options: { ...call, insist: true },
-    warning: ({ warnings }) => warnings?.[0]?.text ?? null,
     refusesKey: ["purge keys", "a purge is safe to repeat"],
   },
   lock: {

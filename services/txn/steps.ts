@@ -36,6 +36,7 @@ import type { ServiceLimits } from "../limits.ts";
 import { parseConsumer, parseLogName } from "../log/names.ts";
 import type { Content } from "../memory/content.ts";
 import { binaryText } from "../memory/text.ts";
+import { refuseNeighbours } from "../call/arguments/neighbours.ts";
 import { parseAfter, parseCount } from "../call/arguments/parse.ts";
 import { type Cbor, parseValue } from "../call/arguments/values.ts";
 import { noteAcknowledgement } from "../queue/acknowledgements.ts";
@@ -164,6 +165,12 @@ export abstract class Steps implements Txn<never> {
 
   deleteRange(range: DeletedRange): this {
     const { from, to } = parseErased(range, this.#limits);
+    refuseNeighbours(
+      "delete these keys",
+      range,
+      undefined,
+      "give the range by start and end, or delete it outside a transaction",
+    );
     return this.#add({ kind: "erase", key: from, to });
   }
 

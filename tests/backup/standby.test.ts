@@ -41,7 +41,7 @@ slow.test("a backup is the same whenever its replica dies, whatever has been wri
     const sections = await open();
     const read: BackupSection[] = [];
     while (read.length < blocks) read.push((await sections.next()).value);
-    await kv.deleteRange({ prefix: "k" });
+    await kv.deleteRange({ start: "k", end: "l" });
     await kv.put("later", "");
     await log("b").append("later");
     peers.fail(1, "down");

@@ -22,9 +22,9 @@ export function ranges(fact: (what: string, story: (carillon: Carillon) => Promi
     ok(!(await replace()).ok, "the range has changed");
     equal([(await kv.count()).count, (await kv.count({ at: position })).count], [2, 3]);
     await rejects(() => carillon.txn().deleteRange({}), "bad-request");
-    await rejects(carillon.txn().put("a", "").deleteRange({ prefix: "a" }).commit(), "bad-request");
-    await rejects(carillon.txn().deleteRange({ prefix: "a" }).sum("a").commit(), "bad-request");
-    await rejects(carillon.txn().deleteRange({ prefix: "a" }).list("").commit(), "bad-request");
+    await rejects(carillon.txn().put("a", "").deleteRange({ start: "a", end: "b" }).commit(), "bad-request");
+    await rejects(carillon.txn().deleteRange({ start: "a", end: "b" }).sum("a").commit(), "bad-request");
+    await rejects(carillon.txn().deleteRange({ start: "a", end: "b" }).list("").commit(), "bad-request");
     await rejects(carillon.txn().add("a", "").add("a", "").commit(), "bad-request");
     ok((await carillon.txn().deleteRange({ everything: true }).commit()).ok, "there is no check");
     equal((await kv.count()).count, 0);

@@ -49,7 +49,7 @@ slow.test("a token carries every kind of write to every kind of read elsewhere",
     expect((await there().kv.scan()).entries.map(({ key }) => key)).toEqual(["a", "b", "y", "z"]);
     await user.transact((tx) => tx.delete("b"));
     expect((await there().kv.count({ end: "m" })).count).toBe(1);
-    await user.kv.deleteRange({ prefix: "y" });
+    await user.kv.deleteRange({ start: "y", end: "z" });
     expect((await Array.fromAsync(there().kv.list({ limit: 1 }))).map(({ key }) => key)).toEqual(["a", "z"]);
     const [appended] = await user.append(["audit"], ["one"]);
     expect((await there().log("audit").read()).tail).toBe(appended!.next);

@@ -133,7 +133,7 @@ test("increments conflict only if the function reads their key, and own values n
   expect(await runsOf((tx) => (tx.increment("n"), tx.scan({ prefix: "n" })))).toBe(2);
   expect((await carillon.kv.get("n"))!.text()).toBe("305");
   expect(await runsOf((tx) => (tx.put("n", "1"), tx.get("n")))).toBe(1);
-  expect(await runsOf((tx) => (tx.deleteRange({ prefix: "n" }), tx.scan()))).toBe(1);
+  expect(await runsOf((tx) => (tx.deleteRange({ start: "n", end: "o" }), tx.scan()))).toBe(1);
 });
 
 test("a scan fills its limit after own deletions", async () => {
@@ -152,7 +152,7 @@ test("a key counts once towards the limits, and its pending version is no positi
     for (let count = 0; count < 2_000; count++) tx.increment("n");
     (await tx.get("n"))!.bytes().fill(0);
     tx.add("x/", "deleted");
-    tx.deleteRange({ prefix: "x" });
+    tx.deleteRange({ start: "x", end: "y" });
     expect(await tx.scan({ prefix: "x" })).toEqual([]);
     return (await tx.get("n"))!;
   });

@@ -1,10 +1,10 @@
 /** carillon kv import and log import: read the output of `kv ls --ndjson` and `log read --ndjson`. */
 import { CarillonError } from "../../../core/errors.ts";
-import { extended } from "../../../core/reasons.ts";
-import type { Log, LogInfo } from "../../../services/api.ts";
+import { errorFrom, extended } from "../../../core/reasons.ts";
+import type { Kv, Log, LogInfo } from "../../../services/api.ts";
 import { Resends, withResends } from "../../../services/call/idempotency/resends.ts";
 import { widestServiceLimits } from "../../../services/limits.ts";
-import { keysPrefix, metadataOf } from "../../../services/machines/kv/etcd_layout.ts";
+import { counterKey, keysPrefix, metadataOf } from "../../../services/machines/kv/etcd_layout.ts";
 import { binaryString } from "../../../services/memory/bytes.ts";
 import { beginsJobs, isBlank } from "../../backups/file/job_lines.ts";
 import { SortBuffer } from "../../backups/restore/etcd_order.ts";
@@ -18,6 +18,7 @@ import {
   type NewEntry,
   type NumberedRecord,
   recordOfLine,
+  remainingTtl,
 } from "../../formats/entries.ts";
 import { hasPrefix } from "../../formats/etcd_entries.ts";
 import { count } from "../../util/units.ts";
@@ -30,11 +31,14 @@ import { importJobs } from "./job_export.ts";
 
 export async function importKeys(call: Call): Promise<number> {
   const path = fileOf(call, 0);
-  const keep = call.choice("existing", ["keep", "replace"]) === "keep";
+  const chosen = call.choice("existing", ["keep", "replace"]);
+  const keep = chosen !== "replace";
   return await withNode(call, async (carillon) => {
     let written = 0;
     let existing = 0;
     let ended = 0;
+    let conflicts = 0;
+    let example: string | undefined;
     const done = await inBatches<NewEntry>(call, path, {
       read: entryOfLine,
       appends: false,
@@ -45,8 +49,23 @@ export async function importKeys(call: Call): Promise<number> {
         written += result.written;
         existing += result.existing;
         ended += result.ended ?? 0;
+        if (chosen !== undefined || result.existing === 0) return;
+        const other = await differing(call, carillon.kv, entries);
+        conflicts += other.length;
+        example ??= other[0];
       },
     });
+    if (conflicts > 0) {
+      throw errorFrom("exists-differently", {
+        action: `import ${count(conflicts, "key")}, such as ${JSON.stringify(example)}`,
+        text: "the cluster has another value",
+        remark: `. Nothing was overwritten, and ${count(written, "missing key")} ${
+          written === 1 ? "was" : "were"
+        } imported`,
+        next: "the same command with --existing replace",
+        note: "or --existing keep, to accept the cluster's values",
+      }, { outcome: written === 0 ? "none" : "applied", facts: { written, conflicts } });
+    }
     if (call.output.format !== "text") {
       await call.output.json({ written, existing, ...(ended === 0 ? {} : { ended }) });
     } else {
@@ -55,6 +74,22 @@ export async function importKeys(call: Call): Promise<number> {
       await call.output.note(`imported ${count(done - existing - ended, "key")}${left}${over}`);
     }
     return exits.fine;
+  });
+}
+
+/** The keys that hold another value than their line. This only reports: the condition of the write has protected them. */
+async function differing(call: Call, kv: Kv, entries: readonly NewEntry[]): Promise<string[]> {
+  // The import itself changes the counter of etcd's adapter, and the types of its keys.
+  const compared = entries.filter((entry) =>
+    binaryString(entry.key) !== counterKey && remainingTtl(entry, call.clock.unixMs()) !== null
+  );
+  const found = await kv.getMany(compared.map(({ key }) => key), { ...timeoutOf(call), live: true });
+  return compared.flatMap(({ key, type, bytes }, index) => {
+    const entry = found[index];
+    if (!entry) return [];
+    const hasType = entry.type === (type === "application/octet-stream" ? "" : type) ||
+      hasPrefix(key, keysPrefix);
+    return hasType && binaryString(entry.bytes()) === binaryString(bytes) ? [] : [entry.key];
   });
 }
 

@@ -27,6 +27,10 @@ const ttl: Flag = {
   value: "TIME",
   help: "delete the key after this time, such as 30s or 1h, unless it is renewed or overwritten",
 };
+const removeTtl: Flag = {
+  name: "remove-ttl",
+  help: "remove the TTL, which a conditional write otherwise keeps",
+};
 const key = { name: "KEY", help: "up to 2 KiB of text" };
 const prefix = { name: "PREFIX", help: "only keys with this prefix", optional: true };
 const start: Flag = { name: "start", value: "KEY", help: "start at this key", maybeEmpty: true };
@@ -36,6 +40,7 @@ const destructiveRange: readonly Flag[] = [
   { name: "start", value: "KEY", help: "all keys at or after this key" },
   { ...end, help: "all keys before this key" },
   { name: "everything", help: "all keys" },
+  { name: "insist", help: "accept a prefix that ends inside a name" },
 ];
 
 const denoPath: Flag = {
@@ -61,7 +66,7 @@ export const kvCommands: readonly Command[] = [
     words: ["kv", "put"],
     summary: "set a key and print its new version",
     operands: [key, value],
-    flags: [ifVersion, ttl, type, idempotencyKey],
+    flags: [ifVersion, ttl, removeTtl, type, idempotencyKey],
     examples: [
       "kv put user/ada 'hello'",
       "kv put session/7 ada --ttl 30m  # expires after 30 minutes",
@@ -86,7 +91,7 @@ export const kvCommands: readonly Command[] = [
     words: ["kv", "update"],
     summary: "set a key only if it exists",
     operands: [key, value],
-    flags: [ttl, type, idempotencyKey],
+    flags: [ttl, removeTtl, type, idempotencyKey],
     examples: ["kv update user/ada 'bye'"],
     ...onNode(async ({ kv, operands: [key], value, options, output }) =>
       written(output, key, await kv.update(key, await value(), options))
@@ -96,7 +101,7 @@ export const kvCommands: readonly Command[] = [
     words: ["kv", "cas"],
     summary: "compare-and-set: set a key only if it still has this version",
     operands: [key, { name: "VERSION", help: "20 hex digits, as printed by put" }, value],
-    flags: [ttl, type, idempotencyKey],
+    flags: [ttl, removeTtl, type, idempotencyKey],
     examples: ["kv cas user/ada 0000000a3f2100010000 'bye'"],
     ...onNode(async ({ kv, operands: [key, ifVersion], value, options, output }) =>
       written(output, key, await kv.put(key, await value(), { ...options, ifVersion }))
@@ -183,10 +188,7 @@ export const kvCommands: readonly Command[] = [
     words: ["kv", "purge"],
     summary: "erase the deleted and replaced values of a key or a key range",
     operands: [{ ...key, optional: true }],
-    flags: [...destructiveRange, denoPath, waitForErasure, {
-      name: "insist",
-      help: "accept a prefix that ends inside a name",
-    }],
+    flags: [...destructiveRange, denoPath, waitForErasure],
     examples: ["kv purge --prefix tenant/42/", "kv purge user/ada"],
     notes: [
       "Current values stay: delete them first. This cannot be undone. Reads, watches and reverts of these keys\ncan no longer reach the old values. It also erases the deleted and trimmed records of logs with such names.",
@@ -228,11 +230,14 @@ export const kvCommands: readonly Command[] = [
     words: ["kv", "import"],
     summary: "import keys from the output of `kv ls --ndjson`",
     operands: [lines],
-    flags: [{ ...existing, help: "how to handle existing keys (default: replace)" }],
+    flags: [{
+      ...existing,
+      help: "what to do with a key that has another value (default: keep it, and fail)",
+    }],
     client: true,
     examples: [
       "kv import keys.ndjson",
-      "kv import --existing keep < keys.ndjson  # imports only missing keys",
+      "kv import --existing replace < keys.ndjson  # overwrites other values",
     ],
     run: async (call) => (await import("../backup/import.ts")).importKeys(call),
   },
@@ -338,7 +343,9 @@ async function deleteKey({ call, kv, operands: [key], options, output }: Connect
   if ((options.prefix ?? options.start ?? options.end) !== undefined || call.on("everything")) {
     call.fail("KEY cannot be combined with --prefix, --start, --end or --everything");
   }
-  if (call.on("dry-run")) call.fail("--dry-run applies only to a key range");
+  for (const flag of ["dry-run", "insist"]) {
+    if (call.on(flag)) call.fail(`--${flag} applies only to a key range`);
+  }
   const result = await kv.delete(key, options);
   if (!result.ok) refuse(key, result);
   if (output.format !== "text") await output.json(result);

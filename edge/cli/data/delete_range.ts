@@ -1,6 +1,10 @@
 /** carillon kv del, for a range of keys. */
+import { refuseNeighbours } from "../../../services/call/arguments/neighbours.ts";
 import { deleteInPages } from "../../../services/kv/deletion_pages.ts";
+import { defaultServiceLimits } from "../../../services/limits.ts";
+import { parseErased } from "../../../services/machines/keys.ts";
 import { Progress } from "../io/progress.ts";
+import { refuseWildcard } from "../prefixes.ts";
 import type { Connected } from "./on_node.ts";
 
 export async function deleteRange({ call, kv, options, output }: Connected): Promise<void> {
@@ -13,9 +17,12 @@ export async function deleteRange({ call, kv, options, output }: Connected): Pro
   if (ifVersion !== undefined || idempotencyKey !== undefined) {
     call.fail("--if-version and --idempotency-key apply only to a single key");
   }
+  refuseWildcard(call, call.text("prefix"));
+  const [range, insist] = [everything ? { everything } : bounds, call.on("insist")];
   if (call.on("dry-run")) {
-    let found = 0;
-    for await (const _ of kv.list({ ...options, keysOnly: true, limit: 10_000 })) found++;
+    parseErased(range, defaultServiceLimits);
+    refuseNeighbours("delete these keys", range, { insist });
+    const { count: found } = await kv.count(options);
     return await output.result({ found }, output.human ? `${found} keys would be deleted` : String(found));
   }
   let progress: Progress | undefined;
@@ -25,7 +32,7 @@ export async function deleteRange({ call, kv, options, output }: Connected): Pro
       progress ??= new Progress(call, await kv.count(options).then(({ count }) => deleted + count, () => 0));
       await progress.count("keys deleted", deleted);
     }
-    return await kv.deleteRange(everything ? { everything } : bounds, { ...timeout, paged: true });
+    return await kv.deleteRange(range, { ...timeout, insist, paged: true });
   }).finally(() => progress?.clear());
   await output.result(result, output.human ? `deleted ${result.deleted} keys` : String(result.deleted));
 }

@@ -1,9 +1,9 @@
 /** Turns the flags of the data commands into the library's options. A flag means the same in every command that has it. */
 import type {
   AppendOptions,
-  LastingOptions,
   LogReadOptions,
   LogSettings,
+  ReplacingOptions,
   Retention,
   ScanOptions,
   WriteOptions,
@@ -16,7 +16,7 @@ import { parseFrom } from "./operands.ts";
 
 export type DataOptions =
   & WriteOptions
-  & LastingOptions
+  & ReplacingOptions
   & ScanOptions
   & AppendOptions
   & LogReadOptions
@@ -34,6 +34,7 @@ export function optionsOf(call: Call): DataOptions {
     at: call.text("at"),
     ifVersion: version === "none" ? null : version,
     ttlMs: call.duration("ttl"),
+    keepTtl: call.on("remove-ttl") ? false : undefined,
     prefix: call.text("prefix"),
     start: call.text("start"),
     end: call.text("end"),

@@ -1,27 +1,19 @@
 /** carillon kv purge and log purge: erase deleted and replaced values. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Purged, PurgingKv } from "../../../services/api.ts";
-import { alsoCovered, lacksSeparator } from "../../../services/call/arguments/neighbours.ts";
 import { parseLogName } from "../../../services/log/names.ts";
 import { reportErasure } from "./erasure.ts";
-import { refuseWildcard } from "../prefixes.ts";
 import type { Connected } from "./on_node.ts";
 import { rangeOf } from "./revert.ts";
 
 export async function purge(connected: Connected): Promise<void> {
-  const { call, kv, options: { timeoutMs }, output } = connected;
-  const prefix = call.text("prefix");
-  refuseWildcard(call, prefix);
-  // A warning would come too late, and a scan would not show neighbours whose keys are all deleted.
-  if (prefix !== undefined && lacksSeparator(prefix) && !call.on("insist")) {
-    call.fail(
-      `${alsoCovered(prefix)}. Nothing was purged. Add the slash, or --insist to purge them all`,
-    );
-  }
+  const { call, kv, options: { timeoutMs } } = connected;
   const [key] = call.operands;
-  if (key !== undefined && /[/*]$/.test(key)) {
-    await output.note(
-      `warning: this purges only the key ${JSON.stringify(key)}; for all keys of a prefix, use --prefix`,
+  if (key !== undefined && /[/*]$/.test(key) && !call.on("insist")) {
+    call.fail(
+      `${
+        JSON.stringify(key)
+      } names only one key, so nothing was purged. Use --prefix for all keys below it, or --insist for that key`,
     );
   }
   const result = await (kv as PurgingKv).purge(rangeOf(call), {

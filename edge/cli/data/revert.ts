@@ -10,6 +10,7 @@ import { count } from "../../util/units.ts";
 import type { Call } from "../command.ts";
 import { timeoutOf } from "../connect.ts";
 import { preview } from "../io/content.ts";
+import { refuseWildcard } from "../prefixes.ts";
 import type { Connected } from "./on_node.ts";
 
 /** A terminal gets this many keys of each action, so that a few deletions show among thousands of other changes. */
@@ -31,7 +32,7 @@ export async function revert({ call, kv, output }: Connected): Promise<void> {
   const range = rangeOf(call);
   const moment = call.text("to") ?? call.fail('--to is required, such as --to "10m ago"');
   const dryRun = call.on("dry-run");
-  const options = { ...timeoutOf(call), paged: true };
+  const options = { ...timeoutOf(call), paged: true, insist: call.on("insist") };
   // A real run begins with a dry one, so that it knows its position before it writes.
   const first = await kv.revert(range, moment, { ...options, dryRun: true }).catch((error: unknown) => {
     const oldest = error instanceof CarillonError && error.code === "compacted" && error.facts["oldest"];
@@ -85,9 +86,7 @@ export async function revert({ call, kv, output }: Connected): Promise<void> {
     return await output.json(revertedData({ ...done, changes: done.changes.slice(0, stepKeysMax) }));
   }
   if (shown.length > 0) await showKeys(call, kv, done, shown);
-  if (dryRun && done.deleted > 0 && await wasEmpty(call, kv, range, to)) {
-    await output.note("warning: none of these keys existed at that time, so the revert deletes them all");
-  }
+  if (done.deleted > 0) await noteIfEmpty(call, kv, range, to);
   const summary = summaryOf(call, done, shown.length, skipped.has(reasons.written));
   await (output.human ? output.line(summary) : output.note(summary));
 }
@@ -102,6 +101,7 @@ export function rangeOf(call: Call): Parameters<Kv["revert"]>[0] {
   ) {
     call.fail("specify either a KEY, a range (--prefix, --start, --end), --deno or --everything");
   }
+  refuseWildcard(call, prefix);
   if (key !== undefined) return { key };
   if (everything) return { everything };
   if (path !== undefined) {
@@ -113,19 +113,23 @@ export function rangeOf(call: Call): Parameters<Kv["revert"]>[0] {
 }
 
 /** As when the time is too early by mistake, such as before the data was restored or imported. */
-async function wasEmpty(
+async function noteIfEmpty(
   call: Call,
   kv: Kv,
   range: Parameters<Kv["revert"]>[0],
   at: string,
-): Promise<boolean> {
+): Promise<void> {
   const options = { ...timeoutOf(call), at };
   const found = "key" in range
     ? kv.get(range.key, options).then((entry) => entry !== null)
     : kv.scan({ ...options, ...!("everything" in range) && range, limit: 1, keysOnly: true }).then((
       { entries },
     ) => entries.length > 0);
-  return !await found.catch(() => true);
+  const note = await found.then(
+    (hadKeys) => hadKeys ? null : "none of these keys existed at that time, so the revert deletes them all",
+    (error: Error) => `it is unknown whether any of these keys existed at that time. ${error.message}`,
+  );
+  if (note !== null) await call.output.note(`warning: ${note}`);
 }
 
 /** The cursor returns to the start of the line, so that the result or an error overwrites it. */
@@ -199,6 +203,7 @@ function commandFor(call: Call, to: string, ...more: string[]): string {
     return value === undefined ? [] : `--${name}${value.startsWith("-") ? "=" : " "}${shellWord(value)}`;
   });
   if (call.on("everything")) flags.unshift("--everything");
+  if (call.on("insist")) flags.push("--insist");
   const words = [...flags, "--to", to, ...more];
   const [key] = call.operands;
   if (key?.startsWith("-")) words.push("--", shellWord(key));

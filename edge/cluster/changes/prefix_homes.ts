@@ -7,7 +7,6 @@ import { covers, overlapsAny, ownerOf } from "../../../core/key_ranges.ts";
 import { mark } from "../../../core/mark.ts";
 import { groupName, type GroupSpec } from "../../../core/topology.ts";
 import type { Home, Located, Placed } from "../../../services/api.ts";
-import { lacksSeparator, refuseNeighbours } from "../../../services/call/arguments/neighbours.ts";
 import { leavesRegion } from "../../../services/erasure/residency.ts";
 import { areShards } from "../../../services/erasure/residency.ts";
 import { selectionsOverlap } from "../../../services/log/selection.ts";
@@ -80,16 +79,6 @@ export function withPlacement(document: ClusterDocument, request: MoveRequest): 
   if (next !== document) return withPlacedPrefix(withPinsReleased(next, request, target.id), request.from);
   // Without shards, a prefix that is in place costs no write.
   return request.keepsShards && document.version > 0 ? withPlacedPrefix(next, request.from) : next;
-}
-
-/** Throws if the placement that has led to `after` takes a neighbour, which may still be on its way to a range of its own. */
-export function checkNeighbours(before: ClusterDocument, after: ClusterDocument, prefix: string): void {
-  if (!lacksSeparator(prefix) || after.moveJobsStarted === before.moveJobsStarted) return;
-  const coming = [...movesOf(before).filter(isActive), ...before.moveJobs ?? []];
-  refuseNeighbours("start the move", prefix, [
-    ...before.groups.map(({ keys }) => keys),
-    ...coming.map((one) => [one]),
-  ]);
 }
 
 export interface Obstacle {

@@ -8,7 +8,7 @@ import type { Located, LocateOptions, Placed, PlaceOptions, ReadOptions } from "
 import { sleep } from "../../../services/call/activities.ts";
 import { checkDuration } from "../../../services/call/arguments/duration.ts";
 import { Effects, effectsOf } from "../../../services/call/effects.ts";
-import { prefixWarnings } from "../../../services/call/arguments/neighbours.ts";
+import { refuseNeighbours } from "../../../services/call/arguments/neighbours.ts";
 import { defaultServiceLimits } from "../../../services/limits.ts";
 import type { LogSelection } from "../../../services/log/selection.ts";
 import { parseBound } from "../../../services/machines/keys.ts";
@@ -17,7 +17,6 @@ import { type ClusterDocument, initialDocument } from "../document/document.ts";
 import { lastJobOf, mayBePlacedSince, withLastJob } from "../changes/last_placements.ts";
 import { jobFor } from "../changes/move_jobs.ts";
 import {
-  checkNeighbours,
   earlierJob,
   hasArrived,
   locationOf,
@@ -91,18 +90,12 @@ export class PrefixPlacer {
   }
 
   async place(prefix: string, region: string, options: PlaceOptions, audit: Audit): Promise<Placed> {
-    return {
-      ...await this.#place(prefix, region, options, audit),
-      ...!options.insist && prefixWarnings(prefix),
-    };
-  }
-
-  #place(prefix: string, region: string, options: PlaceOptions, audit: Audit): Promise<Placed> {
     const { dryRun = false, keepHistory = false, timeoutMs = placeTimeoutMs, job: resumed, lastJob } =
       options;
     const { configStore, lost } = this.#options;
     const what = `place ${quote(prefix)} in ${quote(region)}`;
-    return this.#bounded(what, { ...options, timeoutMs }, async (call) => {
+    refuseNeighbours(what, { prefix }, options);
+    return await this.#bounded(what, { ...options, timeoutMs }, async (call) => {
       const { signal, effects } = call;
       call.obstacle = (job) =>
         configStore.newest ? obstacleOf(configStore.newest, prefix, job, lost()) : undefined;
@@ -124,7 +117,6 @@ export class PrefixPlacer {
         configStore.change((current) => {
           ({ request, placed } = planPlacement(current, wish));
           const next = withPlacement(current, request);
-          if (!options.insist) checkNeighbours(current, next, prefix);
           return startsJob(current, next) ? withLastJob(next, prefix) : next;
         }, { actor: "place", dryRun, logHomes: homes, effects, signal });
       const isNeeded = !onlyWaits && withPlacement(seen, request) !== seen;

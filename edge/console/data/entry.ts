@@ -1,5 +1,5 @@
 /** Reads, writes and deletes one entry. Every change is a compare-and-set. */
-import { nodeNowMs, Problem, request, requestJson } from "../api/request.ts";
+import { Problem, request, requestJson } from "../api/request.ts";
 import { bytesIn, type Entry } from "./entries.ts";
 import { isSame, type KeyName, pathOf, scanFor } from "./key.ts";
 
@@ -54,7 +54,7 @@ export async function readEntry(name: KeyName): Promise<Draft> {
 /** Replaces `version` (null: creates the entry), and returns the draft with its new version. */
 export async function putEntry(name: KeyName, draft: Draft, version: string | null): Promise<Draft> {
   const { type } = draft;
-  const ttl = await ttlFor(name, draft, version);
+  const ttl = ttlFor(draft, version);
   const stored = withOriginalLineEndings(draft);
   const condition: Record<string, string> = version === null
     ? { "if-none-match": "*" }
@@ -63,7 +63,7 @@ export async function putEntry(name: KeyName, draft: Draft, version: string | nu
     ...condition,
     ...asCurrent,
     ...(type === "" ? {} : { "content-type": type }),
-    ...(ttl === null ? {} : { "carillon-ttl": ttl }),
+    ...(ttl === "" ? {} : ttl === null ? { "carillon-remove-ttl": "1" } : { "carillon-ttl": ttl }),
   };
   try {
     const response = await request(pathOf(name), { method: "PUT", headers, body: stored });
@@ -80,29 +80,22 @@ export async function putEntry(name: KeyName, draft: Draft, version: string | nu
     const current = currentIn(error);
     if (current?.text !== stored || current.type !== type) throw error;
     const { expiresAtMs = null } = current;
-    if ((expiresAtMs === null) !== (ttl === null)) throw error;
+    if (ttl !== "" && (expiresAtMs === null) !== (ttl === null)) throw error;
     return { ...draft, stored, ttl: "", expiresAtMs, version: current.version };
   }
 }
 
-/** A put without a TTL removes the old one, so the remaining time is sent. Null: no TTL. */
-async function ttlFor(name: KeyName, draft: Draft, version: string | null): Promise<string | null> {
+/** Null: no TTL. Empty: the entry keeps the one that it has. */
+function ttlFor(draft: Draft, version: string | null): string | null {
   const typed = draft.ttl.trim();
   if (typed !== "") return typed.toLowerCase() === "none" ? null : typed;
-  if (draft.expiresAtMs === null && (version === null || version === draft.version)) return null;
-  if (version === null) {
-    throw new Problem(
-      0,
-      "expired",
-      "Not saved: this entry had a TTL and no longer exists. Enter a new TTL, or “none”.",
-    );
-  }
-  // A renewal changes the expiry but not the version. If the entry was deleted, the put reports that.
-  const { expiresAtMs } = await readEntry(name).catch((error) => {
-    if (error instanceof Problem && error.code === "not-found") return draft;
-    throw error;
-  });
-  return expiresAtMs === null ? null : `${Math.max(1, Math.round(expiresAtMs - nodeNowMs())) / 1_000}`;
+  if (version !== null) return "";
+  if (draft.expiresAtMs === null) return null;
+  throw new Problem(
+    0,
+    "expired",
+    "Not saved: this entry had a TTL and no longer exists. Enter a new TTL, or “none”.",
+  );
 }
 
 /** Deletes the entry if it still has this version. Succeeds if it is already deleted. */

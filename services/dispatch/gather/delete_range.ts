@@ -3,6 +3,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import { comparePositions, formatPosition, type Position, start } from "../../../core/position.ts";
 import { metaId } from "../../../core/topology.ts";
 import type { CallOptions, DeletedRange, DeleteRangeOptions, RangeDeleted } from "../../api.ts";
+import { refuseNeighbours } from "../../call/arguments/neighbours.ts";
 import type { Context } from "../../call/context.ts";
 import { type Partitions, partitionsOf } from "../../call/partitions.ts";
 import { peerCall } from "../../call/peers/operations.ts";
@@ -31,6 +32,7 @@ export async function deleteRange(
   options: DeleteRangeOptions | undefined,
 ): Promise<RangeDeleted> {
   const keys = parseErased(range, context.limits);
+  refuseNeighbours(what(), range, options);
   const pageMs = options?.paged ? Math.min(pageMsMax, (options.timeoutMs ?? Infinity) / 4) : Infinity;
   const done: Progress = { deleted: 0, position: start, pausesAt: context.mono() + pageMs, isPaused: false };
   try {

@@ -4,17 +4,10 @@ import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import { comparePositions, formatPosition, latest, type Position, start } from "../../../core/position.ts";
 import { extended } from "../../../core/reasons.ts";
-import type {
-  CallOptions,
-  DeletedRange,
-  IdempotentOptions,
-  KeyBounds,
-  Purged,
-  PurgingKv,
-} from "../../api.ts";
+import type { CallOptions, DeletedRange, IdempotentOptions, Purged, PurgingKv } from "../../api.ts";
 import { executed } from "../../call/reads/blocked.ts";
 import type { Context } from "../../call/context.ts";
-import { prefixWarnings, refuseNeighbours } from "../../call/arguments/neighbours.ts";
+import { refuseNeighbours } from "../../call/arguments/neighbours.ts";
 import { withOutcome } from "../../call/effects.ts";
 import { formatErasureId } from "../../erasure/id.ts";
 import { order } from "../../call/order.ts";
@@ -46,10 +39,9 @@ export async function purge(
       `Cannot ${what()}: the range has no keys; its end must be after its start`,
     );
   }
+  refuseNeighbours(what(), range, options);
   await context.upgraded.check(what, options, 4);
   const { topology } = context.orderer;
-  const prefix = options?.insist ? "" : prefixOf(range as KeyBounds);
-  refuseNeighbours(what(), prefix, topology.groups.map((group) => group.keys));
   const owners = new Set(partitionsOf(topology).covering(keys.from, keys.to).map(({ group }) => group));
   // Only a group itself knows whether it once had the keys.
   const groups = topology.groups.filter(({ spans }) => spans.length === 0);
@@ -81,7 +73,6 @@ export async function purge(
       position: formatPosition(positions.reduce<Position>((a, b) => latest(a, b ?? start), start)),
       groups: purged,
       ...unconfirmed.length > 0 && { unconfirmed },
-      ...prefixWarnings(prefix),
       erasure: formatErasureId({
         kind: "purge",
         ...keys,
@@ -96,10 +87,6 @@ export async function purge(
     remark: `; they are purged in ${purged.join(", ")}, but may have old values in ${failed.join(", ")}; ` +
       "purge them again",
   }, { outcome: "unknown" });
-}
-
-function prefixOf({ prefix = "" }: KeyBounds): string {
-  return typeof prefix === "string" ? prefix : new TextDecoder().decode(prefix);
 }
 
 interface Asked {

@@ -13,6 +13,7 @@ import { formatPosition, latest } from "../../../core/position.ts";
 import { errorFrom, reasonOf, reworded } from "../../../core/reasons.ts";
 import { groupById } from "../../../core/topology.ts";
 import type { CallOptions, Kv, Reverted, RevertedKey, RevertOptions, Txn, Version } from "../../api.ts";
+import { refuseNeighbours } from "../../call/arguments/neighbours.ts";
 import type { Context } from "../../call/context.ts";
 import { parseAfter } from "../../call/arguments/parse.ts";
 import { boundary } from "../../call/peers/positions.ts";
@@ -58,6 +59,7 @@ export async function revert(
   ...[range, to, options]: Parameters<Kv["revert"]>
 ): Promise<Reverted> {
   const keys = parseReverted(range, context.limits);
+  refuseNeighbours(what(), range, options);
   return await inSteps(options || {}, async (options) => {
     await context.upgraded.check(what, limitsOf(options), 3);
     const target = { keys, isDry: Boolean(options.dryRun) };

@@ -20,11 +20,11 @@ test("a wildcard or a missing slash neither reports a false success nor moves ot
 
   expect(await run("place t/42/* c")).toEqual(saying(2, 'remove the "*"'));
   expect(await run("place t/4 c")).toEqual(
-    saying(2, 'also covers keys such as "t/42/…". Its keys and logs are in'),
+    saying(2, 'also covers keys such as "t/42/…"'),
   );
   expect((await cluster.node(1).locate("t/42/")).homes.map(({ group }) => group)).toEqual(["b"]);
-  expect(await run("place t/5 c")).toEqual(saying(0, 'warning: the prefix "t/5" does not end with "/"'));
-  expect(await run("place t/5 c")).toEqual([0, ""]);
+  expect(await run("place t/5 c")).toEqual(saying(2, "--insist"));
+  expect(await run("place t/5 c --insist")).toEqual([0, ""]);
   expect(await run("place u:5: c")).toEqual([0, ""]);
 
   expect(await run("kv purge --prefix t/42/*")).toEqual(saying(2, 'remove the "*"'));
@@ -36,7 +36,12 @@ test("a wildcard or a missing slash neither reports a false success nor moves ot
   expect(await run("kv purge --prefix t/4")).toEqual(saying(2, 'also covers keys such as "t/42/…"'));
   expect((await kv.get("t/42/name", { at: version }))?.text()).toBe("old");
   expect(await run("kv purge --start t/4 --end t/5")).toEqual(saying(0, "erase the old values"));
-  expect(await run("kv purge t/42/")).toEqual(saying(0, 'purges only the key "t/42/"'));
+  expect(await run("kv purge t/42/")).toEqual(saying(2, "names only one key"));
+  for (const command of ["kv del", "kv del --dry-run", "kv revert --to now"]) {
+    expect(await run(`${command} --prefix t/4`)).toEqual(saying(2, "--insist"));
+    expect(await run(`${command} --prefix t/*`)).toEqual(saying(2, 'remove the "*"'));
+  }
+  expect(await run("kv del --prefix t/4 --insist")).toEqual([0, ""]);
   expect(await run("kv purge t/42/name")).toEqual([0, expect.not.stringContaining("warning")]);
 });
 

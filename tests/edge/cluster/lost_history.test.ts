@@ -90,7 +90,7 @@ async function expectLost(kv: Kv, at: string): Promise<void> {
     kv.get("a", { at }),
     kv.scan({ at }),
     kv.count({ at }),
-    kv.revert({ prefix: "a" }, at),
+    kv.revert({ start: "a", end: "b" }, at),
     watched(),
   ];
   expect(await Promise.all(reads.map((read) => read.then(() => "served", ({ code }) => code)))).toEqual(

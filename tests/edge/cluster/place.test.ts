@@ -39,7 +39,7 @@ async function refusesBadArguments(carillon: CarillonWithAdmin & Placement): Pro
       () => carillon.place("t/", "syd"),
       () => carillon.place("t/", "sin", { dryrun: true } as never),
       () => carillon.place("t/", "sin", { keepHistory: true }),
-      () => carillon.place("etcd/k", "sin"),
+      () => carillon.place("etcd/k/", "sin"),
     ]
   ) {
     const { code, outcome, message } = await failure(call());

@@ -1,5 +1,5 @@
 /** Sign-ups depend only on the regions that they need, and take no neighbour. */
-import { expect, spyOn, test } from "bun:test";
+import { expect, test } from "bun:test";
 import { reasonOf } from "../../../core/reasons.ts";
 import { type ClusterDocument, movesOf, withMeta } from "../../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
@@ -12,7 +12,6 @@ import { logMovesMax, logsMustWait, startLogMoves } from "../../../edge/cluster/
 import { advanceJobs, moveJobsMax, queueJob } from "../../../edge/cluster/changes/move_jobs.ts";
 import type { Change } from "../../../edge/cluster/document/change.ts";
 import { prefixRange } from "../../../edge/cluster/document/prefixes.ts";
-import { refuseNeighbours } from "../../../services/call/arguments/neighbours.ts";
 import { after, judged, viewOf } from "./documents.ts";
 import { QuotaRules } from "../../../services/call/quotas/rules.ts";
 
@@ -120,26 +119,7 @@ slow.test("a sign-up names the owner that is down, and one under its region's pr
   await client.log("iad/tenant/1/events").append("still served");
 });
 
-test.each([
-  ["t/4", "t/42/", true],
-  ["t/4", "t/40/", true],
-  ["t/4", "t/42", true],
-  ["t/acme", "t/acme-corp/", true],
-  ["t:é", "t:éa:", true],
-  ["t/4", "t/4/", false],
-  ["t/4", "t/4/a/", false],
-  ["t:4", "t:4:", false],
-  ["t.4", "t.4.", false],
-  ["t/4", "t/4", false],
-  ["t/4", "t/52/", false],
-  ["t/", "t/42/", false],
-])("the prefix %s beside the range %s is refused: %p", (prefix, placed, isRefused) => {
-  const call = expect(() => refuseNeighbours("do it", prefix, [[prefixRange(placed)]]));
-  (isRefused ? call : call.not).toThrow();
-});
-
 slow.test("no entrance places or purges a neighbour, unless the caller insists", async () => {
-  using _ = spyOn(console, "warn").mockImplementation(() => {});
   await using cluster = await start();
   const [node, client] = [cluster.node(1), await cluster.client(1)];
   await node.place("t/42/", "sin");
@@ -150,14 +130,12 @@ slow.test("no entrance places or purges a neighbour, unless the caller insists",
     const calls = [
       place("t/4", "iad"),
       place("t/4", "iad", { dryRun: true }),
+      place("t/5", "iad"),
       kv.purge({ prefix: "t/4" }),
       kv.purge({ prefix: new TextEncoder().encode("t/4") }),
     ];
     for (const error of await Promise.all(calls.map((call) => failure(call)))) {
       expect([reasonOf(error)?.kind, error.outcome]).toEqual(["covers-neighbour", "none"]);
-    }
-    for (const { warnings } of [await place("t/5", "iad"), await kv.purge({ prefix: "t/5" })]) {
-      expect(warnings).toMatchObject([{ kind: "covers-neighbour" }]);
     }
   }
   const purge = (query: string) => fetch(`${cluster.url(1)}/v1/purge?prefix=t/4${query}`, { method: "POST" });

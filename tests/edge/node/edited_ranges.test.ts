@@ -419,7 +419,7 @@ slow.test("a spanning group is refused once it would cost a group its checkpoint
   const { kv, components: { node } } = site.cluster.node("n1");
   await kv.put("a", "1");
   // An erasure trims the log, and replaces the journal.
-  const { erasure } = await kv.purge({ prefix: "b" });
+  const { erasure } = await kv.purge({ start: "b", end: "c" });
   await site.cluster.node("n1").erasure(erasure!, { waitMs: 60_000 });
   expect(node.view().groups[0]!.trimmed).toBeGreaterThan(0);
   const refusal = await site.edit({

@@ -71,6 +71,20 @@ const shared: Record<string, Case> = {
   limit: yields({ limit: 2 }, ["1", "2"]),
   reverse: yields({ reverse: true }, ["3", "2", "1"]),
   keysOnly: yields({ keysOnly: true }, ["", "", ""]),
+  async live(s) {
+    const { cursor } = await s.kv.scan({ prefix: s.prefix, limit: 1 });
+    await s.kv.delete(`${s.prefix}3`);
+    expect(textsOf(await s.call({ cursor, live: true }))).toEqual(["2"]);
+  },
+  // one_moment.test.ts has its effect.
+  "kv.getMany live": async (s) => expect(await s.outcome({ live: true, at: s.version })).toBe("bad-request"),
+  async keepTtl(s) {
+    const { key } = s;
+    await s.kv.put(key, "", { ttlMs: minuteMs });
+    const condition = s.operation.method === "put" && { ifEntry: await s.kv.get(key) };
+    await s.call({ ...condition, keepTtl: false });
+    expect((await s.kv.get(key))!.expiresAtMs).toBeUndefined();
+  },
   async cursor(s) {
     const { cursor } = await s.kv.scan({ prefix: s.prefix, limit: 1 });
     expect(textsOf(await s.call({ cursor }))).toEqual(["2", "3"]);
@@ -113,16 +127,17 @@ const own: Record<string, Case> = {
   },
   async "kv.list limit"(s) {
     // It is the size of a page, and the second page is read later.
-    const entries = s.open({ limit: 2, consistency: "linearizable" });
+    const entries = s.open({ limit: 2, consistency: "linearizable", live: true });
     await entries.next();
     await s.kv.deleteRange({ prefix: s.prefix });
     expect(textsOf({ entries: await Array.fromAsync(entries) })).toEqual(["2"]);
   },
-  async "kv.purge insist"(s) {
-    const warnings = async (insist: boolean) =>
-      (await s.call({ insist }, { prefix: `${s.prefix}1` })).warnings?.length;
-    using _ = spyOn(console, "warn").mockImplementation(() => {});
-    expect([await warnings(false), await warnings(true)]).toEqual([1, undefined]);
+  async insist(s) {
+    const range = { prefix: `${s.prefix}1` };
+    await expect(s.call({}, range)).rejects.toMatchObject({
+      facts: { because: { kind: "covers-neighbour" } },
+    });
+    await s.call({ insist: true }, range);
   },
   async "kv.revert dryRun"(s) {
     await s.kv.delete(s.key);

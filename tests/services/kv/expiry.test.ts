@@ -189,7 +189,7 @@ test("a watch that resumes after its last position gets every change once, or a 
   const [a, b] = all.services as [Services, Services];
   for (let n = 0; n < 9; n++) await a.kv.put(`k${n}`, "");
   const begin = a.position();
-  await a.kv.deleteRange({ prefix: "k" });
+  await a.kv.deleteRange({ start: "k", end: "l" });
   await a.kv.put("k", "after");
   const seen: string[] = [];
   let after = begin;
@@ -241,7 +241,7 @@ test("with very many entries a range is deleted in steps", async () => {
   const [a] = all.services as [Services];
   await Promise.all(Array.from({ length: 20_001 }, (_, n) => a.kv.put(`k${n}`, "")));
   const before = all.sequencer.ordered.length;
-  expect(await a.kv.deleteRange({ prefix: "k" })).toMatchObject({ deleted: 20_001 });
+  expect(await a.kv.deleteRange({ start: "k", end: "l" })).toMatchObject({ deleted: 20_001 });
   expect([await keysOf(a), all.sequencer.ordered.length - before]).toEqual([[], 3]);
 });
 

@@ -147,10 +147,13 @@ test(
 );
 
 const retried: [string, (txn: Txn) => Txn][] = [
-  ["a range that stays", (txn) => txn.deleteRange({ prefix: "f" }).put("z", "")],
+  ["a range that stays", (txn) => txn.deleteRange({ start: "f", end: "g" }).put("z", "")],
   ["a range that is split", (txn) => txn.deleteRange({ start: "f", end: "h" })],
   ["equal counts in two groups", (txn) => txn.deleteRange({ start: "g", end: "o" })],
-  ["ranges that end up in one group", (txn) => txn.deleteRange({ prefix: "g" }).deleteRange({ prefix: "n" })],
+  [
+    "ranges that end up in one group",
+    (txn) => txn.deleteRange({ start: "g", end: "h" }).deleteRange({ start: "n", end: "o" }),
+  ],
   ["failed checks in two groups", (txn) => txn.check("g", null).check("n", null).put("z", "")],
   ["a failed range check", (txn) => txn.checkRange({ start: "g" }, "0".repeat(20)).put("z", "")],
   ["a result of over 64 KiB", (txn) => {

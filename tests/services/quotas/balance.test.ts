@@ -41,12 +41,19 @@ const writes: Record<string, readonly [string, (txn: Txn) => { commit(): Promise
   "a key that is deleted in three ways": [
     "bytes",
     (txn) =>
-      txn.delete("t/1/old/0").deleteRange({ prefix: "t/1/old/0" }).deleteRange({ prefix: "t/1/old/0" })
+      txn.delete("t/1/old/0").deleteRange({ start: "t/1/old/0", end: "t/1/old/1" }).deleteRange({
+        start: "t/1/old/0",
+        end: "t/1/old/1",
+      })
         .append("t/1/events", text(1_500)),
   ],
   "a key that is deleted and put back": [
     "bytes",
-    (txn) => txn.deleteRange({ prefix: "t/1/old/0" }).put("t/1/old/0", text(1_000)).append("t/1/events", ""),
+    (txn) =>
+      txn.deleteRange({ start: "t/1/old/0", end: "t/1/old/1" }).put("t/1/old/0", text(1_000)).append(
+        "t/1/events",
+        "",
+      ),
   ],
 };
 

@@ -38,7 +38,7 @@ test("the counters equal a fresh count after every kind of change", async () => 
       () => kv.put("t/1/3", "vvv"),
       () => cluster.sleep(1_000),
       () => node.txn().delete("t/1/5").put("t/1/new", { json: 1 }).sum("t/1/sum", 7).commit(),
-      () => kv.deleteRange({ prefix: "t/1/1" }),
+      () => kv.deleteRange({ start: "t/1/1", end: "t/1/2" }),
       () => log.create({ consumers: ["c"] }),
       () => burst(9, () => log.append("v".repeat(20_000))),
       () => log.append("later", { delayMs: 60_000 }),

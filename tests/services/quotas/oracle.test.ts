@@ -5,6 +5,7 @@
 import { expect } from "bun:test";
 import type { Txn } from "../../../services/api.ts";
 import { slow } from "../../harness/slow.ts";
+import { prefixEnd } from "../../../services/machines/keys.ts";
 import { Prng } from "../../sim/prng.ts";
 import { burst, limit, outcomeOf, start } from "./kit.ts";
 
@@ -19,8 +20,8 @@ function draw(prng: Prng, step: number): (txn: Txn) => Txn {
     (txn) => txn.put(key, value),
     (txn) => txn.put(key, value, { ttlMs: 3_600_000 }),
     (txn) => txn.delete(key),
-    (txn) => txn.deleteRange({ prefix }),
-    (txn) => txn.deleteRange({ prefix }).put(key, value),
+    (txn) => txn.deleteRange({ start: prefix, end: prefixEnd(prefix)! }),
+    (txn) => txn.deleteRange({ start: prefix, end: prefixEnd(prefix)! }).put(key, value),
   ]) as (txn: Txn) => Txn;
 }
 

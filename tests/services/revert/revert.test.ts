@@ -114,9 +114,9 @@ slow.test("a write during the revert is kept", async () => {
   const { kv } = node;
   const to = await fill(node, "k", 1_002, () => "old");
   await fill(node, "k", 1_005, () => "bad");
-  const first = await kv.revert({ prefix: "k" }, to, { paged: true });
+  const first = await kv.revert({ start: "k", end: "l" }, to, { paged: true });
   await node.txn().put("k01000", "new").put("k01002", "new").delete("k01001").put("k01009", "new").commit();
-  expect(lines(await kv.revert({ prefix: "k" }, to, { cursor: first.cursor! }))).toEqual([
+  expect(lines(await kv.revert({ start: "k", end: "l" }, to, { cursor: first.cursor! }))).toEqual([
     "skipped k01000 written",
     "skipped k01001 written",
     "skipped k01002 written",
@@ -133,9 +133,12 @@ test("1 000 changes among many equal keys are one transaction, and large values 
   for (const key of ["v1", "v2", "v3"]) await node.kv.put(key, key[1]!.repeat(1 << 20));
   const [to, before] = [await now(node.kv), await state(node.kv)];
   await node.kv.deleteRange({ start: "k00700", end: "k01700" });
-  await node.kv.deleteRange({ prefix: "v" });
-  expect(await node.kv.revert({ prefix: "k" }, to)).toMatchObject({ recreated: 1_000, transactions: 1 });
-  expect(await node.kv.revert({ prefix: "v" }, to)).toMatchObject({ recreated: 3, transactions: 3 });
+  await node.kv.deleteRange({ start: "v", end: "w" });
+  expect(await node.kv.revert({ start: "k", end: "l" }, to)).toMatchObject({
+    recreated: 1_000,
+    transactions: 1,
+  });
+  expect(await node.kv.revert({ start: "v", end: "w" }, to)).toMatchObject({ recreated: 3, transactions: 3 });
   expect(await state(node.kv)).toEqual(before);
 });
 
@@ -147,10 +150,10 @@ slow.test("its own writes do not evict the history that it needs, even if it is 
   await fill(cluster.node("n1"), "k", 4_000, () => "x".repeat(1_000));
   let cursor = {};
   for (let step = 0; step < 3; step++) {
-    cursor = { cursor: (await kv.revert({ prefix: "k" }, to, { paged: true, ...cursor })).cursor };
+    cursor = { cursor: (await kv.revert({ start: "k", end: "l" }, to, { paged: true, ...cursor })).cursor };
     await cluster.sleep(1_000);
   }
-  expect(await kv.revert({ prefix: "k" }, to)).toMatchObject({ restored: 1_000, transactions: 1 });
+  expect(await kv.revert({ start: "k", end: "l" }, to)).toMatchObject({ restored: 1_000, transactions: 1 });
   expect(await state(kv)).toEqual(before);
   // Its hold has ended.
   await fill(cluster.node("n1"), "k", 1_000, () => "x".repeat(1_000));
@@ -169,12 +172,12 @@ slow.test.each(["a dry run", "a repeat that fails"])(
     await fill(node, "k", 4_000, () => "x".repeat(1_000));
     let cursor = {};
     for (let step = 0; step < 3; step++) {
-      cursor = { cursor: (await kv.revert({ prefix: "k" }, to, { paged: true, ...cursor })).cursor };
+      cursor = { cursor: (await kv.revert({ start: "k", end: "l" }, to, { paged: true, ...cursor })).cursor };
     }
-    if (between === "a dry run") await kv.revert({ prefix: "k" }, to, { dryRun: true });
-    else await failure(kv.revert({ prefix: "k" }, to, { signal: AbortSignal.abort() }));
+    if (between === "a dry run") await kv.revert({ start: "k", end: "l" }, to, { dryRun: true });
+    else await failure(kv.revert({ start: "k", end: "l" }, to, { signal: AbortSignal.abort() }));
     await cluster.sleep(2_000);
-    expect(await kv.revert({ prefix: "k" }, to)).toMatchObject({ restored: 1_000 });
+    expect(await kv.revert({ start: "k", end: "l" }, to)).toMatchObject({ restored: 1_000 });
     expect(await state(kv)).toEqual(before);
   },
 );
@@ -197,7 +200,7 @@ test("if the history of one group falls short, it says how far that reaches and 
   await using cluster = await started(1, { serviceLimits: { historyBytes: 256 << 10 } }, twoGroups);
   const { kv } = await cluster.client("n1");
   const to = await fill(cluster.node("n1"), "a", 1_100, () => "old");
-  await kv.deleteRange({ prefix: "a" });
+  await kv.deleteRange({ start: "a", end: "b" });
   for (let round = 0; round < 100; round++) await kv.put("z", "v".repeat(20_000));
   const { code, outcome, message, facts } = await failure(kv.revert({ everything: true }, to));
   const time = new Date(facts!["oldestAtMs"] as number).toISOString();
@@ -209,7 +212,7 @@ test("if the history of one group falls short, it says how far that reaches and 
     } (${time}); nothing was changed`,
   ]);
   expect(await state(kv, "a")).toEqual({});
-  expect((await kv.revert({ prefix: "a" }, to)).recreated).toBe(1_100);
+  expect((await kv.revert({ start: "a", end: "b" }, to)).recreated).toBe(1_100);
 });
 
 test("under the merge rr, it takes a position, and one transaction for each group", async () => {
@@ -270,7 +273,9 @@ test("it needs the right to write the range, and a cursor does not widen that", 
   const { position: to } = await admin.txn().put("t/k", "old").put("u", "old").commit();
   await admin.kv.deleteRange({ everything: true });
   for (
-    const refused of [reader.revert({ prefix: "t/" }, to), writer.revert({ prefix: "t" }, to)].map(failure)
+    const refused of [reader.revert({ prefix: "t/" }, to), writer.revert({ start: "t", end: "u" }, to)].map(
+      failure,
+    )
   ) {
     expect(await refused).toMatchObject({ code: "forbidden" });
   }
@@ -311,7 +316,7 @@ slow.test("keys that expire during the revert do not make it fail", async () => 
   const before = await state(node.kv);
   await Promise.all(Object.keys(before).map((key, at) => node.kv.put(key, "bad", { ttlMs: 10 + at * 50 })));
   await cluster.sleep(1_000);
-  expect(await node.kv.revert({ prefix: "k" }, to)).toMatchObject({ skipped: 0, transactions: 1 });
+  expect(await node.kv.revert({ start: "k", end: "l" }, to)).toMatchObject({ skipped: 0, transactions: 1 });
   expect(await state(node.kv)).toEqual(before);
 });
 
@@ -321,7 +326,7 @@ test("it does not read the keys between two changes", async () => {
   const to = await fill(node, "k", 8_000, () => "old");
   await node.txn().delete("k00000").put("k05000", "bad").put("k05001", "bad").commit();
   using pages = spyOn(scans, "scanGroup");
-  expect(lines(await node.kv.revert({ prefix: "k" }, to))).toEqual([
+  expect(lines(await node.kv.revert({ start: "k", end: "l" }, to))).toEqual([
     "recreated k00000",
     "restored k05000",
     "restored k05001",

@@ -167,7 +167,9 @@ export class EagerReads {
     if (ttl !== null) this.#detach(this.#watchEnd(name, prng.pick(this.#stage.nodes())));
     this.#doomed.add(name);
     return ttl !== null || await this.#change([brief], prng.pick(this.#stage.nodes()), async ({ kv }) => {
-      await (prng.chance(0.5) ? kv.delete(name, writing) : kv.deleteRange({ prefix: name }, writing));
+      await (prng.chance(0.5)
+        ? kv.delete(name, writing)
+        : kv.deleteRange({ prefix: name }, { ...writing, insist: true }));
       return new Map([[name, gone]]);
     });
   }

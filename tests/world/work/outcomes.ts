@@ -83,7 +83,7 @@ const writes: Readonly<Record<string, Write>> = {
   },
   "delete a range": {
     prepare: putBoth,
-    write: ({ kv }, { a }, options) => kv.deleteRange({ prefix: a }, options),
+    write: ({ kv }, { a }, options) => kv.deleteRange({ prefix: a }, { ...options, insist: true }),
     effects: async (api, { a }, options) => [!await has(api, a, options)],
   },
   "transaction": {

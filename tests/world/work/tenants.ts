@@ -54,7 +54,10 @@ const attempts: Readonly<Record<string, readonly [Right | "never", Attempt]>> = 
   "increment": ["write", ({ kv }, prefix, options) => kv.increment(`${prefix}k`, 1, options)],
   "add": ["write", ({ kv }, prefix, options) => kv.add(`${prefix}added/`, "1", options)],
   "delete": ["write", ({ kv }, prefix, options) => kv.delete(`${prefix}k`, options)],
-  "deleteRange": ["write", ({ kv }, prefix, options) => kv.deleteRange({ prefix: `${prefix}k` }, options)],
+  "deleteRange": [
+    "write",
+    ({ kv }, prefix, options) => kv.deleteRange({ prefix: `${prefix}k` }, { ...options, insist: true }),
+  ],
   "a read in a transaction": [
     "read",
     (api, prefix, options) => api.txn().put(`${own}k`, "1").get(`${prefix}k`).commit(options),

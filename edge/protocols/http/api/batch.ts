@@ -55,6 +55,10 @@ const call = object({
   "reverse?": { type: "boolean", description: "With `scan`: in descending order." },
   "live?": { type: "boolean", description: "With `scan`: reads the current state, not that of the cursor." },
   "keysOnly?": { type: "boolean", description: "With `scan`: without values." },
+  "keepTtl?": {
+    type: "boolean",
+    description: "With `put` and `update`: `false` removes the TTL, which a conditional write keeps.",
+  },
   "consumer?": text("With `take` and `settle`: the name of the consumer."),
   "lease?": duration(`With ${having("lease")}: how long the records are leased.`),
   "maxTries?": count("With `take`: delivery attempts before a record is dead-lettered; 0 for unlimited."),

@@ -109,7 +109,6 @@ export const clusterSchemas = {
     ...home,
     from: list(object(home), "Where its keys and logs were. Empty if nothing had to move."),
     endsHistory: about(flag, "Keys leave a region, so reads and reverts cannot reach before the move."),
-    warnings: maybe(list(reason), "Present if the prefix ends inside a name."),
     erasure: maybe(text, "The id for `GET /v1/erasure`. Absent after a dry run."),
     lastJob: maybe(count, "Only after a dry run with `last-job`: the value for that parameter."),
   }),

@@ -1,6 +1,6 @@
 /** The key-value routes, and the handlers of those for one entry. */
 import { CarillonError } from "../../../../core/errors.ts";
-import type { Entry, Key, Kv, LastingOptions, Refused, WriteResult } from "../../../../services/api.ts";
+import type { Entry, Key, Kv, Refused, ReplacingOptions, WriteResult } from "../../../../services/api.ts";
 import { OverwrittenEntry } from "../../../../services/kv/overwritten.ts";
 import { parseOperandText } from "../../../../services/machines/txn/numbers.ts";
 import { kvOperations } from "../../../../services/operations/kv.ts";
@@ -19,12 +19,13 @@ import { valueHeaders } from "./value_headers.ts";
 import { changed } from "./watch.ts";
 
 const ttl = parameter.ttl(
-  "The entry expires this many seconds after the write, or after a duration such as `10m`. Without it, the entry does not expire.",
+  "The entry expires this many seconds after the write, or after a duration such as `10m`. Without it, a write with `If-Match` keeps the entry's TTL, and any other entry does not expire.",
 );
 const prefer = parameter.plain(
   "`return=representation`: if the condition fails, the error includes the current value.",
   "return=representation",
 );
+const insist = parameter.flag("Accepts a prefix that ends inside a name, and so covers its neighbours.");
 const keyTo = (verb: string) => ({
   ...parameter.key.key,
   missing: `Cannot ${verb} an entry: specify the key with ?key=`,
@@ -55,7 +56,16 @@ const putting = {
     "`Content-Encoding` are refused: store compressed data as `application/gzip`.\n\n" +
     "Expiry is an ordered deletion that watches see, normally within 250 ms. Entries written just " +
     "after a node has restarted can expire up to 4 s late.",
-  headers: { ...parameter.matchHeaders, ...parameter.createHeaders, "carillon-ttl": ttl, prefer },
+  headers: {
+    ...parameter.matchHeaders,
+    ...parameter.createHeaders,
+    "carillon-ttl": ttl,
+    "carillon-remove-ttl": parameter.filling(
+      "removesTtl",
+      parameter.flag("With `If-Match`: the entry loses its TTL."),
+    ),
+    prefer,
+  },
   body: rawBody("hello"),
   answers: {
     201: {
@@ -173,6 +183,7 @@ export const kvRoutes: Routes = {
       "Only that form accepts a condition or an idempotency key.",
     query: {
       ...parameter.range,
+      insist,
       everything: parameter.flag("Delete every key. Without this, a range is required."),
       paged: parameter.flag("Respond after about a second, with `more` if the request must be repeated."),
       key64: parameter.key64,
@@ -196,6 +207,7 @@ export const kvRoutes: Routes = {
     query: {
       ...parameter.key,
       ...parameter.range,
+      insist,
       everything: parameter.flag("Revert every key. Without this, a key or a range is required."),
       to: {
         ...parameter.moment("The time or position whose state is restored."),
@@ -227,7 +239,7 @@ export const kvRoutes: Routes = {
     query: {
       ...parameter.key,
       ...parameter.range,
-      insist: parameter.flag("Accepts a prefix that ends inside a name, and so covers its neighbours."),
+      insist,
       everything: parameter.flag("Purge every key. Without this, a key or a range is required."),
     },
     refuses: parameter.noConditions("a purge changes no entry"),
@@ -420,15 +432,24 @@ function expiryHeader({ expiresAtMs }: { readonly expiresAtMs?: number }): Recor
   return expiresAtMs === undefined ? {} : { "carillon-expires-at": new Date(expiresAtMs).toISOString() };
 }
 
-async function putEntry(call: RouteCall<{ readonly ttlMs?: number }>, key: Key): Promise<Reply> {
-  const { limits, request, service: { kv }, given: { ttlMs } } = call;
+async function putEntry(
+  call: RouteCall<{ readonly ttlMs?: number; readonly removesTtl?: true }>,
+  key: Key,
+): Promise<Reply> {
+  const { limits, request, service: { kv }, given: { ttlMs, removesTtl } } = call;
   const condition = writeCondition(request.headers);
   // As `call.readValue`, which would add a promise to every put.
   const type = contentType(request);
   call.authorize(key);
   const value = { bytes: await readBody(request, limits.valueBytesMax), type };
   const options = call.remaining(ttlMs === undefined ? undefined : { ttlMs });
-  const result = await putUnder(kv, condition, key, value, options);
+  const result = await putUnder(
+    kv,
+    condition,
+    key,
+    value,
+    removesTtl ? { ...options, keepTtl: false } : options,
+  );
   if (!result.ok) return conditionFailed(request, "put", key, condition, result);
   return {
     status: result.created ? 201 : 204,
@@ -442,7 +463,7 @@ function putUnder(
   condition: Condition,
   key: Key,
   value: { readonly bytes: Uint8Array; readonly type: string },
-  options: LastingOptions,
+  options: ReplacingOptions,
 ): Promise<WriteResult> {
   switch (condition.kind) {
     case "always":

@@ -33,6 +33,7 @@ const rangeParameters = [
   "keys-only",
   "live",
   "everything",
+  "insist",
 ];
 /** Entries that a stream reads at a time. */
 const streamPageEntries = 500;
@@ -95,8 +96,8 @@ async function streamScan(call: RouteCall, options: Mutable<ScanOptions>): Promi
 export async function revert(
   call: RouteCall<WatchRange & RevertOptions & { readonly everything?: true; readonly to: string }>,
 ): Promise<Reply> {
-  const { to, dryRun = false, paged = false, cursor, ...range } = call.given;
-  const options = { ...call.options, dryRun, paged, ...cursor !== undefined && { cursor } };
+  const { to, dryRun = false, paged = false, cursor, insist, ...range } = call.given;
+  const options = { ...call.options, insist, dryRun, paged, ...cursor !== undefined && { cursor } };
   return call.answer(revertedData(await call.service.kv.revert(range, to, options)));
 }
 
@@ -108,17 +109,19 @@ export async function purge(
 }
 
 export async function deleteRange(
-  call: RouteCall<KeyBounds & { readonly everything?: true; readonly paged?: boolean }>,
+  call: RouteCall<
+    KeyBounds & { readonly everything?: true; readonly paged?: boolean; readonly insist?: true }
+  >,
 ): Promise<Reply> {
   if (writeCondition(call.request.headers).kind !== "always") {
     throw badRequest("Cannot delete a range under a condition: If-Match is for one entry");
   }
-  const { everything, paged = false, ...range } = call.given;
+  const { everything, paged = false, insist, ...range } = call.given;
   if (everything && Object.keys(range).length > 0) {
     throw badRequest('Cannot delete "everything" and a range together: specify only one', {
       parameter: "everything",
     });
   }
-  const options = { ...call.options, paged };
+  const options = { ...call.options, paged, insist };
   return call.answer({ ...await call.service.kv.deleteRange(everything ? { everything } : range, options) });
 }

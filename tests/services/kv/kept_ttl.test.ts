@@ -1,0 +1,57 @@
+/** Updates and compare-and-sets keep a TTL, and calls that destroy refuse a prefix that ends inside a name. */
+import { expect, test } from "bun:test";
+import type { PurgingKv } from "../../../services/api.ts";
+import type { Cluster } from "../../harness/cluster.ts";
+import { started } from "../revert/kit.ts";
+import { failure } from "../../harness/failure.ts";
+
+async function kvOf(cluster: Cluster, how: string): Promise<PurgingKv> {
+  return (how === "embedded" ? cluster.node(1) : await cluster.client(1)).kv;
+}
+
+test.each(["embedded", "client"])(
+  "%s: a conditional write keeps the expiry time, unless it is told not to",
+  async (how) => {
+    await using cluster = await started(1);
+    const kv = await kvOf(cluster, how);
+    await kv.put("login", "1", { ttlMs: 60_000 });
+    const { expiresAtMs } = (await kv.get("login"))!;
+    const kept = { ok: true, created: false, expiresAtMs };
+    const updates = await Promise.all(["2", "3", "4"].map((text) => kv.update("login", text)));
+    expect(updates).toMatchObject([kept, kept, kept]);
+    const entry = (await kv.get("login"))!;
+    const once = { ifEntry: entry, idempotencyKey: "once" };
+    expect(await kv.put("login", "5", once)).toMatchObject(kept);
+    expect(await kv.put("login", "5", once)).toMatchObject({ ...kept, replayed: true });
+    expect(await failure(kv.put("login", "other", once))).toMatchObject({ code: "key-reused" });
+    const { version } = (await kv.get("login"))!;
+    const [won, lost] = await Promise.all(
+      ["6", "7"].map((text) => kv.put("login", text, { ifVersion: version })),
+    );
+    expect([won, !lost!.ok && lost!.current?.text()]).toMatchObject([kept, "6"]);
+    expect(await kv.get("login")).toMatchObject({ expiresAtMs });
+    expect(await kv.update("missing", "1")).toMatchObject({ ok: false, current: null });
+
+    await kv.update("login", "8", { keepTtl: false });
+    expect((await kv.get("login"))!.expiresAtMs).toBeUndefined();
+    expect(await kv.update("login", "9")).not.toHaveProperty("expiresAtMs");
+    await kv.update("login", "10", { ttlMs: 60_000 });
+    await kv.put("login", "11");
+    expect((await kv.get("login"))!.expiresAtMs).toBeUndefined();
+  },
+);
+
+test.each(["embedded", "client"])("%s: a prefix that ends inside a name needs insist", async (how) => {
+  await using cluster = await started(1);
+  const kv = await kvOf(cluster, how);
+  await kv.put("other", "");
+  const { position } = await kv.read("tenant/42/name");
+  await kv.put("tenant/42/name", "Acme");
+  const range = { prefix: "tenant/4" };
+  for (const call of [kv.deleteRange(range), kv.revert(range, position), kv.purge(range)].map(failure)) {
+    expect(await call).toMatchObject({ outcome: "none", facts: { because: { kind: "covers-neighbour" } } });
+  }
+  expect(await kv.revert(range, position, { insist: true, dryRun: true })).toMatchObject({ deleted: 1 });
+  expect(await kv.deleteRange(range, { insist: true })).toMatchObject({ deleted: 1 });
+  await kv.purge(range, { insist: true });
+});
