@@ -3,10 +3,10 @@ import type { CarillonError } from "../../core/errors.ts";
 import type { Job, Settled, Settlement, Taken, TakeOptions } from "../../services/api.ts";
 import { consumerOperations } from "../../services/operations/log.ts";
 import { needsLevel6, olderSettlement } from "../../services/queue/older_settlement.ts";
-import { takeRemotely, withRevival } from "../../services/queue/remote_take.ts";
+import { takeRemotely } from "../../services/queue/remote_take.ts";
 import { type Batched, batchItem } from "./batch_item.ts";
 import { type Document, documentsOf, maybeNumber, numberOf, recordOf, textOf, textsOf } from "./items.ts";
-import { hostOf, revivedOf } from "./queue.ts";
+import { hostOf } from "./queue.ts";
 import { type DataRequest, jsonBody, polled, type Recorded, withQuery } from "./request.ts";
 import type { Transport } from "./transport.ts";
 
@@ -43,9 +43,9 @@ export class RemoteLeases {
 
   #take(options: TakeOptions = {}): Promise<Taken> {
     const maxTries = options.maxTries === Infinity ? 0 : options.maxTries;
-    let first: Taken | undefined;
+    let hasTaken = false;
     const ask = (waitMs: number, generation: number | undefined): Promise<Taken> => {
-      const mustExist = !options.waitOnly && first !== undefined || options.mustExist;
+      const mustExist = !options.waitOnly && hasTaken || options.mustExist;
       const fields = { ...options, maxTries, waitMs, generation, mustExist };
       // A long poll would hold a batch open, and only headers have the flags.
       const isPlain = waitMs === 0 && !options.waitOnly && !mustExist && !options.countCrashes;
@@ -57,14 +57,13 @@ export class RemoteLeases {
         onlyReads: options.waitOnly === true,
         batched: isPlain ? this.#item(consumerOperations.take, fields) : undefined,
         result: (document) => {
-          const taken = {
+          hasTaken = true;
+          return {
             jobs: documentsOf(document, "jobs").map((job) => jobOf(job, this.#log, this.#name)),
             ...document.isolated === true && { isolated: true as const },
-            ...document.revived !== undefined && { revived: revivedOf(document.revived as Document) },
             ...maybeNumber({ generation, ...document }, "generation"),
             position: textOf(document, "position"),
           };
-          return withRevival(first ??= taken, taken);
         },
       });
     };

@@ -10,6 +10,7 @@ import type {
   Consumer,
   ConsumerInfo,
   Delay,
+  DropOptions,
   GenerationOptions,
   IdempotentOptions,
   JobChanged,
@@ -58,7 +59,7 @@ import { laneOfAll, laneOfLog } from "./lanes.ts";
 import { explainMissingRoute } from "./missing_route.ts";
 import { iteratorIn, workerIn } from "./part.ts";
 import type { Parts } from "./parts.ts";
-import { consumerOf, hostOf, RemoteConsumer, revivedOf } from "./queue.ts";
+import { consumerOf, hostOf, insisting, RemoteConsumer } from "./queue.ts";
 import { type Body, type DataRequest, headersOf, jsonBody, polled, type Recorded, send } from "./request.ts";
 import type { SendToLog } from "./schedules.ts";
 import type { Transport } from "./transport.ts";
@@ -123,7 +124,6 @@ class RemoteLog implements Queue {
       result: (info) => ({
         ...infoOf(info),
         created: info.created === true,
-        ...info.revived !== undefined && { revived: documentsOf(info, "revived").map(revivedOf) },
       }),
     });
   }
@@ -136,8 +136,12 @@ class RemoteLog implements Queue {
     });
   }
 
-  async delete(options: IdempotentOptions = {}): Promise<LogDeleted> {
-    return await this.#send(logOperations.delete, options, { method: "DELETE", path: "", result: deletedOf });
+  async delete(options: IdempotentOptions & DropOptions = {}): Promise<LogDeleted> {
+    return await insisting(
+      options,
+      "",
+      (path) => this.#send(logOperations.delete, options, { method: "DELETE", path, result: deletedOf }),
+    );
   }
 
   async info(options: ReadOptions = {}): Promise<LogInfo> {
@@ -257,13 +261,18 @@ class RemoteLog implements Queue {
 
   async trim(
     offset: number,
-    options: IdempotentOptions & GenerationOptions = {},
+    options: IdempotentOptions & GenerationOptions & DropOptions = {},
   ): Promise<LogInfo & { readonly replayed?: true }> {
-    return await this.#send(logOperations.trim, options, {
-      method: "POST",
-      path: `/trim?before=${offset}`,
-      result: (info) => ({ ...infoOf(info), ...replayedOf(info) }),
-    });
+    return await insisting(
+      options,
+      `/trim?before=${offset}`,
+      (path) =>
+        this.#send(logOperations.trim, options, {
+          method: "POST",
+          path,
+          result: (info) => ({ ...infoOf(info), ...replayedOf(info) }),
+        }),
+    );
   }
 
   consume(consumer: string, options: ConsumeOptions = {}): AsyncIterableIterator<LeasedJob> {
@@ -501,6 +510,7 @@ function infoOf(document: Document): LogInfo {
     bytes: numberOf(document, "bytes"),
     ...(document.retention === undefined ? {} : { retention: document.retention as Retention }),
     ...maybeNumber(document, "firstAtMs"),
+    ...document.awaitsConsumer === true && { awaitsConsumer: true },
     position: textOf(document, "position"),
   };
 }

@@ -3,10 +3,10 @@ import type {
   CallOptions,
   Consumer,
   ConsumerInfo,
+  DropOptions,
   From,
   LogDeleted,
   ReadOptions,
-  Revived,
   SeekOptions,
   Settled,
   Settlement,
@@ -73,20 +73,25 @@ export class RemoteConsumer implements Consumer {
     const { unfinished = [], delays = [] } = options;
     const open = { ...unfinished.length > 0 && { unfinished }, ...delays.length > 0 && { delays } };
     const body = unfinished.length + delays.length === 0 ? {} : jsonBody(open);
-    return await this.#send(consumerOperations.seek, options, {
-      method: "POST",
-      path: withQuery("/seek", { from }),
-      content: () => body,
-      result: (result) => ({ next: numberOf(result, "next"), position: textOf(result, "position") }),
-    });
+    return await insisting(
+      options,
+      withQuery("/seek", { from }),
+      (path) =>
+        this.#send(consumerOperations.seek, options, {
+          method: "POST",
+          path,
+          content: () => body,
+          result: (result) => ({ next: numberOf(result, "next"), position: textOf(result, "position") }),
+        }),
+    );
   }
 
-  async forget(options: CallOptions = {}): Promise<LogDeleted> {
-    return await this.#send(consumerOperations.forget, options, {
-      method: "DELETE",
-      path: "",
-      result: deletedOf,
-    });
+  async forget(options: CallOptions & DropOptions = {}): Promise<LogDeleted> {
+    return await insisting(
+      options,
+      "",
+      (path) => this.#send(consumerOperations.forget, options, { method: "DELETE", path, result: deletedOf }),
+    );
   }
 
   /** The path of the request follows that of the consumer. */
@@ -101,6 +106,18 @@ export class RemoteConsumer implements Consumer {
   }
 }
 
+/** Nodes before 0.6.0 refuse the parameter, and drop jobs without it. */
+export function insisting<T>(
+  { insist }: DropOptions,
+  path: string,
+  send: (path: string) => Promise<T>,
+): Promise<T> {
+  if (!insist) return send(path);
+  return send(`${path}${path.includes("?") ? "&" : "?"}insist=1`).catch((error) =>
+    error?.facts?.parameter === "insist" ? send(path) : Promise.reject(error)
+  );
+}
+
 export function hostOf(transport: Transport): WorkerHost {
   return {
     platform: transport.platform,
@@ -109,14 +126,6 @@ export function hostOf(transport: Transport): WorkerHost {
     get isClosed() {
       return transport.closed;
     },
-  };
-}
-
-export function revivedOf(document: Document): Revived {
-  return {
-    consumer: textOf(document, "consumer"),
-    forgottenAtMs: numberOf(document, "forgottenAtMs"),
-    text: textOf(document, "text"),
   };
 }
 

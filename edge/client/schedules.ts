@@ -13,7 +13,7 @@ import type {
 import { parseConsumer, parseScheduleName } from "../../services/log/names.ts";
 import type { logOperations } from "../../services/operations/log.ts";
 import { dialectWarning } from "../../services/queue/schedule/dialects.ts";
-import { ruleOf } from "../../services/queue/schedule/timing.ts";
+import { newRuleOf } from "../../services/queue/schedule/timing.ts";
 import {
   contentOf,
   deletedOf,
@@ -39,7 +39,7 @@ export async function schedule(
   send: SendToLog,
   ...[name, timing, value, options = {}]: Parameters<JobLog["schedule"]>
 ): Promise<Schedule> {
-  ruleOf(timing);
+  newRuleOf(timing);
   const [{ everyMs, cron, timeZone }, content] = [timing, contentOf(value)];
   const query = new URLSearchParams(
     cron === undefined ? { every: `${everyMs}ms` } : { cron, "time-zone": timeZone ?? "UTC" },

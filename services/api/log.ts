@@ -1,14 +1,6 @@
 /** The interface of logs. */
 import type { CallOptions, IdempotentOptions, ReadOptions, Value, Version } from "./common.ts";
-import type {
-  ConsumeOptions,
-  Consumer,
-  ConsumerInfo,
-  Delay,
-  JobOptions,
-  LeasedJob,
-  Revived,
-} from "./queue.ts";
+import type { ConsumeOptions, Consumer, ConsumerInfo, Delay, JobOptions, LeasedJob } from "./queue.ts";
 
 /**
  * The retention policy of a log. Records beyond any of these limits are deleted within seconds, oldest first,
@@ -34,6 +26,11 @@ export interface GenerationOptions {
   readonly generation?: number | undefined;
 }
 
+export interface DropOptions {
+  /** Drops unfinished and dead jobs too. Without it, a call that would drop any throws `bad-request`. */
+  readonly insist?: boolean | undefined;
+}
+
 export interface LogInfo {
   readonly name: string;
   /** Rises whenever a log of this name is deleted and created again; see `GenerationOptions`. Older nodes omit it. */
@@ -52,6 +49,8 @@ export interface LogInfo {
    * this time. Absent if the log is empty, and with `cluster.merge = "rr"`.
    */
   readonly firstAtMs?: number;
+  /** The log has jobs with a delay, an id or a schedule, but no consumer. Retention deletes nothing until it has one. */
+  readonly awaitsConsumer?: true;
   readonly position: Version;
 }
 
@@ -157,7 +156,7 @@ export interface LogSettings {
   readonly retention?: Retention;
   /**
    * Makes the log a work queue. These consumers are created before the retention policy takes effect, so it
-   * deletes no record that they have not finished. Existing consumers keep their progress.
+   * deletes no record that they have not finished. Existing consumers keep their progress, and a forgotten one is refused.
    */
   readonly consumers?: readonly string[];
   /**
@@ -177,14 +176,14 @@ export interface Log {
    */
   create(
     settings?: LogSettings & CallOptions,
-  ): Promise<LogInfo & { readonly created: boolean; readonly revived?: readonly Revived[] }>;
+  ): Promise<LogInfo & { readonly created: boolean }>;
   /** Replaces the whole retention policy. Null keeps everything from now on. */
   retain(retention: Retention | null, options?: CallOptions): Promise<LogInfo>;
   /**
    * Deletes the log and its records. Readers get `not-found`. The name can be reused immediately, in any
    * group; the new log starts at offset 0.
    */
-  delete(options?: IdempotentOptions): Promise<LogDeleted>;
+  delete(options?: IdempotentOptions & DropOptions): Promise<LogDeleted>;
   /** Returns the log's offsets, size and settings. Throws `not-found` if it does not exist. */
   info(options?: ReadOptions): Promise<LogInfo>;
   /** Appends one record. Returns `ok: false` if `expect` does not match. */
@@ -204,7 +203,7 @@ export interface Log {
    */
   trim(
     offset: number,
-    options?: IdempotentOptions & GenerationOptions,
+    options?: IdempotentOptions & GenerationOptions & DropOptions,
   ): Promise<LogInfo & { readonly replayed?: true }>;
   /**
    * Iterates over jobs as a worker of the named consumer. Delivery is at-least-once, so make handlers

@@ -4,7 +4,7 @@
  * redelivered.
  */
 import type { CallOptions, ReadOptions, Version } from "./common.ts";
-import type { From, LogRecord } from "./log.ts";
+import type { DropOptions, From, LogRecord } from "./log.ts";
 
 interface HandingOut {
   /**
@@ -104,18 +104,8 @@ export interface Job extends LogRecord, JobNames {
   readonly crashes?: number;
 }
 
-/** A consumer that was forgotten, and that the call has created again. Finished jobs that the log still has run again. */
-export interface Revived {
-  readonly consumer: string;
-  /** In Unix milliseconds. */
-  readonly forgottenAtMs: number;
-  /** The warning, which the library also prints. */
-  readonly text: string;
-}
-
 export interface Taken {
   readonly jobs: readonly Job[];
-  readonly revived?: Revived;
   /** The job is delivered alone because its lease keeps expiring: it may be crashing its workers. */
   readonly isolated?: true;
   /** Changes when the log is deleted and recreated. Older nodes omit it. */
@@ -158,7 +148,7 @@ export interface Settled {
   readonly position: Version;
 }
 
-export interface SeekOptions extends CallOptions {
+export interface SeekOptions extends CallOptions, DropOptions {
   /** Offsets before `from` that are still to be delivered. */
   readonly unfinished?: readonly number[];
   /** Unfinished records that are withheld until a given time. At most 60 000, together with `unfinished`. */
@@ -201,7 +191,7 @@ export interface Consumer {
   readonly name: string;
   /**
    * Leases the oldest available records. The first call creates the consumer, at the oldest retained record.
-   * Throws `not-found` if the consumer is forgotten while the call waits.
+   * Throws `not-found` if the consumer has been forgotten.
    */
   take(options?: TakeOptions): Promise<Taken>;
   /** Acknowledges, retries, postpones, releases, extends or dead-letters jobs. */
@@ -210,14 +200,17 @@ export interface Consumer {
   info(options?: ReadOptions): Promise<ConsumerInfo>;
   /**
    * Moves the consumer to `from`, creating it if necessary. Earlier records count as finished, and all its
-   * leases end. Throws `past-tail` for an offset beyond the end of the log.
+   * leases end. It needs `insist` if one of those runs, is delayed or awaits a retry. Throws `past-tail` for an offset beyond the
+   * end of the log.
    */
   seek(from: From, options?: SeekOptions): Promise<Sought>;
   /**
-   * Deletes the consumer and its progress, so that it no longer holds back retention. Its workers stop with `not-found`. The log remembers
-   * the name, and a take or `create` that revives it warns.
+   * Deletes the consumer and its progress, so that it no longer holds back retention. Its workers stop with `not-found`. Only `seek` creates
+   * it again. It needs `insist` if it is the log's last consumer, and has unfinished or dead jobs.
    */
-  forget(options?: CallOptions): Promise<{ readonly existed: boolean; readonly position: Version }>;
+  forget(
+    options?: CallOptions & DropOptions,
+  ): Promise<{ readonly existed: boolean; readonly position: Version }>;
 }
 
 export interface ConsumeOptions extends HandingOut {

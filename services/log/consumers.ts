@@ -1,8 +1,8 @@
 /**
  * Keeps retention from deleting jobs: consumers are created before a policy applies, and no trim passes one.
  */
-import type { Micros } from "../../core/ids.ts";
-import type { CallOptions, Revived } from "../api.ts";
+import { errorFrom } from "../../core/reasons.ts";
+import type { CallOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { generationOf, type Homed, plainName } from "../machines/log/command.ts";
 import { orderAnywhere } from "./find.ts";
@@ -10,7 +10,8 @@ import { order } from "../call/order.ts";
 import { queueService } from "../machines/command.ts";
 import { encodeCreateConsumer, encodeTrimFinished } from "../machines/queue/command.ts";
 import type { QueueResult } from "../machines/queue/machine.ts";
-import { checkTimed, unixMs } from "../call/time.ts";
+import { tableOf } from "../machines/queue/tables.ts";
+import { checkTimed } from "../call/time.ts";
 import { parseConsumers } from "./names.ts";
 
 /** Call before the log is created, so that a rejection leaves nothing behind. */
@@ -18,15 +19,14 @@ export function checkConsumers(context: Context, names: readonly string[]): void
   if (parseConsumers(names).length > 0) checkTimed(context, "create consumers");
 }
 
-/** Existing consumers keep their progress. Returns those whose names were forgotten. */
+/** Existing consumers keep their progress. */
 export async function createConsumers(
   context: Context,
   log: Homed,
   names: readonly string[],
   options: CallOptions | undefined,
   isNewLog = false,
-): Promise<readonly Revived[]> {
-  const revived: Revived[] = [];
+): Promise<void> {
   for (const name of names) {
     const command = {
       service: queueService,
@@ -37,22 +37,24 @@ export async function createConsumers(
     };
     for (let isPartial = true; isPartial;) {
       const { result } = await orderAnywhere<QueueResult>(context, plainName(log.name), command);
-      if ("forgottenAt" in result && result.forgottenAt !== undefined) {
-        revived.push(reportRevival(context, plainName(log.name), name, result.forgottenAt));
-      }
       isPartial = result.kind === "partial";
     }
   }
-  return revived;
 }
 
-/** For a take or a creation. It also writes the warning to the node's log, since clients before 0.5.0 ignore it. */
-export function reportRevival(context: Context, log: string, consumer: string, forgottenAt: Micros): Revived {
-  const text = `Consumer "${consumer}" of log "${log}" was forgotten, and has been created again, ` +
-    "so the finished jobs that the log still has run again. If that is a mistake, " +
-    `remove the name from your programs, and run: carillon queue forget ${asOperands(log, consumer)}`;
-  context.report(text);
-  return { consumer, forgottenAtMs: unixMs(forgottenAt, context.times()), text };
+/** A forgotten consumer would run the finished jobs again. The replica must have caught up. */
+export function refuseForgotten({ replicas }: Context, log: Homed, names: readonly string[]): void {
+  const { rows } = replicas.queue(log.home).machine;
+  const consumer = names.find((name) => rows.get(tableOf(log.name, "forgotten"), name) !== undefined);
+  if (consumer === undefined) return;
+  const name = plainName(log.name);
+  throw errorFrom("bad-request", {
+    action: `create consumer "${consumer}" of log "${name}"`,
+    text: "it was forgotten, and would run the finished jobs again",
+    remark: ". Nothing was changed. Leave this name out, or choose where it starts with a seek",
+    next: `carillon queue seek ${asOperands(name, consumer)} tail-0`,
+    note: "only new jobs; 0 for all",
+  }, { facts: { log: name, consumer } });
 }
 
 /** For a printed command. The names of logs and consumers need no quotes, but may look like flags. */

@@ -16,6 +16,7 @@ import { oldestActive } from "../machines/queue/job_ops.ts";
 import { encodeKept } from "../machines/queue/kept.ts";
 import { encodeRows, rowHeadBytes, tableOf, type WholeRow } from "../machines/queue/tables.ts";
 import { orderedKey } from "../memory/packed_map.ts";
+import { awaitsConsumer } from "../queue/unfinished.ts";
 import { trimFinished } from "./consumers.ts";
 
 /** Retention waits for a job that is due this soon, which is cheaper than writing it again. */
@@ -32,11 +33,13 @@ export interface TrimStep {
 
 /** How far the next command can trim on the way to `wanted`. */
 export function nextTrim(
-  { replicas, upgraded }: Context,
-  { name, home }: Homed,
+  context: Context,
+  log: Homed,
   wanted: number,
   now: Micros,
 ): TrimStep {
+  if (awaitsConsumer(context, log)) return { to: 0, waiting: [] };
+  const [{ replicas, upgraded }, { name, home }] = [context, log];
   const queues = replicas.queue(home).machine;
   if (!queues.rows.hasJobs(name) || !upgraded.reached(5)) {
     return { to: Math.min(wanted, queues.needed(name)), waiting: [] };

@@ -23,6 +23,7 @@ import { timeOfMajor } from "../machines/log/time.ts";
 import { parseRetention } from "./arguments.ts";
 import { pastMs } from "../call/time.ts";
 import { untilBegun } from "../call/ordering/new_groups.ts";
+import { awaitsConsumer } from "../queue/unfinished.ts";
 import { pastFence } from "./fences.ts";
 
 export class Logs {
@@ -146,6 +147,7 @@ export class Logs {
       bytes,
       ...(retention === null ? {} : { retention }),
       ...(begin === null ? {} : { firstAtMs: pastMs(timeOfMajor(begin), this.context.times()) }),
+      ...awaitsConsumer(this.context, { name: stored, home: replica.home }) && { awaitsConsumer: true },
       position,
     };
   }

@@ -69,7 +69,6 @@ export const logOperations: Operations<LogCalls> = operationsOf<LogCalls>("log."
     parameters: [],
     options: { ...call, group: true, retention: true, consumers: true, first: true },
     refusesKey: ["create a log", "creating a log is already idempotent"],
-    warning: ({ revived }) => revived?.map(({ text }) => text).join(". ") ?? null,
   },
   retain: {
     ...manages,
@@ -78,7 +77,13 @@ export const logOperations: Operations<LogCalls> = operationsOf<LogCalls>("log."
     options: call,
     refusesKey: ["change the retention of a log", isIdempotent],
   },
-  delete: { ...manages, leavesStrict: true, deletes: true, parameters: [], options: idempotent },
+  delete: {
+    ...manages,
+    leavesStrict: true,
+    deletes: true,
+    parameters: [],
+    options: { ...idempotent, insist: true },
+  },
   info: describes,
   append: { ...appends, verb: "append", parameters: ["value"], options: append },
   appendAll: { ...appends, verb: "appendAll", parameters: ["values"], options: append },
@@ -103,7 +108,6 @@ export const logOperations: Operations<LogCalls> = operationsOf<LogCalls>("log."
     parameters: ["other", "other", "value"],
     options: call,
     refusesKey: ["set a schedule", isIdempotent],
-    warning: ({ warning }) => warning ?? null,
   },
   schedules: describes,
   unschedule: {
@@ -114,7 +118,12 @@ export const logOperations: Operations<LogCalls> = operationsOf<LogCalls>("log."
     refusesKey: ["delete a schedule", isIdempotent],
   },
   tail: { ...reads, isStream: true, parameters: [], options: { from: true, generation: true, signal: true } },
-  trim: { ...manages, deletes: true, parameters: ["other"], options: { ...idempotent, generation: true } },
+  trim: {
+    ...manages,
+    deletes: true,
+    parameters: ["other"],
+    options: { ...idempotent, generation: true, insist: true },
+  },
   // An append with the same id would drop the job too.
   cancel: { ...appends, parameters: ["other"], options: idempotent },
   restoreJobs: {
@@ -175,7 +184,6 @@ export const consumerOperations: Operations<Consumer> = operationsOf<Consumer>("
       generation: true,
     },
     refusesKey: ["take records", "records are redelivered if the response is lost"],
-    warning: ({ revived }) => revived?.text ?? null,
   },
   settle: {
     ...consumes,
@@ -208,7 +216,7 @@ export const consumerOperations: Operations<Consumer> = operationsOf<Consumer>("
     effect: "write",
     deletes: true,
     parameters: ["other"],
-    options: { ...call, unfinished: true, delays: true },
+    options: { ...call, unfinished: true, delays: true, insist: true },
     refusesKey: ["move a consumer", `with an offset, ${isIdempotent}`],
   },
   forget: {
@@ -216,7 +224,7 @@ export const consumerOperations: Operations<Consumer> = operationsOf<Consumer>("
     effect: "write",
     deletes: true,
     parameters: [],
-    options: call,
+    options: { ...call, insist: true },
     refusesKey: ["forget a consumer", isIdempotent],
   },
 });

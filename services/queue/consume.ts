@@ -199,8 +199,7 @@ export class JobIterator implements AsyncIterableIterator<LeasedJob> {
 
   #yieldJobs(taken: Taken | null): void {
     if (taken === null) return;
-    const { jobs, isolated, generation, revived } = taken;
-    if (revived !== undefined) this.#host.activities.warn(revived.text);
+    const { jobs, isolated, generation } = taken;
     this.#mustExist = true;
     this.#generation ??= generation;
     if (isolated && jobs.length > 0 && this.#loops > 1 && !this.#stop.signal.aborted) this.#isolate(jobs[0]!);

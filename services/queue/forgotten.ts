@@ -1,4 +1,4 @@
-/** Refuses a take with `mustExist` whose consumer has been forgotten. */
+/** Refuses a take whose consumer has been forgotten. */
 import { CarillonError } from "../../core/errors.ts";
 import type { TakeOptions } from "../api.ts";
 import { findToRead, type Found, knownLog, withoutConsistency } from "../log/find.ts";
@@ -10,7 +10,7 @@ export function noConsumer({ log, consumer }: ConsumerRef): CarillonError {
     "not-found",
     `Cannot take records of log "${log}": consumer "${consumer}" was forgotten, or has never existed. ` +
       "Stop this worker, or give it the name of a current consumer. " +
-      "To start this one over, create it again. " +
+      "To create this one, give it a start with a seek. " +
       `To list the consumers, run: carillon queue ls ${asOperands(log)}`,
     { facts: { log, consumer } },
   );

@@ -6,10 +6,10 @@ import type {
   CallOptions,
   Consumer,
   ConsumerInfo,
+  DropOptions,
   From,
   Job,
   ReadOptions,
-  Revived,
   SeekOptions,
   Settled,
   Settlement,
@@ -19,7 +19,6 @@ import type {
 } from "../api.ts";
 import { isRedirect } from "../call/peers/redirects.ts";
 import { generationOf, type Homed } from "../machines/log/command.ts";
-import { reportRevival } from "../log/consumers.ts";
 import {
   findToRead,
   type Found,
@@ -61,6 +60,7 @@ import { parseSettlement, parseTake, parseUnfinished, type Taking } from "./opti
 import { QueuePostponement } from "./postponement.ts";
 import { type ConsumerRef, deadLetter, orderSettlement } from "./settle.ts";
 import { exhaustedReason } from "./times.ts";
+import { checkForget, checkSeek } from "./unfinished.ts";
 import { Wait } from "./waiting.ts";
 import { dated } from "../log/record.ts";
 
@@ -72,7 +72,6 @@ interface Once {
   readonly log: Found;
   readonly jobs: readonly Job[];
   readonly isolated: boolean;
-  readonly revived?: Revived | undefined;
   /** It was late, or found records that were dead-lettered or trimmed. There may be more. */
   readonly hasSkipped: boolean;
   readonly position: Position;
@@ -105,7 +104,6 @@ export class OneConsumer implements Consumer {
       // This node may not know of the newest records yet, so the first attempt always orders a command.
       let once = await this.#takeOnce(taking, options.generation, options, what);
       const generation = generationOf(once.log.name);
-      const revival = once.revived && { revived: once.revived };
       const again = (): Promise<Once | null> =>
         this.#takeOnce({ ...taking, mustExist: true }, generation, options, what).catch((error: unknown) => {
           // The log has moved to a group that this node lacks. The caller's next request goes there.
@@ -117,7 +115,7 @@ export class OneConsumer implements Consumer {
         const { log } = once;
         const next = once.hasSkipped ? await again() : await wait.enqueue(log, waiter, again);
         if (next === null) {
-          return { jobs: [], ...revival, generation, position: formatPosition(log.replica.applied) };
+          return { jobs: [], generation, position: formatPosition(log.replica.applied) };
         }
         once = next;
       }
@@ -125,7 +123,6 @@ export class OneConsumer implements Consumer {
       return {
         jobs,
         ...(isolated ? { isolated } : {}),
-        ...revival,
         generation,
         position: formatPosition(position),
       };
@@ -184,6 +181,10 @@ export class OneConsumer implements Consumer {
     const delays = parseDelays(options.delays ?? [], openMax + delayedMax, context.times());
     const dues = [...new Map([...unfinished.map((offset) => [offset, 0] as const), ...delays])];
     parseUnfinished(dues.map(([offset]) => offset));
+    if (!options.insist) {
+      const log = await findToRead(context, name, withoutConsistency(options), what);
+      checkSeek(context, log, { name: this.name, from, spared: dues.map(([offset]) => offset) }, what);
+    }
     const op = delays.length > 0 && await context.upgraded.supports(5, options) ? opSeekV3 : opSeekV2;
     const { result, position } = await this.#orderWhole({
       service: queueService,
@@ -195,9 +196,19 @@ export class OneConsumer implements Consumer {
     return { next: result.kind === "sought" ? result.next : 0, position: formatPosition(position) };
   }
 
-  async forget(options?: CallOptions): Promise<{ readonly existed: boolean; readonly position: string }> {
+  async forget(
+    options?: CallOptions & DropOptions,
+  ): Promise<{ readonly existed: boolean; readonly position: string }> {
     const { logs: { context }, log: name } = this.#ref;
     const what = () => `forget consumer "${this.name}" of log "${name}"`;
+    if (!options?.insist && this.name !== restoreConsumer) {
+      checkForget(
+        context,
+        await findToRead(context, name, withoutConsistency(options), what),
+        this.name,
+        what,
+      );
+    }
     const op = this.name !== restoreConsumer && await hasLevel6(context, options) ? opForgetV2 : opForget;
     const { result, position } = await this.#orderWhole({
       service: queueService,
@@ -236,8 +247,7 @@ export class OneConsumer implements Consumer {
       if (signal?.aborted) throw new CarillonError("cancelled", `Cannot ${what()}: it was cancelled`);
     };
     const hasFlags = context.upgraded.reached(6) || taking.countsCrashes && await hasLevel6(context, options);
-    // Workers of earlier releases lack `mustExist`, but send the generation from their second take on.
-    const existence = taking.mustExist ? takeMustExist : generation === undefined ? 0 : takeMustNotRevive;
+    const existence = taking.mustExist ? takeMustExist : takeMustNotRevive;
     const flags = !hasFlags ? 0 : existence | (taking.countsCrashes ? takeCountsCrashes : 0);
     if (taking.mustExist && !hasFlags && !isKnownHere(this.#ref)) {
       await findWithConsumer(this.#ref, { ...options, ...generation !== undefined && { generation } }, what);
@@ -271,10 +281,7 @@ export class OneConsumer implements Consumer {
     }
     if (result.kind === "no-consumer") throw noConsumer(this.#ref);
     if (result.kind !== "taken") return { log, jobs: [], isolated: false, hasSkipped: false, position };
-    const { lease, records, spent, isolated = false, forgottenAt } = result;
-    const revived = forgottenAt === undefined
-      ? undefined
-      : reportRevival(context, name, this.name, forgottenAt);
+    const { lease, records, spent, isolated = false } = result;
     // A checkpoint may have another history, in which these offsets are other records, and this lease does not exist.
     const isRestored = (): boolean =>
       comparePositions(log.replica.restoredAt, position) >= 0 ||
@@ -324,7 +331,6 @@ export class OneConsumer implements Consumer {
       log,
       jobs,
       isolated,
-      revived,
       hasSkipped: spent.length + records.length > 0 || result.isPartial === true,
       position,
     };

@@ -40,11 +40,9 @@ export async function takeRemotely(requests: Requests, options: TakeOptions, hos
 async function poll(requests: Requests, options: TakeOptions, host: Host): Promise<Taken> {
   const { waitMs = 0 } = options;
   const until = host.mono() + waitMs;
-  let first: Taken | undefined;
   for (let leftMs = waitMs;;) {
     const taken = await lease(requests, { ...options, waitMs: Math.min(leftMs, leasingWaitMs) }, host);
-    first ??= taken;
-    if (taken.jobs.length > 0 || leftMs <= leasingWaitMs) return withRevival(first, taken);
+    if (taken.jobs.length > 0 || leftMs <= leasingWaitMs) return taken;
     const { generation } = taken;
     options = { ...options, mustExist: true, ...generation !== undefined && { generation } };
     const waited = await requests.take({
@@ -55,13 +53,8 @@ async function poll(requests: Requests, options: TakeOptions, host: Host): Promi
     // Nodes before 0.4.0 ignore `waitOnly`.
     if (waited.jobs.length > 0) return waited;
     leftMs = until - host.mono();
-    if (leftMs <= 0) return withRevival(first, waited);
+    if (leftMs <= 0) return waited;
   }
-}
-
-/** Only the first request of a long poll can create the consumer. */
-export function withRevival({ revived }: Taken, last: Taken): Taken {
-  return revived === undefined ? last : { ...last, revived };
 }
 
 function lease(requests: Requests, { signal, ...options }: TakeOptions, host: Host): Promise<Taken> {

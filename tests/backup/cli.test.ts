@@ -237,7 +237,7 @@ slow.test("what ls and read print with --ndjson is imported, as people save it",
   await using source = await serve(threeGroups);
   await fill(source);
   const keys = (await source.carillon(["kv", "ls", "--ndjson"])).stdout;
-  const records = (await source.carillon(["log", "read", "a", "--ndjson"])).stdout;
+  const records = (await source.carillon(["log", "read", "a", "--ndjson", "--records-only"])).stdout;
   await using target = await serve({ nodes: [{ name: "n1" }] });
   await writeFile(join(directory, "keys.ndjson"), `\ufeff${keys.replaceAll("\n", "\r\n").trimEnd()}`);
   expect(await target.carillon(["kv", "import", "keys.ndjson"])).toEqual({

@@ -92,7 +92,7 @@ test("records that are missing at the end are an error", async () => {
   await using target = await serve();
   target.intercept = async (request, pass) => {
     const step = request.url.endsWith("/jobs/restore") ? await request.clone().text() : "";
-    if (step.includes('"consumer":"fast"')) await target.services.log("jobs").trim(100);
+    if (step.includes('"consumer":"fast"')) await target.services.log("jobs").trim(100, { insist: true });
     return await pass();
   };
   const { code, stderr } = await target.carillon(restore, backup);
@@ -122,7 +122,7 @@ test("a restore does not continue in a log that was deleted and created again", 
   const log = target.services.log("jobs");
   target.intercept = async (request, pass) => {
     if (request.headers.get("carillon-expect-offset") === "1000") {
-      await log.delete();
+      await log.delete({ insist: true });
       await log.create();
       await log.appendAll(Array(1_000).fill("other"));
     }

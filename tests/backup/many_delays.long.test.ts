@@ -18,7 +18,7 @@ test.each([listedMax.waiting - 660, listedMax.delays + 1_000])(
     await log.consumer("early").take();
     const file = `${cluster.directory("n1")}.backup`;
     expect(await cluster.carillon("n1", ["backup", "save", file])).toMatchObject({ code: 0 });
-    await log.delete();
+    await log.delete({ insist: true });
     expect(await cluster.carillon("n1", ["backup", "restore", file])).toMatchObject({ code: 0 });
     for (const name of ["early", "late"]) {
       await log.consumer(name).take();

@@ -38,7 +38,7 @@ withOlderRelease(
     const [first] = (await target.services.log("jobs").read()).records;
     expect(first!.appendedAtMs).toBe((await client.log("jobs").info()).firstAtMs!);
 
-    await target.services.log("jobs").delete();
+    await target.services.log("jobs").delete({ insist: true });
     const restore = ["backup", "restore", "-", "--url", target.url];
     expect(await runProgram(restore, { command: older!.command, input: backup })).toMatchObject({ code: 0 });
   },

@@ -28,7 +28,7 @@ needsRelease(v3, v4)("both save all jobs, 0.4.0 restores them, and 0.3.0 says th
       delayed: 21_000,
     }]]);
   };
-  const deleteAll = () => Promise.all([log.delete(), many.delete()]);
+  const deleteAll = () => Promise.all([log.delete({ insist: true }), many.delete({ insist: true })]);
   for (const release of [older, oldest]) {
     expect(await run(release, "save", "old")).toMatchObject({ code: 0 });
     expect(await run(release, "inspect", "old")).toMatchObject({ code: 0 });

@@ -56,7 +56,7 @@ for (const [size, bytes] of [["small", 1], ["large", 1_040_000]] as const) {
       kv.insert("d", "refused"),
       jobs.append("behind"),
       jobs.retain({ records: 9 }),
-      jobs.consumer("worker").seek(1),
+      jobs.consumer("worker").seek(1, { insist: true }),
     );
     await settled();
     expect(node.replicas.map(({ parking }) => parking.isEmpty)).toEqual([false, false]);
@@ -67,8 +67,8 @@ for (const [size, bytes] of [["small", 1], ["large", 1_040_000]] as const) {
       ...["a", "b", "c1", "c2", "c3", "d", "n"].map((key) => kv.put(key, "later")),
       jobs.append("later"),
       jobs.retain(null),
-      jobs.consumer("worker").seek(0),
-      doomed.delete(),
+      jobs.consumer("worker").seek(0, { insist: true }),
+      doomed.delete({ insist: true }),
     );
     await settled();
     release();

@@ -101,7 +101,7 @@ test("parts have each log once at every step of a move, and none that was delete
     if (moving.stages.get(task.number) === "moved") {
       await moving.within(jobs.append("two"));
       expect(await linesOf((await partsOf(moving)).reverse())).toEqual([...lines, "record two"]);
-      await moving.within(jobs.delete());
+      await moving.within(jobs.delete({ insist: true }));
       expect(await linesOf(await partsOf(moving))).toEqual([
         "0 keys, 1 logs, lacks undefined",
         "log unwritten",

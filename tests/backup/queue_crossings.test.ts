@@ -46,12 +46,12 @@ slow.test("a consumer gets back its jobs whose records are cancelled for the oth
   const [before, file] = [await jobsOf(log), await saved(cluster)];
   expect(before.map(({ state }) => state)).toEqual(["waiting", "running"]);
   for (const existing of ["replace", "keep"]) {
-    if (existing === "keep") await log.delete();
+    if (existing === "keep") await log.delete({ insist: true });
     await restore(cluster, file, existing);
     expect(await jobsOf(log)).toEqual(before.map((job) => ({ ...job, state: "waiting" })));
     expect([await drain(log), await drain(log, "slow")]).toEqual([["replayed", "running"], []]);
   }
-  await log.consumer("w").forget();
+  await log.consumer("w").forget({ insist: true });
   await restore(cluster, file, "keep");
   expect(await drain(log)).toEqual(["replayed", "running"]);
 });
@@ -66,7 +66,7 @@ slow.test("a consumer that is kept does not run the finished jobs that its log l
   await log.appendAll(["cancelled", "waiting"]);
   await log.cancelJob((await log.jobs({ state: "waiting" })).jobs[0]!.key);
   const file = await saved(cluster);
-  await log.delete();
+  await log.delete({ insist: true });
   // As a schedule does: the same bytes at the same offset.
   await log.create({ consumers: ["w"] });
   await log.append("tick");
@@ -93,7 +93,7 @@ slow.test.each([false, true])(
     await drain(log);
     if (trims) await passAll();
     const file = await saved(cluster);
-    await log.delete();
+    await log.delete({ insist: true });
     await restore(cluster, file, "keep");
     expect(fixedIn(cluster)).toEqual(trims ? [1] : [1, 1]);
     await passAll();
@@ -158,7 +158,7 @@ slow.test.each([fra, iad])(
     expect((await run(reader, ["read", "jobs", "--jobs"])).stderr).toContain("manage");
     const { stdout, stderr } = await run(tenant, ["read", "jobs", "--jobs"]);
     expect(stderr).toBe("");
-    await log.delete();
+    await log.delete({ insist: true });
     expect(await run(tenant, ["import", "jobs"], stdout)).toMatchObject({ code: 0 });
     expect(await jobsOf(log)).toEqual(before);
   },
@@ -169,7 +169,7 @@ slow.test("a queue that was created again, and has trimmed its records, loses no
   const log = (await cluster.client(fra)).log("jobs");
   await fill(log, false);
   const [before, file] = [await jobsOf(log), await saved(cluster)];
-  await log.delete();
+  await log.delete({ insist: true });
   await log.create({ consumers: ["w"], retention: { ageMs: 1_000 } });
   await log.append("new", { id: "new", delayMs: yearMs });
   await until("retention has passed the job", async () => (await log.info()).first === 1);

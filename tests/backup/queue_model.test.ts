@@ -95,15 +95,17 @@ class Work {
     const { log, cluster, lost } = this;
     const exists = async (name: string) => (await log.consumers()).some((one) => one.name === name);
     return {
-      seek: async (name) => await exists(name) && (await log.consumer(name).seek("tail-0")).next,
+      seek: async (name) =>
+        await exists(name) && (await log.consumer(name).seek("tail-0", { insist: true })).next,
       replay: async (name) => await exists(name) && (await log.replay(name)).count,
-      forget: async (name) => void await log.consumer(name).forget().then(() => lost.add(name)),
+      forget: async (name) =>
+        void await log.consumer(name).forget({ insist: true }).then(() => lost.add(name)),
       move: async () => {
         const group = (await log.info()).group === "fra" ? "iad" : "fra";
         return (await cluster.carillon(fra, ["keys", "move", group, "--prefix", log.name])).code;
       },
       recreate: async () => {
-        await log.delete();
+        await log.delete({ insist: true });
         await log.create({ consumers: names, retention: { records: 1 } });
         for (const name of names) lost.add(name);
         this.isRecreated = true;
@@ -192,6 +194,8 @@ slow.test("a restore follows its rules after any work on a queue", async () => {
   await using cluster = await twoSites();
   for (let seed = testSeed; seed < testSeed + 8; seed++) {
     await tryOnce(cluster, seed);
-    for (const { name } of await cluster.node(fra).logs()) await cluster.node(fra).log(name).delete();
+    for (const { name } of await cluster.node(fra).logs()) {
+      await cluster.node(fra).log(name).delete({ insist: true });
+    }
   }
 });

@@ -113,7 +113,7 @@ slow.test.each([true, false])("a restore can be interrupted at each step (keep: 
   const log = (await cluster.client(fra)).log("jobs");
   await fill(log);
   const [before, file] = [await jobsOf(log), await saved(cluster)];
-  if (keep) await log.delete().then(() => log.create(queue));
+  if (keep) await log.delete({ insist: true }).then(() => log.create(queue));
   else await carryOn(log);
   const later = await jobsOf(log);
   for (let last = 1;; last++) {
@@ -145,7 +145,7 @@ slow.test("keep places a consumer without progress, although its worker runs, an
   const log = (await cluster.client(fra)).log("jobs");
   await fill(log);
   const [before, file] = [await jobsOf(log), await saved(cluster)];
-  await log.delete();
+  await log.delete({ insist: true });
   await log.create(queue);
   const ran: string[] = [];
   const worker = log.work("w", (job) => ran.push(job.text()));
@@ -175,19 +175,17 @@ slow.test("keep leaves a consumer that a seek has moved, and brings a forgotten 
   await using cluster = await twoSites();
   const log = (await cluster.client(fra)).log("jobs");
   await log.create({ ...queue, consumers: ["sought", "w", "old"] });
-  await log.consumer("old").forget();
+  await log.consumer("old").forget({ insist: true });
   await log.appendAll(["a", "b", "c"]);
   const file = await saved(cluster);
   await log.consumer("sought").seek(2);
-  await log.consumer("w").forget();
+  await log.consumer("w").forget({ insist: true });
   await until("retention has run", async () => (await log.info()).first === 2);
   await restore(cluster, file, "keep");
   expect([await drain(log, "sought"), await drain(log)]).toEqual([["c"], ["a", "b", "c"]]);
-  await log.delete();
+  await log.delete({ insist: true });
   await restore(cluster, file, "keep");
-  expect(await log.create({ ...queue, consumers: ["old", "w"] })).toMatchObject({
-    revived: [{ consumer: "old" }],
-  });
+  expect(await log.create({ ...queue, consumers: ["old", "w"] }).catch(String)).toContain("it was forgotten");
 });
 
 slow.test("a restore places more jobs than one command does", async () => {
@@ -207,7 +205,7 @@ slow.test("at level 5, keep places a new consumer, and replace says what it cann
   const log = (await cluster.client(fra)).log("jobs");
   await fill(log, false);
   const file = await saved(cluster);
-  await log.delete();
+  await log.delete({ insist: true });
   await log.create(queue);
   expect((await restore(cluster, file, "keep")).consumers).toMatchObject([{
     action: "placed",
@@ -218,16 +216,19 @@ slow.test("at level 5, keep places a new consumer, and replace says what it cann
   expect(await drain(log)).toEqual(["unreached", "last"]);
 });
 
-slow.test("an export with --jobs keeps all jobs, and one without warns", async () => {
+slow.test("an export with --jobs keeps all jobs, and one without fails", async () => {
   await using cluster = await twoSites();
   const log = (await cluster.client(fra)).log("jobs");
   await fill(log);
   const before = (await jobsOf(log)).filter(({ state }) => state !== "dead");
   const read = (...flags: string[]) => cluster.carillon(fra, ["log", "read", "jobs", ...flags]);
-  expect((await read("--ndjson")).stderr).toContain("carillon log read jobs --jobs");
+  expect((await read("--ndjson")).stderr).toContain("add --jobs");
   expect((await read()).stderr).toBe("");
   const { stdout } = await read("--jobs");
-  await Promise.all([log.delete(), cluster.node(fra).log("jobs-failed").delete()]);
+  await Promise.all([
+    log.delete({ insist: true }),
+    cluster.node(fra).log("jobs-failed").delete({ insist: true }),
+  ]);
   const run = (input: string) => cluster.carillon(fra, ["log", "import", "jobs"], { input });
   const lines = stdout.trimEnd().split("\n");
   for (const at of lines.keys()) {
@@ -261,7 +262,7 @@ slow.test("keys and schedules survive a restore, also with times in the future",
   await until("retention has run", async () => (await log.info()).first > 2);
   await restore(cluster, file, "replace");
   expect(await jobsOf(log)).toEqual(before);
-  await log.delete();
+  await log.delete({ insist: true });
   await restore(cluster, file, "keep");
   expect(await jobsOf(log)).toEqual(before);
 });

@@ -84,10 +84,10 @@ test("a restored cluster has the same keys, logs and queues", async () => {
       await log.append("later", { delayMs: 600_000 });
       const { jobs } = await log.consumer("worker").take({ limit: 2 });
       await log.consumer("worker").settle({ done: [jobs[0]!.id] });
-      await log.trim(1);
+      await log.trim(1, { insist: true });
     }
   }
-  await node.log("a-ap").delete();
+  await node.log("a-ap").delete({ insist: true });
   await node.log("a-ap").create({ group: "us" });
   await node.log("a-ap").append("again");
   const parts = await backupOf(await source.client("ap1"));

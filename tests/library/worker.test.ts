@@ -101,7 +101,7 @@ describe.each(["embedded", "client"])("%s", (through) => {
     const codes: string[] = [];
     await q.log.work(
       "c",
-      (job) => job.offset === 0 && Promise.all([aborted(job), q.own.consumer("c").seek(1)]),
+      (job) => job.offset === 0 && Promise.all([aborted(job), q.own.consumer("c").seek(1, { insist: true })]),
       {
         leaseMs: 1_000,
         limit: 2,
@@ -118,7 +118,7 @@ describe.each(["embedded", "client"])("%s", (through) => {
     await log.create();
     const worker = log.work("c", () => {}, { concurrency: 2 });
     await idle(1_000);
-    await log.delete();
+    await log.delete({ insist: true });
     expect(await failure(worker.stopped)).toMatchObject({ code: "not-found" });
     expect(warn.mock.calls).toEqual([[expect.stringContaining("has stopped")]]);
   });

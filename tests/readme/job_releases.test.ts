@@ -98,7 +98,7 @@ test.each(["keep", "replace"])(
     await shop.run("backup", "save", file);
     await shop.send("eve");
     await stop();
-    await shop.mails.delete();
+    await shop.mails.delete({ insist: true });
 
     // It restarts before the restore, and its worker runs throughout.
     stop = await shop.start(first);

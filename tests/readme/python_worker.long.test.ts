@@ -39,7 +39,7 @@ test(
     }, 40_000);
     first.kill("SIGTERM");
     expect(await first.exited).toBe(0);
-    await orders.consumer("billing").forget();
+    await orders.consumer("billing").forget({ insist: true });
     expect([await second.exited, await orders.consumers()]).toEqual([1, []]);
     expect((await node.kv.get("revenue"))?.text()).toBe("270");
     const { records } = await node.log("orders-failed").read();

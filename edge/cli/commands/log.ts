@@ -1,7 +1,8 @@
 /** Commands for logs and for messages. */
+import { reasonOf, reworded } from "../../../core/reasons.ts";
 import type { LogInfo } from "../../../services/api.ts";
 import { retentionText } from "../../../services/log/amounts.ts";
-import type { Command, Flag } from "../command.ts";
+import type { Call, Command, Flag } from "../command.ts";
 import { onNode } from "../data/on_node.ts";
 import { groupsOf } from "../data/operands.ts";
 import { size, timeText } from "../io/content.ts";
@@ -26,6 +27,10 @@ const generation: Flag = {
   help:
     "fail unless the log still has this generation (see `log info --json`), which changes if it is recreated",
 };
+export const insist: Flag = {
+  name: "insist",
+  help: "drop unfinished and dead jobs too, instead of refusing",
+};
 const groups = { name: "GROUPS", help: "comma-separated group names" };
 
 export const logCommands: readonly Command[] = [
@@ -40,7 +45,7 @@ export const logCommands: readonly Command[] = [
       "log create clicks --max-age 7d --max-bytes 10GB  # keeps what is within both limits",
     ],
     notes: [
-      "For a work queue, use `carillon queue create`: retention deletes records that no existing consumer needs.",
+      "For a work queue, use `carillon queue create`: without a consumer, retention takes a job for a plain record, unless it has a delay or an id.",
     ],
     ...onNode(async ({ carillon, operands: [name], options, output }) => {
       const info = await carillon.log(name).create(options);
@@ -122,6 +127,10 @@ export const logCommands: readonly Command[] = [
         help:
           "export the log with its consumers and all its jobs, for `log import`; needs the rights read and manage",
       },
+      {
+        name: "records-only",
+        help: "with --ndjson, print the records even if the log's jobs are not among them",
+      },
       generation,
       consistency,
       after,
@@ -168,11 +177,14 @@ export const logCommands: readonly Command[] = [
     words: ["log", "trim"],
     summary: "delete all records before an offset",
     operands: [log, { name: "OFFSET", help: "the first record to keep" }],
-    flags: [idempotencyKey],
+    flags: [insist, idempotencyKey],
     examples: ["log trim audit 1000"],
     ...onNode(async ({ call, carillon, operands: [name, offset], options, output }) => {
       if (!/^\d{1,15}$/.test(offset)) call.fail(`OFFSET must be a whole number, not "${offset}"`);
-      await describe(output, await carillon.log(name).trim(Number(offset), options));
+      await describe(
+        output,
+        await dropping(call, (insist) => carillon.log(name).trim(Number(offset), { ...options, insist })),
+      );
     }),
   },
   {
@@ -196,13 +208,13 @@ export const logCommands: readonly Command[] = [
     words: ["log", "delete"],
     summary: "delete a log with all its records",
     operands: [log],
-    flags: [{
+    flags: [insist, {
       ...idempotencyKey,
       help: "identifies this deletion, so that repeating the command does not delete a log created since",
     }],
     examples: ["log delete audit"],
-    ...onNode(async ({ carillon, operands: [name], options, output }) => {
-      const deleted = await carillon.log(name).delete(options);
+    ...onNode(async ({ call, carillon, operands: [name], options, output }) => {
+      const deleted = await dropping(call, (insist) => carillon.log(name).delete({ ...options, insist }));
       await output.result(deleted, deleted.existed ? `deleted ${name}` : `there was no log ${name}`);
     }),
   },
@@ -255,12 +267,22 @@ export const multicastCommands: readonly Command[] = [
   },
 ];
 
+/** Passes --insist to a call that may drop jobs, and names that flag in its refusal. */
+export function dropping<T>(call: Call, run: (insist: boolean) => Promise<T>): Promise<T> {
+  return run(call.on("insist")).catch((error) => {
+    if (reasonOf(error)?.kind !== "still-needed") throw error;
+    throw reworded(error, { remark: ". Nothing was changed. To drop jobs, add --insist" });
+  });
+}
+
 const headings = ["LOG", "GROUP", "FIRST", "NEXT", "SIZE", "KEEPS", "SINCE"];
 
 function row(log: LogInfo): (string | number)[] {
   const { firstAtMs } = log;
   const since = firstAtMs === undefined ? "-" : timeText(firstAtMs);
-  return [log.name, log.group, log.first, log.next, size(log.bytes), retentionText(log.retention), since];
+  const keeps = retentionText(log.retention) +
+    (log.retention && log.awaitsConsumer ? " (suspended: no consumer)" : "");
+  return [log.name, log.group, log.first, log.next, size(log.bytes), keeps, since];
 }
 
 function describe(output: Output, log: LogInfo): Promise<void> {

@@ -5,6 +5,7 @@ import { onNode } from "../data/on_node.ts";
 import { parseFrom } from "../data/operands.ts";
 import { group, limits, log } from "./data_flags.ts";
 import { jobCommands } from "./jobs.ts";
+import { dropping, insist } from "./log.ts";
 import { scheduleCommands } from "./schedules.ts";
 
 export const queueCommands: readonly Command[] = [
@@ -31,8 +32,7 @@ export const queueCommands: readonly Command[] = [
       const consumers = call.all("as");
       if (consumers.length === 0) call.fail("specify the name of its consumer with --as NAME");
       const info = await carillon.log(name).create({ ...options, consumers });
-      const { created, group, retention, revived = [] } = info;
-      for (const { text } of revived) await output.note(`warning: ${text}`);
+      const { created, group, retention } = info;
       const kept = retention === undefined
         ? ""
         : `, keeps ${retentionText(retention)} and all unfinished records`;
@@ -111,10 +111,14 @@ export const queueCommands: readonly Command[] = [
       { name: "NAME", help: "name of the consumer; it is created if it does not exist" },
       { name: "OFFSET", help: "an offset, or tail-N for the last N records; tail-0 means only new records" },
     ],
+    flags: [insist],
     examples: ["queue seek jobs mailer tail-0", "queue seek jobs mailer 0  # redelivers all records"],
     ...onNode(async ({ call, carillon, operands: [log, name, place], options, output }) => {
       const from = parseFrom(place) ?? call.fail(`OFFSET must be an offset or tail-N, not "${place}"`);
-      const sought = await carillon.log(log).consumer(name).seek(from, options);
+      const sought = await dropping(
+        call,
+        (insist) => carillon.log(log).consumer(name).seek(from, { ...options, insist }),
+      );
       await output.result(sought, `${name} resumes at record ${sought.next}`);
     }),
   },
@@ -123,9 +127,14 @@ export const queueCommands: readonly Command[] = [
     words: ["queue", "forget"],
     summary: "delete a consumer, so that the log no longer retains records for it",
     operands: [log, { name: "NAME", help: "name of the consumer" }],
+    flags: [insist],
     examples: ["queue forget jobs mailer"],
-    ...onNode(async ({ carillon, operands: [log, name], options, output }) => {
-      const forgotten = await carillon.log(log).consumer(name).forget(options);
+    notes: ["Only `carillon queue seek` creates a consumer of this name again."],
+    ...onNode(async ({ call, carillon, operands: [log, name], options, output }) => {
+      const forgotten = await dropping(
+        call,
+        (insist) => carillon.log(log).consumer(name).forget({ ...options, insist }),
+      );
       await output.result(forgotten, forgotten.existed ? `forgot ${name}` : `there was no consumer ${name}`);
     }),
   },

@@ -35,7 +35,6 @@ export const scheduleCommands: readonly Command[] = [
         call.fail("specify either --every or --cron");
       }
       const schedule = await (carillon.log(log) as JobLog).schedule(name, timing, await value(), options);
-      if (schedule.warning !== undefined) await output.note(`warning: ${schedule.warning}`);
       await output.result(schedule, `${name} runs next at ${timeText(schedule.nextAtMs)}`);
     }),
   },

@@ -1,6 +1,6 @@
 /** carillon log append, read and tail. Unless the output is a terminal, records are printed unchanged, one per line. */
 import { CarillonError } from "../../../core/errors.ts";
-import type { Appended, Carillon, LogRecord, Value } from "../../../services/api.ts";
+import type { Appended, Carillon, Log, LogRecord, Value } from "../../../services/api.ts";
 import { recordData } from "../../formats/documents.ts";
 import { causedBy } from "../../formats/entries.ts";
 import { type Call, exits } from "../command.ts";
@@ -128,11 +128,10 @@ export function read(call: Call): Promise<number> {
     const documents: unknown[] = [];
     const isExport = call.output.format === "ndjson" && options.from === undefined &&
       Math.min(left, bytesMax) === Infinity;
-    let [records, next] = [0, 0];
+    if (isExport && !call.on("records-only")) await refuseLostJobs(call, log);
     for (;;) {
       const page = await log.read({ ...options, limit: Math.min(left, 1_000) });
       left -= page.records.length;
-      [records, next] = [records + page.records.length, page.next];
       for (const record of page.records) {
         bytes += record.bytes().byteLength;
         if (call.output.format === "json") documents.push(recordData("json", record));
@@ -142,11 +141,30 @@ export function read(call: Call): Promise<number> {
       if (page.records.length === 0 || page.next >= page.tail || left <= 0 || bytes >= bytesMax) break;
     }
     if (call.output.format === "json") await call.output.json(documents);
-    if (isExport) {
-      await (await import("../backup/job_export.ts")).warnOfJobs(call, carillon, next - records, next);
-    }
     return exits.fine;
   });
+}
+
+/** An import of the records alone would lose jobs, run them early, or run cancelled ones. */
+async function refuseLostJobs(call: Call, log: Log): Promise<void> {
+  const { consistency, after, maxStalenessMs } = optionsOf(call);
+  const options = {
+    ...timeoutOf(call),
+    ...consistency && { consistency },
+    ...after && { after },
+    ...maxStalenessMs !== undefined && { maxStalenessMs },
+  };
+  const { first, next, awaitsConsumer } = await log.info(options);
+  // Only a cancellation or a seek ends a job without counting it.
+  const lacksJobs = awaitsConsumer ||
+    (await log.consumers(options)).some(({ delayed, needed, waiting, leased, done, failed }) =>
+      delayed > 0 || needed < first || waiting + leased + done + failed < next - first
+    );
+  if (!lacksJobs) return;
+  call.fail(
+    `the records of log "${log.name}" lack its due times, its cancellations, or the jobs that retention has passed; ` +
+      "add --jobs to export those too, or --records-only",
+  );
 }
 
 export function tail(call: Call): Promise<number> {

@@ -7,7 +7,7 @@ import type { Context } from "../../call/context.ts";
 import { carrying, Effects } from "../../call/effects.ts";
 import { indexFull } from "../../call/memory/key_space.ts";
 import { parseGroup } from "../../call/group_names.ts";
-import { checkConsumers, createConsumers } from "../../log/consumers.ts";
+import { checkConsumers, createConsumers, refuseForgotten } from "../../log/consumers.ts";
 import { ready } from "../../call/ready.ts";
 import { areShards } from "../../erasure/residency.ts";
 import { closedSuccessor } from "../../call/restore/restoring.ts";
@@ -102,21 +102,21 @@ export async function createLog(
     );
   }
   const log: Found = { ...listed, ...context.replicas.log(result.home) };
+  refuseForgotten(context, log, consumers);
   // Consumers must exist before a new retention policy applies. An existing policy is only compared.
   const hadRetention = retentionOf(context, log) !== null;
-  let revived = hadRetention ? [] : await createConsumers(context, log, consumers, rest, isNew);
+  if (!hadRetention) await createConsumers(context, log, consumers, rest, isNew);
   if (retention !== null) {
     await retainCreated(context, name, retention, log, isNew, rest).catch((error) => {
       throw isNew ? halfCreated(name, error) : error;
     });
   }
-  if (hadRetention) revived = await createConsumers(context, log, consumers, rest);
+  if (hadRetention) await createConsumers(context, log, consumers, rest);
   // A log that has already reached `first` needs no command.
   if (log.machine.extent(log.name).next < first) await beginAt(context, log, first, rest);
   return {
     ...await infoAfterChange(context, log, rest),
     created: isNew,
-    ...revived.length > 0 && { revived },
   };
 }
 

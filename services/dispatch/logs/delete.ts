@@ -3,7 +3,7 @@
  * interrupted, the log already appears deleted, and the next `create` finishes the cleanup.
  */
 import { comparePositions, formatPosition, start } from "../../../core/position.ts";
-import type { IdempotentOptions, LogDeleted } from "../../api.ts";
+import type { DropOptions, IdempotentOptions, LogDeleted } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
 import { parseScopedKey, replayed } from "../../call/idempotency/idempotency.ts";
 import { order } from "../../call/order.ts";
@@ -20,13 +20,14 @@ import {
   removeFromCatalog,
 } from "../../log/catalog_calls.ts";
 import { encodeDeleteLog, type Homed, storedName } from "../../machines/log/command.ts";
-import { isLost, knownLog, orderIn, withoutConsistency } from "../../log/find.ts";
+import { findToRead, isLost, knownLog, orderIn, withoutConsistency } from "../../log/find.ts";
 import type { LogResult } from "../../machines/log/outcome.ts";
+import { checkDrop } from "../../queue/unfinished.ts";
 import { relocated } from "./relocation.ts";
 import { durably } from "../../call/ordering/synced.ts";
 
-export interface DeletionOptions extends IdempotentOptions {
-  /** Leaves a log of any other generation, such as one that was created after the caller had listed it. */
+export interface DeletionOptions extends IdempotentOptions, DropOptions {
+  /** Leaves a log of any other generation, such as one that was created after the caller had listed it. It implies `insist`. */
   readonly onlyGeneration?: number;
 }
 
@@ -37,7 +38,10 @@ export async function deleteLog(
 ): Promise<LogDeleted> {
   const what = () => `delete log "${name}"`;
   const rest = withoutConsistency(options);
+  const isChecked = !options?.insist && options?.onlyGeneration === undefined;
+  const unchecked = isChecked ? await checkJobs(context, name, options, what) : undefined;
   const { log, wasReplayed } = await which(context, name, options, what);
+  if (unchecked !== undefined && unchecked.name === log?.name) checkDrop(context, unchecked, "all", what);
   const isOther = options?.onlyGeneration !== undefined &&
     log?.name !== storedName(name, options.onlyGeneration);
   if (log === undefined || isOther || isLost(context, log, what)) {
@@ -59,6 +63,27 @@ export async function deleteLog(
     position: formatPosition(comparePositions(removed, position) > 0 ? removed : position),
     ...wasReplayed,
   };
+}
+
+/**
+ * It precedes `which`, so that a refusal leaves the idempotency key unused. A used key may be for an earlier log of this name, so the log is
+ * then returned unchecked.
+ */
+async function checkJobs(
+  context: Context,
+  name: string,
+  options: IdempotentOptions | undefined,
+  what: () => string,
+): Promise<Homed | undefined> {
+  const rest = withoutConsistency(options);
+  const log = await findToRead(context, name, rest, what).catch((error) =>
+    error?.code === "not-found" ? undefined : Promise.reject(error)
+  );
+  if (log === undefined) return;
+  const key = options?.idempotencyKey;
+  const { idempotency } = context.replicas.catalog().replica;
+  if (key !== undefined && idempotency.ofHome.find(parseScopedKey(key), start) !== undefined) return log;
+  checkDrop(context, log, "all", what);
 }
 
 /** If the group lost the deletion and the catalog did not, the records would stay where no call can reach them. */

@@ -3,6 +3,7 @@ import type {
   AppendOptions,
   AppendResult,
   CallOptions,
+  DropOptions,
   GenerationOptions,
   IdempotentOptions,
   LogDeleted,
@@ -12,11 +13,12 @@ import type {
   Value,
 } from "../../api.ts";
 import { deleteLog } from "./delete.ts";
-import { find, notFound, withoutConsistency } from "../../log/find.ts";
+import { find, findToRead, knownLog, notFound, withoutConsistency } from "../../log/find.ts";
 import type { Logs } from "../../log/logs.ts";
 import { parseOffset } from "../../log/offsets.ts";
 import { orderRetention } from "../../log/retain.ts";
 import { OneLog } from "../../log.ts";
+import { awaitsConsumer, checkDrop } from "../../queue/unfinished.ts";
 import { createLog } from "./create.ts";
 import { infoAfterChange } from "./describe.ts";
 import { checkSnapshotAppend, checkSnapshotTrim, snapshotsSuffix } from "./snapshots.ts";
@@ -55,13 +57,28 @@ export class CatalogedLog extends OneLog {
 
   override async trim(
     offset: number,
-    options?: IdempotentOptions & GenerationOptions,
+    options?: IdempotentOptions & GenerationOptions & DropOptions,
   ): ReturnType<OneLog["trim"]> {
-    await checkSnapshotTrim(this.#logs.context, this.name, parseOffset(offset, "offset"), options);
+    const { context } = this.#logs;
+    await checkSnapshotTrim(context, this.name, parseOffset(offset, "offset"), options);
+    if (!options?.insist && !this.#isPlainBefore(offset)) {
+      const what = (): string => `trim log "${this.name}"`;
+      const current = { ...withoutConsistency(options), generation: options?.generation };
+      checkDrop(context, await findToRead(context, this.name, current, what), offset, what);
+    }
     return await super.trim(offset, options);
   }
 
-  async delete(options?: IdempotentOptions): Promise<LogDeleted> {
+  /** Whether this replica has the records, and no sign of a queue. That saves the trim of a plain log a read. */
+  #isPlainBefore(offset: number): boolean {
+    const { context } = this.#logs;
+    const log = knownLog(context, this.name);
+    const machine = log && context.replicas.logs.get(log.home)?.machine;
+    if (!log || machine?.refusal(log.name) !== null || offset > machine.extent(log.name).next) return false;
+    return context.replicas.queue(log.home).machine.of(log.name).size === 0 && !awaitsConsumer(context, log);
+  }
+
+  async delete(options?: IdempotentOptions & DropOptions): Promise<LogDeleted> {
     return await deleteLog(this.#logs.context, this.name, options);
   }
 }

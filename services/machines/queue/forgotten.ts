@@ -1,6 +1,6 @@
 /**
- * The names of a log's forgotten consumers. A consumer that is created again gets the finished jobs that the log still has, so its
- * creator is warned. Invariant: no consumer has a name of this table.
+ * The names of a log's forgotten consumers. A consumer that is created again gets the finished jobs that the log still has, so only a
+ * seek may do that. Invariant: no consumer has a name of this table.
  */
 import type { Micros } from "../../../core/ids.ts";
 import type { Target } from "./result.ts";

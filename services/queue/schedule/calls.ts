@@ -25,7 +25,7 @@ import {
 import { type QueueRow, tableOf, type WholeRow } from "../../machines/queue/tables.ts";
 import { dialectWarning } from "./dialects.ts";
 import { scheduleTimeMs, slotsOf } from "./slots.ts";
-import { refuseTiming, ruleOf, timingOfRule } from "./timing.ts";
+import { newRuleOf, refuseTiming, timingOfRule } from "./timing.ts";
 
 /** If the first slot passes while the command is ordered, the next attempt chooses one that is at least this far away. */
 const marginsMs = [0, 0, 1_000, 10_000];
@@ -37,7 +37,7 @@ export async function declareSchedule(
 ): Promise<Schedule> {
   const what = (): string => `set schedule "${name}" of log "${log}"`;
   checkTimed(context, what());
-  const [key, rule, options] = [parseScheduleName(name), ruleOf(timing), withoutConsistency(given)];
+  const [key, rule, options] = [parseScheduleName(name), newRuleOf(timing), withoutConsistency(given)];
   const valueBytesMax = Math.min(scheduledBytesMax, context.limits.valueBytesMax);
   const body = encodeScheduled(parseValue(value, context.cbor, { ...context.limits, valueBytesMax }));
   await checkNameLevel(context, key, what, options);

@@ -1,6 +1,6 @@
 /**
- * Recognizes the cron expressions of other schedulers that have another meaning here. They only cause a warning, since stored
- * schedules must keep their times. Amazon's six fields begin with the minute and end with the year. Amazon and Quartz need a `?` in
+ * Recognizes the cron expressions of other schedulers that have another meaning here. They are refused, but a stored
+ * schedule keeps its times, and is listed with a warning. Amazon's six fields begin with the minute and end with the year. Amazon and Quartz need a `?` in
  * one of the two day fields, and number the weekdays from Sunday as 1.
  */
 const weekdays = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"];
@@ -17,9 +17,7 @@ export function dialectWarning(cron: string): string | undefined {
   const quartz = fields.length === 6 && fields[3] === "?" ? withNames(fields[5]!) : undefined;
   if (quartz === undefined || quartz === fields[5]) return undefined;
   return `${given} looks like Quartz's, where weekday 1 is Sunday, but here it is Monday; ` +
-    `for Quartz's days, write "${
-      fields.with(5, quartz).join(" ")
-    }". With names for the days, there is no warning`;
+    `for Quartz's days, write "${fields.with(5, quartz).join(" ")}", or name the days that you mean`;
 }
 
 /** Ends the refusal of an invalid expression. Empty if its dialect is unknown. */

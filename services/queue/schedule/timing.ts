@@ -1,7 +1,7 @@
 /** Validates when a schedule runs, for a node and for the client, and gives the rule that a log stores for it. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { ScheduleTiming } from "../../api.ts";
-import { dialectAdvice } from "./dialects.ts";
+import { dialectAdvice, dialectWarning } from "./dialects.ts";
 
 export const everyMsMin = 1_000;
 export const everyMsMax: number = 366 * 86_400_000;
@@ -30,6 +30,13 @@ export function ruleOf(timing: ScheduleTiming): string {
     );
   }
   return `${zone} ${fields}`;
+}
+
+/** For a schedule that is being declared. */
+export function newRuleOf(timing: ScheduleTiming): string {
+  const rule = ruleOf(timing);
+  const doubt = timing.cron && dialectWarning(String(timing.cron));
+  return doubt ? refuseTiming(doubt) : rule;
 }
 
 export function timingOfRule(rule: string): ScheduleTiming {

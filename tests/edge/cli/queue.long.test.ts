@@ -172,7 +172,8 @@ describe("the program", () => {
   });
 
   test("seeks a consumer", async () => {
-    const seek = (place: string): Promise<Ended> => carillon("queue", "seek", "jobs", "mailer", place);
+    const seek = (place: string): Promise<Ended> =>
+      carillon("queue", "seek", "jobs", "mailer", place, "--insist");
     expect((await seek("tail-2")).stdout).toBe("mailer resumes at record 2\n");
     const work = ["queue", "work", "jobs", "--as", "mailer", "-n", "2", "--", "sh", "-c"];
     expect((await carillon(...work, "echo $CARILLON_OFFSET")).stdout).toBe("2\n3\n");
@@ -184,11 +185,11 @@ describe("the program", () => {
   });
 
   test("forgets a consumer, and deletes a log", async () => {
-    expect((await carillon("queue", "forget", "jobs", "mailer")).stdout).toBe("forgot mailer\n");
+    expect((await carillon("queue", "forget", "jobs", "mailer", "--insist")).stdout).toBe("forgot mailer\n");
     expect((await carillon("queue", "forget", "jobs", "mailer")).stdout).toBe(
       "there was no consumer mailer\n",
     );
-    expect((await carillon("log", "delete", "jobs")).stdout).toBe("deleted jobs\n");
+    expect((await carillon("log", "delete", "jobs", "--insist")).stdout).toBe("deleted jobs\n");
     expect((await carillon("log", "delete", "jobs")).stdout).toBe("there was no log jobs\n");
     expect((await carillon("log", "info", "jobs")).code).toBe(3);
     expect((await carillon("queue", "work", "jobs", "--", "cat")).stderr).toContain("--as NAME");

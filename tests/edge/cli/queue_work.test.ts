@@ -103,7 +103,7 @@ slow.test("after a seek the worker stops the command that lost its lease, and co
   const script = 'test "$CARILLON_OFFSET" = 1 || { sleep 100 & echo $! >moved; wait; }';
   using child = worker("moved", ["--lease", "1500ms", "-n", "2"], script);
   const pid = await pidIn("moved");
-  await log.consumer("c").seek(1);
+  await log.consumer("c").seek(1, { insist: true });
   expect([await child.exited, isRunning(pid)]).toEqual([0, false]);
   expect(await new Response(child.stderr).text()).toContain("record 0: the lease was lost");
   expect(await log.consumer("c").info()).toMatchObject({ done: 1, waiting: 0, leased: 0 });
@@ -143,7 +143,7 @@ test("a loop over HTTP ends when its log was deleted and created again", async (
   await using client = await open(served.url);
   const jobs = client.log("again").consume("c");
   await (await jobs.next()).value!.done();
-  await log.delete();
+  await log.delete({ insist: true });
   await queue("again", 1);
   expect(await failure(jobs.next())).toMatchObject({ code: "not-found" });
   expect(await log.consumers()).toEqual([]);

@@ -78,7 +78,7 @@ test(
       const consumer = node.services.log("jobs").consumer("workers");
       const { jobs } = await consumer.take();
       await consumer.settle({ done: [jobs[0]!.id] });
-      await consumer.forget();
+      await consumer.forget({ insist: true });
       await expect(node.services.log("jobs").append("later", { delayMs: 1_000 })).rejects.toMatchObject({
         code: "disk-full",
       });

@@ -272,7 +272,7 @@ const own: Record<string, Case> = {
     expect(await s.consumer.info()).toMatchObject({ waiting: 3, leased: 0 });
   },
   async "consumer.take mustExist"(s) {
-    await s.consumer.forget();
+    await s.consumer.forget({ insist: true });
     expect(await s.outcome({ mustExist: true })).toBe("not-found");
   },
   async "consumer.take countCrashes"(s) {
@@ -327,6 +327,10 @@ const own: Record<string, Case> = {
     const { cursor } = await s.call({ limit: 2 });
     expect((await s.call({ cursor })).jobs).toMatchObject([{ offset: 2 }]);
   },
+  "log.delete insist": dropsJobs,
+  "log.trim insist": dropsJobs,
+  "consumer.forget insist": dropsJobs,
+  "consumer.seek insist": dropsJobs,
   "consumer.seek unfinished": leaves(() => ({ unfinished: [0] }), { waiting: 2 }),
   "consumer.seek delays": leaves(() => ({ delays: [{ offset: 0, untilMs: Date.now() + minuteMs }] }), {
     delayed: 1,
@@ -404,6 +408,13 @@ function yields(options: object, texts: string[]): Case {
 
 function textsOf(result: Result): string[] {
   return (result.entries ?? result.records ?? result.jobs ?? [result]).map((one: Entry | Job) => one.text());
+}
+
+async function dropsJobs(s: Scene): Promise<void> {
+  await s.consumer.seek(0);
+  await s.consumer.take();
+  expect(await s.call({}).catch(String)).toContain("would drop");
+  await s.call({ insist: true });
 }
 
 function leaves(optionsOf: (scene: Scene) => object, consumer: object): Case {

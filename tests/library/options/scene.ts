@@ -94,6 +94,7 @@ export class Scene {
           fail: (await this.consumer.take({ limit: 3 })).jobs.map(({ id }) => id),
         });
       }
+      if (["log.trim", "log.delete", "consumer.forget"].includes(label)) await this.consumer.seek(3);
       if (label === "consumer.settle") this.job = (await this.consumer.take()).jobs[0]!;
     } else {
       const txn = this.node.txn();

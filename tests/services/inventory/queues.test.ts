@@ -33,7 +33,7 @@ slow.test("queues are listed in pages, under the caller's rights, and without a 
   await cluster.settled();
   const [node, client] = [cluster.node(1), await cluster.client(1, "root")];
   await node.log("a").create({ group: "far", consumers: ["old"] });
-  await node.log("a").delete();
+  await node.log("a").delete({ insist: true });
   await node.log("a").create({ group: "far", consumers: ["y", "x"] });
   await node.log("a/plain").create();
   for (const name of ["a/1", "b"]) await node.log(name).create({ consumers: ["x"] });
@@ -149,7 +149,7 @@ test("a pass examines a bounded number of consumers, and keeps the worst", async
   const watch = new QueueWatch(cluster.at(1).context, { consumersPerPass: 2, goalsMax: 2 });
   const pass = (): string => watch.pass(cluster.running(1).view()).map(({ subject }) => subject).join("");
   expect([pass(), pass(), pass()]).toEqual(["ba", "bc", "be"]);
-  await cluster.node(1).log("e").delete();
+  await cluster.node(1).log("e").delete({ insist: true });
   expect(pass()).toBe("ba");
 });
 

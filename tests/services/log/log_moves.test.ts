@@ -203,13 +203,13 @@ test(
       await fill(a);
       const task = moving.task(eu, us, { name: "jobs" });
       const isStopped = await moving.begin(task, commands);
-      const recreated = a.log("jobs").delete({ idempotencyKey: "once" })
+      const recreated = a.log("jobs").delete({ idempotencyKey: "once", insist: true })
         .then(() => a.log("jobs").create({ group: "asia" })).then(() => a.log("jobs").append("new"));
       await settled();
       await moving.finish(task);
       await moving.within(recreated);
       await moving.repeatSteps();
-      expect(await a.log("jobs").delete({ idempotencyKey: "once" })).toMatchObject({
+      expect(await a.log("jobs").delete({ idempotencyKey: "once", insist: true })).toMatchObject({
         existed: true,
         replayed: true,
       });

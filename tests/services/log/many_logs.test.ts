@@ -55,7 +55,7 @@ test("a sweep frees deleted logs, which stay deleted, and leaves the others", as
     await pass();
     expect(logs.tombstones).toBe(at);
     await a.log(name).create();
-    await a.log(name).delete();
+    await a.log(name).delete({ insist: true });
   }
   await pass();
   expect([[...logs.names()], [...catalog.view().keys()]]).toEqual([["log-0"], ["#0", "log-0", "unwritten"]]);
@@ -96,7 +96,7 @@ slow.test("a backup visits the logs in steps, and has them as they were at its p
   const taking = a.backup();
   await settled();
   expect(visits.mock.calls.length).toBe(2 * logsPerStep);
-  await last.delete();
+  await last.delete({ insist: true });
   await a.log("new").create();
   const backup = await ticking(taking);
   const saved = await ticking(Array.fromAsync(backup.logs, async ({ records, consumers }) => [

@@ -48,7 +48,7 @@ async function start(options: ClusterOptions = {}) {
       const { cluster, carillon } = scene;
       const file = join(cluster.directory("eu1"), "../backup");
       expect(await cluster.carillon("eu1", ["backup", "save", file])).toMatchObject({ code: 0 });
-      for (const name of ["jobs", "jobs-failed"]) await carillon.log(name).delete();
+      for (const name of ["jobs", "jobs-failed"]) await carillon.log(name).delete({ insist: true });
       expect(await cluster.carillon("eu1", ["backup", "restore", file])).toMatchObject({ code: 0 });
     },
   });
@@ -152,7 +152,7 @@ test("a cleared letter hides no other in a recreated log, and its row is freed",
   await log.appendAll([..."abc"]);
   const [, b, c] = await failAll(consumer);
   for (const job of [b, c]) await clear(job!, true);
-  await carillon.log("jobs-failed").delete();
+  await carillon.log("jobs-failed").delete({ insist: true });
   expect(await dead()).toEqual(["", 0]);
   await consumer.seek(0);
   await scene.cluster.sleep(5);
@@ -271,7 +271,7 @@ for (const existing of ["keep", "replace"]) {
       expect(await cluster.carillon("eu1", ["backup", "save", file])).toMatchObject({ code: 0 });
       await clear(b!, true);
       await failAll(consumer);
-      if (existing === "keep") await log.delete();
+      if (existing === "keep") await log.delete({ insist: true });
       expect(await cluster.carillon("eu1", ["backup", "restore", file, "--existing", existing]))
         .toMatchObject({ code: 0 });
       expect([await dead(), await texts(), await log.replay("w"), await texts()])
@@ -286,7 +286,7 @@ test("a restored letter does not repeat an equal job of the queue's successor", 
   await log.append("job");
   await failAll(consumer);
   await scene.cluster.sleep(5);
-  await log.delete();
+  await log.delete({ insist: true });
   await log.create({ group: "eu" });
   await log.append("job");
   await consumer.settle({ done: [(await take())[0]!.id] });

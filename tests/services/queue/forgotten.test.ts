@@ -1,5 +1,5 @@
 /** What happens to the name of a consumer after `forget`. */
-import { describe, expect, spyOn, test } from "bun:test";
+import { describe, expect, test } from "bun:test";
 import { noTimes } from "../../../core/timekeeper.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
@@ -8,7 +8,6 @@ import { queueOf } from "../../../services/queue/backup.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
 import { heldAtLevel } from "../../harness/held.ts";
-import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { moveLog, startQueue } from "./job_kit.ts";
 
@@ -24,7 +23,7 @@ describe.each([["embedded", "eu1"], ["embedded", "us1"], ["client", "eu1"]] as c
       const { log, consumer, take } = queue;
       await log.append("a");
       expect(await take({ mustExist: true })).toHaveLength(1);
-      await consumer.forget();
+      await consumer.forget({ insist: true });
       for (const waitOnly of [false, true]) {
         expect(await failure(take({ mustExist: true, waitOnly }))).toMatchObject({
           ...refusal,
@@ -39,7 +38,7 @@ describe.each([["embedded", "eu1"], ["embedded", "us1"], ["client", "eu1"]] as c
       const { log, consumer, take } = queue;
       await log.append("a");
       const { generation } = await consumer.take();
-      await consumer.forget();
+      await consumer.forget({ insist: true });
       expect(await failure(take({ generation: generation! }))).toMatchObject(refusal);
       expect((await log.consumer("new").take({ generation: generation! })).jobs).toHaveLength(1);
     });
@@ -53,7 +52,7 @@ describe.each([["embedded", "eu1"], ["embedded", "us1"], ["client", "eu1"]] as c
           take({ waitMs: 20_000, ...hasSignal && { signal: new AbortController().signal } }),
         );
         await cluster.sleep(1_000);
-        await consumer.forget();
+        await consumer.forget({ insist: true });
         expect(await cluster.time(() => polling)).toBeLessThan(1_000);
         expect(await polling).toMatchObject(refusal);
         expect(await log.consumers()).toEqual([]);
@@ -62,22 +61,10 @@ describe.each([["embedded", "eu1"], ["embedded", "us1"], ["client", "eu1"]] as c
   },
 );
 
-/** A process prints each warning once, so each test needs names of its own. */
-function printed() {
-  const spy = spyOn(console, "warn").mockImplementation(() => {});
-  return Object.assign(spy, {
-    about: (name: string): string[] =>
-      spy.mock.calls.map(String).filter((text) => text.includes(`"${name}"`)),
-  });
-}
-
-test("the log remembers forgotten names through a restart and a move, and each way to revive one warns once", async () => {
+test("the log remembers forgotten names through a restart and a move, and only a seek revives one", async () => {
   await using queue = await startQueue("client", "eu1", { durability: "sync" });
-  using warnings = printed();
-  const { log, cluster } = queue;
-  const names = ["by-take", "by-poll", "by-create", "by-work", "by-consume", "by-cli", "by-seek"];
-  await log.create({ consumers: names });
-  for (const name of [...names, "never"]) await log.consumer(name).forget();
+  const { log, consumer, take, texts, cluster } = queue;
+  await consumer.forget({ insist: true });
   await cluster.restart(["eu1"]);
   await cluster.settled();
   await moveLog(cluster, "jobs", "us");
@@ -85,34 +72,19 @@ test("the log remembers forgotten names through a restart and a move, and each w
   await cluster.open("us1");
   await cluster.settled();
 
-  const polled = log.consumer("by-poll").take({ waitMs: 5_000, signal: new AbortController().signal });
-  await cluster.sleep(1_000);
   await log.append("finished");
-  expect(await polled).toMatchObject({ jobs: [{ offset: 0 }], revived: { consumer: "by-poll" } });
-  const { revived } = await log.consumer("by-take").take();
-  expect(Math.abs(Date.now() - revived!.forgottenAtMs)).toBeLessThan(60_000);
-  expect(revived!.text).toMatch(/finished jobs .* run again.* carillon queue forget jobs by-take$/);
-  expect((await log.create({ consumers: ["by-create", "never"] })).revived).toMatchObject([{
-    consumer: "by-create",
-  }]);
-  const worker = log.work("by-work", () => {});
-  await until("the worker has warned", () => warnings.about("by-work").length > 0);
-  await worker.stop();
-  for await (const job of cluster.node("us1").log("jobs").consume("by-consume")) {
-    await job.done();
-    break;
-  }
-  expect(await cluster.carillon("eu1", ["queue", "create", "jobs", "--as", "by-cli"])).toMatchObject({
-    code: 0,
-    stderr: expect.stringMatching(/^warning: Consumer "by-cli"/),
+  expect(await failure(take())).toMatchObject(refusal);
+  expect(await failure(log.work("w", () => {}).stopped)).toMatchObject(refusal);
+  expect(await failure(log.create({ consumers: ["other", "w"] }))).toMatchObject({
+    code: "bad-request",
+    outcome: "none",
+    message: expect.stringContaining("carillon queue seek jobs w tail-0"),
   });
-  await log.consumer("by-seek").seek(0);
-
-  expect((await log.create({ consumers: names })).revived).toBeUndefined();
-  expect(names.map((name) => warnings.about(name).length)).toEqual([1, 1, 1, 1, 1, 0, 0]);
-  const logged = (name: string): number =>
-    cluster.notices.filter((text) => text.includes(`"${name}"`)).length;
-  expect(names.map(logged)).toEqual([1, 1, 1, 1, 1, 1, 0]);
+  expect(await log.consumers()).toEqual([]);
+  await cluster.carillon("eu1", ["queue", "seek", "jobs", "w", "tail-0"]);
+  await log.create({ consumers: ["w"] });
+  await log.append("new");
+  expect(await texts()).toEqual(["new"]);
 });
 
 test("forgotten names are bounded, count as no jobs, and end with their log", async () => {
@@ -131,7 +103,7 @@ test("forgotten names are bounded, count as no jobs, and end with their log", as
   await log.append("a");
   await queue.consumer.settle({ retry: [(await queue.take())[0]!.id], afterMs: 1_000 });
   expect(machine.rows.hasJobs("jobs")).toBe(true);
-  await log.delete();
+  await log.delete({ insist: true });
   expect(machine.rows.isEmpty).toBe(true);
 });
 
@@ -153,10 +125,10 @@ test("in a held upgrade, a forgotten consumer is not recreated, and the new sett
   expect(jobs.map(({ tries, crashes }) => [tries, crashes])).toEqual([[2, undefined], [2, undefined]]);
   const polling = failure(consumer.take({ waitMs: 20_000 }));
   await cluster.sleep(200);
-  await consumer.forget();
+  await consumer.forget({ insist: true });
   expect([await polling, await failure(consumer.take({ mustExist: true }))]).toMatchObject([
     refusal,
     refusal,
   ]);
-  expect((await consumer.take()).revived).toBeUndefined();
+  expect((await consumer.take()).jobs).toHaveLength(1);
 });

@@ -118,7 +118,7 @@ test("the key of a deleted log's job does not change the new job at its offset",
   const { log } = queue;
   await log.append("same", { delayMs: dayMs });
   const [old] = await all(log);
-  await log.delete();
+  await log.delete({ insist: true });
   await log.create({ group: "eu", consumers: ["w"] });
   await log.append("same", { delayMs: dayMs });
   expect(await log.cancelJob(old!.key)).toEqual({ changed: false, position: expect.any(String) });
@@ -309,8 +309,8 @@ slow.test("the first page finds a rare job among very many in other states", asy
   await consumer.settle({ retry: ids(await take()), afterMs: 2 * dayMs });
   expect(await first({ state: "backing-off" })).toBe("retried");
 
-  await consumer.seek("tail-0");
-  await log.trim((await log.info()).next);
+  await consumer.seek("tail-0", { insist: true });
+  await log.trim((await log.info()).next, { insist: true });
   await many(0);
   for (let jobs; (jobs = await take()).length > 0;) {
     await consumer.settle({ retry: ids(jobs), afterMs: dayMs });
@@ -383,7 +383,7 @@ test.each([1, 2])("listings, counts and takes agree with a model: seed %d", asyn
         Object.assign(one, { lease: undefined, dueAt: Date.now() + afterMs });
       }
     } else if (kind === "seek" && random.below(4) === 0) {
-      await consumer.seek("tail-0");
+      await consumer.seek("tail-0", { insist: true });
       model.clear();
     } else if (kind === "run" && job) {
       const state = stateOf(job);

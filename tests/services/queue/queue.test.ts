@@ -131,7 +131,7 @@ test("what keeps failing goes to the dead-letter log, with the reason and the nu
   ]);
   expect(await consumer.info()).toMatchObject({ waiting: 0, leased: 0, failed: 3 });
   // It is created again if it has been deleted.
-  await b!.log("bad").delete();
+  await b!.log("bad").delete({ insist: true });
   await a!.log("jobs").append("more");
   await consumer.settle({ fail: ids((await consumer.take()).jobs), failures: "bad" });
   expect(await failures("bad")).toHaveLength(1);
@@ -164,7 +164,7 @@ test("retention keeps what a consumer has not finished, until the consumer is de
     return (await a!.log("jobs").info()).first;
   };
   expect(await first()).toBe(4);
-  expect(await consumer.forget()).toEqual({ existed: true, position });
+  expect(await consumer.forget({ insist: true })).toEqual({ existed: true, position });
   expect(await first()).toBe(8);
   expect(await failure(consumer.info())).toMatchObject({ code: "not-found" });
 });
@@ -282,7 +282,7 @@ test("deleting the log fails the takes that wait for its records", async () => {
   const { services: [a, b] } = await cluster(0);
   const waiting = failure(b!.log("jobs").consumer("c").take({ waitMs: 5_000 }));
   await settled();
-  await a!.log("jobs").delete();
+  await a!.log("jobs").delete({ insist: true });
   expect(await waiting).toMatchObject({ code: "not-found" });
 });
 

@@ -226,7 +226,7 @@ test("the counts follow dead workers, releases, late renewals and trims", async 
   expect((await consumer.settle({ extend: release })).lost).toEqual(release);
   await consumer.settle({ release });
   expect(await consumer.info()).toMatchObject({ waiting: 5, leased: 0, retried: 0 });
-  await log.trim(2);
+  await log.trim(2, { insist: true });
   expect(await consumer.info()).toMatchObject({ waiting: 3, leased: 0, needed: 2 });
   expect(texts((await consumer.take({ limit: 2 })).jobs)).toEqual(["2 (2)", "3 (1)"]);
 });
@@ -247,7 +247,7 @@ test("a loop and its jobs do not carry over to a log that was deleted and create
   const { log, other, pass } = await cluster(2);
   const jobs = log.consume("c");
   const old: LeasedJob = (await jobs.next()).value!;
-  await other.delete();
+  await other.delete({ insist: true });
   await pass(1);
   await other.create();
   await other.appendAll(["new", "newer"]);

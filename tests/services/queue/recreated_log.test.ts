@@ -14,7 +14,7 @@ test("equal jobs have different keys, although their log is deleted and created 
     await log.create();
     await log.append("same");
     keys.add((await log.consumer("w").take()).jobs[0]!.key);
-    await log.delete();
+    await log.delete({ insist: true });
   }
   expect(keys.size).toBe(5);
 });

@@ -97,7 +97,7 @@ test("a dead-letter log may be trimmed, deleted, or hold other records", async (
   await dead.appendAll(["null", "{", '{"log":"jobs","consumer":"w","offset":0}', ...Array(997).fill("")]);
   expect([await log.replay("w"), await count()]).toMatchObject([{ count: 1, skipped: 1 }, 0]);
   await failAll(consumer);
-  await dead.delete();
+  await dead.delete({ insist: true });
   expect(await count()).toBe(0);
   await log.append("d");
   await failAll(consumer);
@@ -109,7 +109,7 @@ test("the letters of a deleted queue do not repeat the jobs of its successor", a
   const { log, consumer, take } = scene;
   await log.append("job");
   await failAll(consumer);
-  await log.delete();
+  await log.delete({ insist: true });
   await log.create({ group: "eu" });
   await log.append("job");
   await consumer.settle({ done: [(await take())[0]!.id] });
@@ -148,7 +148,7 @@ test("a restored consumer replays only the letters that were left", async () => 
   await log.trim(2);
   const file = join(cluster.directory("eu1"), "../backup");
   expect(await cluster.carillon("eu1", ["backup", "save", file])).toMatchObject({ code: 0 });
-  for (const name of ["jobs", "jobs-failed"]) await carillon.log(name).delete();
+  for (const name of ["jobs", "jobs-failed"]) await carillon.log(name).delete({ insist: true });
   expect(await cluster.carillon("eu1", ["backup", "restore", file])).toMatchObject({ code: 0 });
   expect([await consumer.info(), await log.replay("w"), await texts()])
     .toMatchObject([{ deadLetters: 2 }, { count: 2, skipped: 0 }, ["b", "c"]]);
@@ -159,7 +159,7 @@ test("a replay leaves the letters that the consumer has not counted", async () =
   const { log, consumer, texts } = scene;
   await log.appendAll(["old", "new"]);
   await failAll(consumer);
-  await consumer.forget();
+  await consumer.forget({ insist: true });
   await consumer.seek(1);
   expect((await log.replay("w")).count).toBe(0);
   await failAll(consumer);

@@ -1,5 +1,5 @@
-/** Cron expressions of other schedulers get a warning or advice, with the expression that has their times here. */
-import { expect, spyOn, test } from "bun:test";
+/** Cron expressions of other schedulers are refused, with the expression that has their times here. */
+import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { dialectWarning } from "../../../services/queue/schedule/dialects.ts";
@@ -23,7 +23,7 @@ test.each([
   ["0 0 12 ? * 1,7", "0 0 12 ? * SUN,SAT", "Sat, 09 Jan 2027 12:00"],
   ["0 0 12 ? * 6#3", "0 0 12 ? * FRI#3", "Fri, 15 Jan 2027 12:00"],
   ["0 0 12 ? * 6L", "0 0 12 ? * FRIL", "Fri, 29 Jan 2027 12:00"],
-])("%p is accepted with a warning that gives %p", async (cron, meant, slot) => {
+])("%p is valid here too, and its advice gives %p", async (cron, meant, slot) => {
   await firstSlot(cron);
   expect([advised(dialectWarning(cron)), await firstSlot(meant), dialectWarning(meant)]).toEqual([
     meant,
@@ -54,21 +54,22 @@ test.each([
   (cron) => expect(dialectWarning(cron)).toBeUndefined(),
 );
 
-test("the library, HTTP and the command line warn, and the schedule stays as it was given", async () => {
+test("the library, HTTP and the command line refuse such an expression", async () => {
   await using cluster = await Cluster.start(withMeta(parseTopology({ nodes: [{ name: "n1" }] })));
   await cluster.settled();
   const [log, cron] = [(await cluster.client(1)).log("jobs"), "7 11 * * ? *"];
-  const warning = dialectWarning(cron)!;
   await log.create();
-  using warn = spyOn(console, "warn").mockImplementation(() => {});
-  expect(await log.schedule("s", { cron }, "job")).toMatchObject({ cron, warning });
-  expect(warn.mock.calls).toEqual([[`carillon: ${warning}`]]);
+  expect(advised((await failure(log.schedule("s", { cron }, "job"))).message)).toBe("7 11 * * *");
   const url = `${cluster.url(1)}/v1/logs/jobs/schedules/s?${new URLSearchParams({ cron })}`;
-  expect(await (await fetch(url, { method: "PUT", body: "job" })).json()).toMatchObject({ cron, warning });
-  for (
-    const args of [["schedule", "jobs", "s", "job", "--cron", cron], ["schedules", "jobs"], ["schedules"]]
-  ) {
-    const { code, stdout, stderr } = await cluster.carillon(1, ["queue", ...args]);
-    expect([code, stdout.includes("Amazon"), stderr.includes(warning)]).toEqual([0, false, true]);
-  }
+  expect((await fetch(url, { method: "PUT", body: "job" })).status).toBe(400);
+  const { code, stderr } = await cluster.carillon(1, [
+    "queue",
+    "schedule",
+    "jobs",
+    "s",
+    "job",
+    "--cron",
+    cron,
+  ]);
+  expect([code, advised(stderr), await log.schedules()]).toEqual([2, "7 11 * * *", []]);
 });

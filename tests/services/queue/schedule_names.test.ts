@@ -63,7 +63,7 @@ slow.test("jobs show their schedule after retention, a move, a restart and a res
   expect(await shown(logAt(cluster))).toEqual(expected);
   const file = join(cluster.directory(1), "../backup");
   expect(await cluster.carillon(1, ["backup", "save", file])).toMatchObject({ code: 0 });
-  await logAt(cluster).delete();
+  await logAt(cluster).delete({ insist: true });
   expect(await cluster.carillon(1, ["backup", "restore", file])).toMatchObject({ code: 0 });
   expect((await shown(logAt(cluster))).sort()).toEqual(expected);
   expect(await client.schedules()).toMatchObject([{ name }]);
@@ -87,7 +87,7 @@ slow.test("the slot that a cluster has missed shows its schedule too", async () 
 slow.test("a log without consumers names the schedules of at most 1 000 records", async () => {
   await using cluster = await start();
   const log = logAt(cluster);
-  await log.consumer("c").forget();
+  await log.consumer("c").forget({ insist: true });
   await Promise.all(Array.from({ length: 300 }, (_, n) => log.schedule(`s${n}`, second, "job")));
   await cluster.sleep(5_500);
   expect([(await log.info()).next >= 1_500, marksIn(cluster)]).toEqual([true, 1_000]);

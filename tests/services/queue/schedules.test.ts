@@ -205,7 +205,7 @@ test("a log takes 1 000 schedules, all of which run, and which end with it", asy
   await cluster.sleep(6_000);
   const { records, tail } = await log.read();
   expect([tail, new Set(records.map((one) => one.text())).size]).toEqual([1_000, 1_000]);
-  await log.delete();
+  await log.delete({ insist: true });
   await log.create();
   expect(await log.schedules()).toEqual([]);
 });
@@ -259,7 +259,7 @@ slow.test("a tenant with more schedules than its group can serve takes no slot f
   ]);
   const [, ...advice] = unmet[0]!.next!.split(" ");
   expect((await cluster.carillon(1, advice)).stdout).toContain("s59");
-  await Promise.all(busy.slice(5).map((log) => log.delete()));
+  await Promise.all(busy.slice(5).map((log) => log.delete({ insist: true })));
   await until("the goal is met", async () => (await admin.unmet()).unmet.length === 0);
 });
 
@@ -274,7 +274,7 @@ test("a schedule from the command line continues after a restore", async () => {
   await run("queue", "schedule", "jobs", "s", "job", "--cron", "* * * * * *");
   await grows(logAt(cluster), 2);
   await run("backup", "save", file);
-  await logAt(cluster).delete();
+  await logAt(cluster).delete({ insist: true });
   await run("backup", "restore", file);
   await grows(logAt(cluster), 2);
   expect(Math.min(...gapsOf(await slotsIn(logAt(cluster))))).toBe(1_000);

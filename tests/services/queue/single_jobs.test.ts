@@ -39,12 +39,13 @@ test("a listing of all consumers continues after one that is forgotten meanwhile
   const { listDead } = deadJobs;
   using spy = spyOn(deadJobs, "listDead");
   const forgetting = async (): Promise<void> => {
-    await log.create({ consumers: ["a"] });
-    spy.mockImplementationOnce((...args) => log.consumer("a").forget().then(() => listDead(...args)));
+    await log.consumer("a").seek(0);
+    spy.mockImplementationOnce((...args) =>
+      log.consumer("a").forget({ insist: true }).then(() => listDead(...args))
+    );
   };
   await forgetting();
   expect((await log.jobs()).jobs).toMatchObject([{ consumer: "a" }, { consumer: "w" }]);
-  using _ = spyOn(console, "warn").mockImplementation(() => {});
   await forgetting();
   expect(await failure(log.jobs({ consumer: "a" }))).toMatchObject({ code: "not-found" });
 });
@@ -86,7 +87,7 @@ test("a restore that parts a large job from its letter keeps it dead, with its c
   await consumer.settle({ fail: [(await take())[0]!.id] });
   const file = `${cluster.directory("eu1")}.backup`;
   expect(await cluster.carillon("eu1", ["backup", "save", file])).toMatchObject({ code: 0 });
-  for (const name of ["jobs", "jobs-failed"]) await carillon.log(name).delete();
+  for (const name of ["jobs", "jobs-failed"]) await carillon.log(name).delete({ insist: true });
   expect(await cluster.carillon("eu1", ["backup", "restore", file])).toMatchObject({ code: 0 });
   const [letter] = (await carillon.log("jobs-failed").read({ from: 0 })).records;
   const [original] = (await carillon.log("jobs-failed").read({ from: 1 })).records;

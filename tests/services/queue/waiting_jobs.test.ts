@@ -55,11 +55,11 @@ slow.test("jobs that retention has passed survive a restart, a move, a restore a
   await run(cluster, "log", "move", "iad", "jobs");
   const file = `${cluster.directory(fra)}.backup`;
   await run(cluster, "backup", "save", file);
-  await log.delete();
+  await log.delete({ insist: true });
   await run(cluster, "backup", "restore", file);
   await run(cluster, "backup", "restore", file, "--existing", "replace");
   expect(await consumer.info()).toMatchObject({ waiting: 4, delayed: 4, needed: 0 });
-  await consumer.seek(0);
+  await consumer.seek(0, { insist: true });
   expect(await drain(consumer)).toEqual(["now"]);
 
   await run(cluster, "log", "append", "jobs", "new", "--id", "a", "--due-at", new Date(dueAt).toISOString());
@@ -91,7 +91,7 @@ slow.test("a kept job is backed up while it runs, and is dead-lettered with its 
     text: "mail",
     reason: "handed out 2 times, and never finished; the last error was: no route",
   });
-  await Promise.all([log.delete(), failed.delete()]);
+  await Promise.all([log.delete({ insist: true }), failed.delete({ insist: true })]);
   await run(cluster, "backup", "restore", file);
   expect(await drain(consumer)).toEqual(["mail"]);
 });
@@ -106,7 +106,7 @@ slow.test("a restore gives kept jobs to a consumer that the program has created 
   await drain(log.consumer("w"));
   const file = `${cluster.directory(fra)}.backup`;
   await run(cluster, "backup", "save", file);
-  await log.delete();
+  await log.delete({ insist: true });
   await log.create(queue);
   await run(cluster, "backup", "restore", file, "--existing", "keep");
   expect(await log.consumer("w").info()).toMatchObject({ delayed: 4, needed: 0 });
@@ -129,7 +129,10 @@ test("delays, retries and dead letters alone need no block that earlier releases
   const file = `${cluster.directory(fra)}.backup`;
   await run(cluster, "backup", "save", file);
   expect(readFileSync(file).includes("hasJobs")).toBe(false);
-  await Promise.all([log.delete(), cluster.node(fra).log("jobs-failed").delete()]);
+  await Promise.all([
+    log.delete({ insist: true }),
+    cluster.node(fra).log("jobs-failed").delete({ insist: true }),
+  ]);
   await run(cluster, "backup", "restore", file);
   expect(await consumer.info()).toMatchObject({ delayed: 2, deadLetters: 1 });
 });
@@ -143,18 +146,18 @@ slow.test("new consumers, trims, seeks and deletions of consumers handle more jo
   await passAll(log);
   await log.create({ ...queue, consumers: ["created"] });
   await log.consumer("taking").take();
-  await log.consumer("sought").seek(1_500);
+  await log.consumer("sought").seek(1_500, { insist: true });
   expect((await log.consumers()).map(({ delayed }) => delayed)).toEqual([4_000, 2_500, 4_000, 4_000]);
-  for (const name of ["created", "sought", "taking"]) await log.consumer(name).forget();
+  for (const name of ["created", "sought", "taking"]) await log.consumer(name).forget({ insist: true });
   const { first, next } = await log.info();
-  await log.trim(first);
-  await consumer.seek(first);
+  await log.trim(first, { insist: true });
+  await consumer.seek(first, { insist: true });
   expect(await consumer.info()).toMatchObject({ delayed: 4_000, needed: 0 });
-  await consumer.seek(2_600);
+  await consumer.seek(2_600, { insist: true });
   expect(await consumer.info()).toMatchObject({ delayed: 1_400, needed: 2_600 });
-  await log.trim(next);
+  await log.trim(next, { insist: true });
   expect(await consumer.info()).toMatchObject({ waiting: 0 });
-  expect(await consumer.forget()).toMatchObject({ existed: true });
+  expect(await consumer.forget({ insist: true })).toMatchObject({ existed: true });
   expect(await log.consumers()).toEqual([]);
 });
 

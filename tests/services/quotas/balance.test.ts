@@ -196,13 +196,13 @@ test("the advice of each refusal leads to a write that passes", async () => {
   await follow(() => kv.put("t/1/b", text(1_000)), "Delete keys or", () => kv.delete("t/1/a"));
   await log.append(text(1_000));
   await follow(() => log.append(text(1_000)), "Delete keys, trim logs", () => kv.delete("t/1/b"));
-  await follow(() => log.append(text(1_000)), "trim logs", () => log.trim(2));
+  await follow(() => log.append(text(1_000)), "trim logs", () => log.trim(2, { insist: true }));
   await follow(
     () => log.append(text(2_000)),
     "raise the quota",
     () => limit(cluster, { bytes: 9_000, logs: 1 }),
   );
-  await follow(() => node.log("t/1/other").create(), "Delete logs", () => log.delete());
+  await follow(() => node.log("t/1/other").create(), "Delete logs", () => log.delete({ insist: true }));
 
   const jobs = node.log("t/1/other");
   await burst(20, () => jobs.append(""));

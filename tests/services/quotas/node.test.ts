@@ -44,8 +44,8 @@ test("the counters equal a fresh count after every kind of change", async () => 
       () => log.append("later", { delayMs: 60_000 }),
       async () =>
         log.consumer("c").settle({ fail: [(await log.consumer("c").take({ limit: 3 })).jobs[0]!.id] }),
-      () => log.trim(1),
-      () => log.delete(),
+      () => log.trim(1, { insist: true }),
+      () => log.delete({ insist: true }),
       () => log.create().then(() => log.append("again")),
     ]
   ) {
@@ -113,7 +113,7 @@ test("a tenant above its quota can do everything that adds nothing", async () =>
   expect((await log.consumer("c").settle({ done: done!, fail: fail!, retry: retry! })).lost).toEqual([]);
   expect((await node.log("t/1/jobs-failed").info()).next).toBe(1);
   await kv.delete("t/1/key");
-  await log.delete();
+  await log.delete({ insist: true });
 });
 
 test("a deletion makes room once, and a condition that fails now excuses nothing", async () => {
@@ -254,7 +254,7 @@ test("long content types of records count, also after a restart, until they are 
   await cluster.restart(["a"]);
   await cluster.settled();
   expect(await fill()).toEqual({ bytes: 500 });
-  await log().trim(399);
+  await log().trim(399, { insist: true });
   expect(await fill()).toEqual({ ok: 399, bytes: 101 });
 });
 
@@ -297,7 +297,7 @@ test("a restore passes, and what it has written counts", async () => {
   await limit(cluster, { keys: 1, bytes: 1, logs: 1 });
   expect(await cluster.carillon("a", ["backup", "save", file])).toMatchObject({ code: 0 });
   await node.kv.deleteRange({ prefix: "t/" });
-  await burst(2, (n) => node.log(`t/1/${n}`).delete());
+  await burst(2, (n) => node.log(`t/1/${n}`).delete({ insist: true }));
   expect(await cluster.carillon("a", ["backup", "restore", file])).toMatchObject({ code: 0 });
   expect(await node.kv.put("t/1/new", "").catch((error) => error.facts.usage)).toBe(3);
   expect((await node.log("t/1/1").info()).next).toBe(1);

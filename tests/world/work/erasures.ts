@@ -98,9 +98,11 @@ export class Erasures {
     await write("record", (node, value) => node.log(log).append(value, options));
     await write("job", (node, value) => node.log(log).append(value, { ...options, delayMs: 3_600_000 }));
     if (values.length === 4 && client.prng.chance(0.5)) {
-      await client.askEmbedded((node) => node.log(log).trim(1, options));
+      await client.askEmbedded((node) => node.log(log).trim(1, { ...options, insist: true }));
     }
-    if (client.prng.chance(0.3)) await client.askEmbedded((node) => node.log(log).delete(options));
+    if (client.prng.chance(0.3)) {
+      await client.askEmbedded((node) => node.log(log).delete({ ...options, insist: true }));
+    }
     return values;
   }
 
@@ -119,7 +121,9 @@ export class Erasures {
   async #purge(client: Client, prefix: string): Promise<string | undefined> {
     const options = { timeoutMs: client.timeoutMs };
     if (!(await client.askEmbedded(({ kv }) => kv.delete(`${prefix}k`, options))).ok) return;
-    if (!(await client.askEmbedded((node) => node.log(`${prefix}log`).delete(options))).ok) return;
+    if (
+      !(await client.askEmbedded((node) => node.log(`${prefix}log`).delete({ ...options, insist: true }))).ok
+    ) return;
     const purgedAt = this.#kit.world.retention.purging({ from: prefix, to: prefixEnd(prefix) });
     const reply = await client.askEmbedded(({ kv }) => kv.purge({ prefix }, options));
     if (!reply.ok) return;

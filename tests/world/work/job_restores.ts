@@ -95,7 +95,9 @@ class Round {
     const logs = isCurrent && prng.chance(0.5) ? [this.#log] : [this.#log, this.#failures];
     const replaces = isCurrent && prng.chance(0.4);
     if (replaces) await this.#finishJobs(before);
-    else for (const name of logs) await this.#ask((queue, options) => queue.delete(options), name);
+    else {for (const name of logs) {
+        await this.#ask((queue, options) => queue.delete({ ...options, insist: true }), name);
+      }}
     await this.#embedded((services) => this.#restore(services, file, logs, !replaces && prng.chance(0.5)));
     if (!replaces) this.#reusedFrom = next;
     const after = (await this.#list("a listing after the restore")).filter(({ offset }) =>
@@ -117,7 +119,9 @@ class Round {
 
   /** Replicas cannot converge while a schedule runs, and a deletion also ends one whose declaration is still in flight. */
   async end(): Promise<void> {
-    if (this.#maySchedule) await insistOn(this.#client, this.#log, (queue) => queue.delete({ timeoutMs }));
+    if (this.#maySchedule) {
+      await insistOn(this.#client, this.#log, (queue) => queue.delete({ timeoutMs, insist: true }));
+    }
   }
 
   async #fill(): Promise<void> {
@@ -152,7 +156,9 @@ class Round {
       reason: "it has failed",
     };
     await this.#ask((queue, options) => queue.consumer("busy").settle({ ...options, ...settlement }));
-    if (prng.chance(0.5)) await this.#ask((queue, options) => queue.consumer("idle").seek(4, options));
+    if (prng.chance(0.5)) {
+      await this.#ask((queue, options) => queue.consumer("idle").seek(4, { ...options, insist: true }));
+    }
     for (const { key } of world.upgrade.allows(6) ? prng.sample(await this.#list("a listing"), 3) : []) {
       await this.#ask((queue, options) => queue[prng.chance(0.5) ? "runJob" : "cancelJob"](key, options));
     }

@@ -67,7 +67,7 @@ export class Reminders {
     // A seek makes the kept ones among these due, for a consumer of its own.
     const read = await ask(client, async (log, options) => {
       const { first } = await log.info(options);
-      await log.consumer("auditor").seek("tail-0", { ...options, unfinished });
+      await log.consumer("auditor").seek("tail-0", { ...options, unfinished, insist: true });
       const { jobs } = await log.consumer("auditor").take({ ...options, limit: changesMax });
       await log.consumer("auditor").forget(options);
       return { first, texts: new Map(jobs.map((job) => [job.offset, job.text()])) };

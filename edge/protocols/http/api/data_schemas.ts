@@ -48,6 +48,10 @@ const logInfo = {
     "The limits beyond which records are deleted. Absent if everything is kept.",
   ),
   "firstAtMs?": count("When the oldest kept record was appended or restored, in milliseconds since 1970."),
+  "awaitsConsumer?": {
+    ...boolean,
+    description: "The log has jobs, but no consumer. Retention deletes nothing until it has one.",
+  },
   position,
 };
 const schedule = {
@@ -57,7 +61,9 @@ const schedule = {
   "timeZone?": text(),
   nextAtMs: count("The next slot, in milliseconds since 1970."),
   "lastAtMs?": count("The slot of the latest job."),
-  "warning?": text("The cron expression looks like that of another scheduler, where it means other times."),
+  "warning?": text(
+    "An earlier release has accepted a cron expression of another scheduler, where it means other times.",
+  ),
   position,
 };
 
@@ -79,10 +85,6 @@ const consumer = {
   needed: count("The offset of the oldest unfinished record."),
   position,
 };
-const revived = object(
-  { consumer: text(), forgottenAtMs: count("Milliseconds since 1970."), text: text("A warning for people.") },
-  "A forgotten consumer that the request has created again. Finished jobs that the log still has run again.",
-);
 const amounts = {
   keys: count(),
   bytes: count("Of current entries and retained records."),
@@ -134,7 +136,11 @@ const expiry = {
 const more = {
   "more?": {
     ...boolean,
-    description: "More changes at this position follow, so do not resume from it yet.",
+    description: "More changes belong to this one, so do not resume from it yet.",
+  },
+  "skipped?": {
+    ...boolean,
+    description: "Earlier values of this key were left out, because they were gone before the token existed.",
   },
 };
 
@@ -225,7 +231,7 @@ export const dataSchemas = {
     ],
   },
   Log: object(logInfo),
-  CreatedLog: object({ ...logInfo, created: boolean, "revived?": { type: "array", items: revived } }),
+  CreatedLog: object({ ...logInfo, created: boolean }),
   LogList: object({ logs: list("Log"), "cursor?": orNull(text("Present if the response is a page.")) }),
   Record: object({ offset: count(), position, ...appendedAt, ...payload }),
   NewRecord: object({
@@ -284,7 +290,6 @@ export const dataSchemas = {
   }),
   Jobs: object({
     jobs: list("Job"),
-    "revived?": revived,
     "isolated?": {
       ...boolean,
       description: "The job is delivered alone, because its lease keeps expiring.",
@@ -381,7 +386,6 @@ export const dataSchemas = {
     },
     "jobs?": { ...list("Job"), description: "For `take`." },
     "isolated?": boolean,
-    "revived?": revived,
     ...generation,
     "lost?": { ...nameList, description: "For `settle`: the jobs that were not settled." },
     "replayed?": { ...boolean, description: "The write had been applied under the same idempotency key." },

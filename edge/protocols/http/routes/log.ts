@@ -2,6 +2,7 @@
 import { CarillonError } from "../../../../core/errors.ts";
 import type {
   AppendOptions,
+  DropOptions,
   GenerationOptions,
   LogSettings,
   LogsOptions,
@@ -83,6 +84,10 @@ const retaining = {
   },
   errors: ["not-found"],
 } as const;
+
+export const insist = parameter.flag(
+  "Drops unfinished and dead jobs too. Without it, a request that would drop any is refused.",
+);
 
 export const logRoutes: Routes = {
   "GET /v1/logs": route({
@@ -168,6 +173,7 @@ export const logRoutes: Routes = {
     details: "Readers get 404. A log with the same name can be created immediately, and starts at offset 0." +
       " It has a higher `generation`. When you continue from an offset, send its generation, to get 404 " +
       "instead of another log's records.",
+    query: { insist },
     refuses: parameter.noConditions("a log has no version"),
     answers: {
       200: {
@@ -177,7 +183,7 @@ export const logRoutes: Routes = {
       },
     },
     curl: "curl -X DELETE localhost:4100/v1/logs/old",
-    serve: async (call) => call.answer(await call.log.delete(call.options)),
+    serve: async (call) => call.answer(await call.log.delete({ ...call.given, ...call.options })),
   }),
   "POST /v1/logs/{log}/records": route({
     id: "appendRecords",
@@ -298,7 +304,7 @@ export const logRoutes: Routes = {
     summary: "Trim a log",
     runs: logOperations.trim,
     details: "Deletes every record below the offset `before`, given as a parameter or in the body.",
-    query: { before: parameter.number("The first offset to keep.", 0, 0) },
+    query: { before: parameter.number("The first offset to keep.", 0, 0), insist },
     headers: generationHeader,
     refuses: parameter.noConditions(noVersions),
     body: {
@@ -488,8 +494,10 @@ async function appendToSeveral(call: RouteCall<{ readonly logs?: string[] }>): P
 }
 
 /** `?before=7`, or `{ "before": 7 }` in the body. */
-async function trim(call: RouteCall<GenerationOptions & { readonly before?: number }>): Promise<Reply> {
-  const { before: inUrl, ...generation } = call.given;
+async function trim(
+  call: RouteCall<GenerationOptions & DropOptions & { readonly before?: number }>,
+): Promise<Reply> {
+  const { before: inUrl, ...options } = call.given;
   call.authorize();
   const inBody = (await readObject(call.request, ["before"])).wholeNumber("before");
   if (inUrl !== undefined && inBody !== undefined) {
@@ -501,5 +509,5 @@ async function trim(call: RouteCall<GenerationOptions & { readonly before?: numb
       parameter: "before",
     });
   }
-  return call.answer(await call.log.trim(before, call.remaining(generation)));
+  return call.answer(await call.log.trim(before, call.remaining(options)));
 }

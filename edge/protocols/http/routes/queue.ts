@@ -15,6 +15,7 @@ import type { Mutable } from "../params.ts";
 import { problemReply, type Reply } from "../reply.ts";
 import { route, type RouteCall, type Routes } from "../route.ts";
 import { jobRoutes } from "./jobs.ts";
+import { insist } from "./log.ts";
 import { forgetWitness, orNoSeek, restorePage, skipSeek } from "./older_restores.ts";
 import { pageReply } from "./pages.ts";
 import { scheduleRoutes } from "./schedules.ts";
@@ -193,6 +194,7 @@ export const queueRoutes: Routes = {
         required: true,
         missing: "Cannot seek without an offset: specify ?from=OFFSET, or ?from=tail-0 for new records",
       },
+      insist,
     },
     refuses: refuses("a seek to an offset is safe to repeat"),
     body: {
@@ -222,7 +224,9 @@ export const queueRoutes: Routes = {
       if (call.given.from === noSeek) return call.answer(await skipSeek(call.log, call.options));
       const body = await readObject(call.request, ["unfinished", "delays"], offsetsBytesMax);
       const open = { unfinished: body.wholeNumbers("unfinished"), delays: delaysIn(body) };
-      return call.answer(await call.consumer.seek(call.given.from, { ...open, ...call.options }));
+      return call.answer(
+        await call.consumer.seek(call.given.from, { ...open, insist: call.given.insist, ...call.options }),
+      );
     },
   }),
   "DELETE /v1/logs/{log}/jobs": route({
@@ -310,8 +314,8 @@ export const queueRoutes: Routes = {
     id: "forgetConsumer",
     summary: "Delete a consumer",
     runs: consumerOperations.forget,
-    details:
-      "Retention no longer keeps records for it. A new consumer with the same name starts from the beginning, and the response that creates it has `revived`.",
+    details: "Retention no longer keeps records for it. Only a seek creates a consumer of this name again.",
+    query: { insist },
     refuses: refuses(harmless),
     answers: {
       200: { description: "`existed` reports whether the consumer existed.", body: { json: "Deleted" } },
@@ -320,7 +324,7 @@ export const queueRoutes: Routes = {
     curl: "curl -X DELETE localhost:4100/v1/logs/audit/consumers/mailer",
     async serve(call) {
       await forgetWitness(call.log, call.consumer, call.options);
-      return call.answer(await call.consumer.forget(call.options));
+      return call.answer(await call.consumer.forget({ ...call.given, ...call.options }));
     },
   }),
 };

@@ -22,6 +22,7 @@ beforeAll(async () => {
   for (const key of ["user/ada", "user/bob"]) await services.kv.put(key, "hello");
   await services.log("audit").create();
   await services.log("audit").append("one");
+  await services.log("audit").consumer("other").seek(0);
   const consumer = services.log("audit").consumer("mailer");
   await consumer.settle({ done: [(await consumer.take()).jobs[0]!.id] });
   real["cursor"] = (await (await request("/v1/kv?limit=1")).json()).cursor;

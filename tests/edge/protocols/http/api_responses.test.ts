@@ -47,6 +47,7 @@ async function start(
   await node.services.log("audit").create();
   await node.services.log("audit").append("one");
   if (topology.nodes!.length === 1) {
+    await node.services.log("audit").consumer("other").seek(0);
     const consumer = node.services.log("audit").consumer("mailer");
     await consumer.settle({ done: [(await consumer.take()).jobs[0]!.id] });
   }

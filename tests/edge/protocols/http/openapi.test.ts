@@ -56,6 +56,7 @@ slow.test("responses have the fields that the schemas name, and no others", asyn
   await log("audit").create();
   await append(["audit"], ["one", "two"]);
   await log("audit").trim(0);
+  await log("audit").consumer("other").seek(0);
   const consumer = log("audit").consumer("mailer");
   await consumer.settle({ done: [(await consumer.take()).jobs[0]!.id] });
   await multicast(["main"], "hello");

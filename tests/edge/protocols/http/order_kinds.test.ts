@@ -23,7 +23,7 @@ test("every write of the library is in the order, once", async () => {
   const { jobs } = await consumer.take();
   await consumer.settle({ done: [jobs[0]!.id] });
   await consumer.seek(0);
-  await consumer.forget();
+  await consumer.forget({ insist: true });
   await log.delete({ idempotencyKey: "once" });
   await kv.put("last", "");
 

@@ -137,7 +137,7 @@ const calls: Readonly<Record<string, (carillon: Library, scene: Scene) => Promis
   create: (carillon) => carillon.log("new").create({ first: 100 }),
   retain: (carillon) => carillon.log("audit").retain({ records: 9 }),
   trim: (carillon) => carillon.log("old").trim(0),
-  deleteLog: (carillon) => carillon.log("audit").delete(),
+  deleteLog: (carillon) => carillon.log("audit").delete({ insist: true }),
   settle: (carillon, { jobs }) =>
     carillon.log("audit").consumer("mailer").settle({ done: [jobs[0]!], fail: [jobs[1]!] }),
 };

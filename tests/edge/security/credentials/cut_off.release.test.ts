@@ -149,7 +149,7 @@ async function useLogs(app: CarillonWithAdmin): Promise<void> {
     if (job.text() === "delayed") break;
   }
   expect((await app.log("jobs-failed").read({ from: next })).records).toHaveLength(2);
-  await log.trim((await log.info()).next);
+  await log.trim((await log.info()).next, { insist: true });
   expect(await app.logs({ consistency: "local" })).toHaveLength(4);
 }
 

@@ -69,9 +69,11 @@ async function remainingOf(cluster: Cluster, id: string | undefined): Promise<st
 
 slow.test("a purge erases the records of deleted, recreated and trimmed logs, in any group", async () => {
   await using cluster = await start({ eu: 1 });
-  await (await written(cluster, "t/deleted")).delete();
-  await (await written(cluster, "t/elsewhere", "side")).delete();
-  for (let generation = 0; generation < 2; generation++) await (await written(cluster, "t/again")).delete();
+  await (await written(cluster, "t/deleted")).delete({ insist: true });
+  await (await written(cluster, "t/elsewhere", "side")).delete({ insist: true });
+  for (let generation = 0; generation < 2; generation++) {
+    await (await written(cluster, "t/again")).delete({ insist: true });
+  }
   await (await written(cluster, "t/run")).trim(1);
   const tail = cluster.node("eu1").log("t/tail");
   await tail.create();
@@ -126,7 +128,7 @@ test("a purge erases the ids, reasons and schedules of a deleted queue", async (
       () => kindsWith(cluster, secret + name, "eu1").includes("data"),
     );
   }
-  await log.delete();
+  await log.delete({ insist: true });
   await expectErased(cluster, (await cluster.node("eu1").kv.purge({ key: "t/jobs" })).erasure, "eu1");
 });
 
@@ -167,8 +169,8 @@ slow.test("an erasure keeps its age across restarts that keep it from finishing"
 
 slow.test("a tenant without keys that leaves the region takes its deleted logs along, unasked", async () => {
   await using cluster = await start({ eu: 1, us: 1 });
-  await (await written(cluster, "t/chat")).delete();
-  await (await written(cluster, "t/elsewhere", "side")).delete();
+  await (await written(cluster, "t/chat")).delete({ insist: true });
+  await (await written(cluster, "t/elsewhere", "side")).delete({ insist: true });
   await cluster.node("eu1").components.checkpoints.makeAll();
   await cluster.restart(["eu1"]);
   await cluster.ready();
@@ -197,7 +199,7 @@ slow.test("a purge reaches the logs of a spanned group, and the journals of the 
   await cluster.settled();
   const logs = [await written(cluster, "t/a"), await written(cluster, "t/b", "side")];
   await cluster.node("eu1").append(["t/a", "t/b"], [secret]);
-  for (const log of logs) await log.delete();
+  for (const log of logs) await log.delete({ insist: true });
   await cluster.sleep(1_000);
   expect(kindsWith(cluster, secret, "eu2")).toEqual(["journal"]);
   await expectErased(cluster, (await cluster.node("eu1").kv.purge({ prefix: "t/" })).erasure, "eu1", "eu2");
@@ -246,7 +248,7 @@ slow.test("an upgraded node erases the records that its earlier purges have left
     serviceLimits: { dataFileBytes: 4_000 },
     options: hurried(),
   });
-  await (await written(cluster, "t/chat")).delete();
+  await (await written(cluster, "t/chat")).delete({ insist: true });
   using older = spyOn(Leftovers.prototype, "areIn").mockResolvedValue(false);
   const { erasure } = await cluster.node("eu1").kv.purge({ prefix: "t/" });
   await cluster.node("eu1").erasure(erasure!, wait);
@@ -263,7 +265,7 @@ slow.test("an upgraded node erases the records that its earlier purges have left
 
 slow.test("a log that moves leaves no earlier generation behind", async () => {
   await using cluster = await start({ eu: 1, us: 1 });
-  await (await written(cluster, "chat")).delete();
+  await (await written(cluster, "chat")).delete({ insist: true });
   await written(cluster, "chat");
   const { erasure } = await (await cluster.client("us1")).admin.moveLogs("us", { name: "chat" });
   await expectErased(cluster, erasure, "eu1");
