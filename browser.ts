@@ -4,11 +4,11 @@
  *
  * @module
  */
-import { checkConnectOptions } from "./edge/client/option_warnings.ts";
+import { checkConnectOptions } from "./edge/client/check_options.ts";
 import { lazyParts } from "./edge/client/parts.ts";
 import { type ClientOptions, connectWith } from "./edge/client/remote.ts";
 import type { CarillonHandle } from "./edge/library/handle.ts";
-import { checked } from "./edge/library/warnings.ts";
+import { checked } from "./edge/library/checked.ts";
 
 export type * from "./client.ts";
 export { CarillonError } from "./core/errors.ts";

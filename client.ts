@@ -17,9 +17,9 @@
  * @module
  */
 import { type ClientOptions, connect } from "./edge/client.ts";
-import { checkConnectOptions } from "./edge/client/option_warnings.ts";
+import { checkConnectOptions } from "./edge/client/check_options.ts";
 import type { CarillonHandle } from "./edge/library/handle.ts";
-import { checked } from "./edge/library/warnings.ts";
+import { checked } from "./edge/library/checked.ts";
 
 export type {
   Admin,
@@ -159,9 +159,9 @@ export type {
   LastingOptions,
   LeasedJob,
   ListedConsumer,
+  LiveReadOptions,
   Located,
   LocateOptions,
-  LiveReadOptions,
   Lock,
   LockOptions,
   Log,

@@ -10,7 +10,7 @@ import { problemReply } from "./protocols/http/reply.ts";
 import { copyOf, isCrossOrigin, lendToken } from "./requests/next_hop.ts";
 import { answerWith } from "./runtime/fetch_adapter.ts";
 import { afterHost, malformed, smugglesPath } from "./runtime/sent_path.ts";
-import { checkOptions } from "./util/warnings.ts";
+import { checkOptions } from "./util/check_options.ts";
 
 export interface MountOptions {
   /** The prefix before `/v1` in request paths, such as "/carillon". Default: none. */

@@ -2,9 +2,9 @@
 import type { Extensions } from "../services/api.ts";
 import type { CarillonWithAdmin } from "./admin/api.ts";
 import { type ClientOptions, connect } from "./client.ts";
-import { checkConnectOptions } from "./client/option_warnings.ts";
+import { checkConnectOptions } from "./client/check_options.ts";
 import type { CarillonHandle } from "./library/handle.ts";
-import { checked } from "./library/warnings.ts";
+import { checked } from "./library/checked.ts";
 import type { LocalCarillon, NodeOptions } from "./node/options.ts";
 import { neverSent } from "./requests/failure.ts";
 import { newHttpClient, usesWrappedFetch } from "./requests/http_client.ts";
@@ -44,7 +44,7 @@ export async function open(
   // Loaded lazily, so that client commands start faster.
   const [{ openNode }, { checkedOptions, checkPorts }, { openShared }] = await Promise.all([
     import("./node/open.ts"),
-    import("./node/option_warnings.ts"),
+    import("./node/check_options.ts"),
     import("./node/shared_nodes.ts"),
   ]);
   const nodeOptions = checkedOptions(given);

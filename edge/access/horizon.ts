@@ -153,11 +153,12 @@ export class KvWithinHorizon extends InvokedKv {
       const step = JSON.stringify([at, need.from, need.to]);
       if (horizon === null || given && this.#horizons.expects(this.#caller, step)) continue;
       const scan = { ...bounds, ...limitsOf(options), at, keysOnly: true };
-      for (let cursor: string | null | undefined; cursor !== null;) {
-        const page: api.Page = await this.#kv.scan({ ...scan, ...cursor && { cursor } });
+      let cursor: string | null = null;
+      do {
+        const page: api.Page = await this.#kv.scan({ ...scan, ...cursor !== null && { cursor } });
         await this.#refuseGone(page.entries, horizon, scan);
         cursor = page.cursor;
-      }
+      } while (cursor !== null);
     }
     const reverted = await this.#kv.revert(range, given ? moment : positions[0]!, options);
     if (reverted.cursor === null) return reverted;

@@ -5,7 +5,7 @@
  * to the next number only once the anchor's group has stored a refusal under the current one. So at most one number commits,
  * and every later call reaches it.
  */
-import { CarillonError } from "../../core/errors.ts";
+import type { CarillonError } from "../../core/errors.ts";
 import { errorFrom, reworded } from "../../core/reasons.ts";
 import { withOutcome } from "../../services/call/effects.ts";
 import { functionKey, generatedPrefix } from "../../services/call/idempotency/function_keys.ts";

@@ -1,7 +1,8 @@
 /** Makes a durable machine of a user's rules, and gives its database to one replica at a time. */
 import type { CommandContext, Machine } from "../state_machine/api.ts";
 import { type Acquirable, acquire, type Acquired, type Acquirer } from "../state_machine/acquire.ts";
-import { checkOptions, warnOnce } from "../util/warnings.ts";
+import { checkOptions } from "../util/check_options.ts";
+import { warnOnce } from "../util/warnings.ts";
 import type { SqliteRules } from "./api.ts";
 import { saveCopy } from "./aside.ts";
 import { type Connection, unusable } from "./connection.ts";

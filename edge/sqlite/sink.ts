@@ -8,7 +8,7 @@
 import type { MirrorSink } from "../mirror/api.ts";
 import { hex } from "../mirror/cursor.ts";
 import { checkCopy, needingLoad, onStart, type Startable } from "../mirror/writers.ts";
-import { checkOptions } from "../util/warnings.ts";
+import { checkOptions } from "../util/check_options.ts";
 import type { SqliteSinkOptions } from "./api.ts";
 import { type Connection, quoted, unusable } from "./connection.ts";
 import { TableGuard } from "./sink_guard.ts";

@@ -2,7 +2,7 @@
  * For users' tests: checks, without a cluster, that a machine behaves the same after a restore as it would without one.
  */
 import { CarillonError } from "../../core/errors.ts";
-import { checkOptions } from "../util/warnings.ts";
+import { checkOptions } from "../util/check_options.ts";
 import type { CommandContext, Machine } from "./api.ts";
 import { chunksOf, digestOfItem, itemsOf } from "./items.ts";
 import { toLimitedJson } from "./json.ts";

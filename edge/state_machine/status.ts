@@ -6,7 +6,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { CallOptions, Log, LogRecord, ReadOptions } from "../../services/api.ts";
 import { errorFrom } from "../../core/reasons.ts";
 import { hasCode } from "../util/errors.ts";
-import { checkOptions } from "../util/warnings.ts";
+import { checkOptions } from "../util/check_options.ts";
 import type { Logs } from "./api.ts";
 import { isNatural } from "./notes.ts";
 import { olderFieldsOf } from "./older_notices.ts";

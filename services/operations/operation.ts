@@ -72,8 +72,8 @@ export interface Operation<Args extends unknown[] = unknown[], Result = unknown>
   readonly refusesKey?: readonly [what: string, why: string];
   /** Its name in a batch, if a batch may hold it. */
   readonly verb?: string;
-  /** What the library prints about a result that is easily overlooked. */
-  warning?(result: Awaited<Result>): string | null;
+  /** Never set. The compiler infers the result of a call from it. */
+  readonly result?: Result;
 }
 
 /** Written as a method, so that every operation is assignable to `Operation`. */
@@ -125,7 +125,6 @@ export function operationsOf<T>(
     waits: false,
     refusesKey: undefined,
     verb: undefined,
-    warning: undefined,
   };
   return Object.fromEntries(
     Object.entries<object>(records).map((

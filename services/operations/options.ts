@@ -1,6 +1,5 @@
 /** The names of the options that many operations share. */
 import type { CallOptions, IdempotentOptions, ReadOptions } from "../api.ts";
-import { durationWarnings } from "../call/arguments/duration.ts";
 
 /** Checks the value of a known option, and returns what is wrong with it, or null. */
 export type Rule = (value: unknown, call: string, options: object) => string | null;
@@ -26,9 +25,6 @@ export const read: Known<ReadOptions> = {
   maxStalenessMs: true,
   session: true,
 };
-
-/** For a position or a time. */
-export const moment: Rule = (value, call) => durationWarnings(value, call)[0] ?? null;
 
 /** The usual reason in `Operation.refusesKey`. */
 export const isIdempotent = "the operation is already idempotent";

@@ -41,7 +41,7 @@ async function run(cluster: Cluster, command: string, input?: Uint8Array): Promi
   const [dry, real] = [await once("--dry-run"), await once()];
   const layoutIn = ({ code, stderr }: Ended): unknown => {
     const lines = stderr.replace(/layout: would (make (?=\d))?|layout: made /g, "layout: ").match(
-      /^(layout:|  (?!try)).*/gm,
+      /^(layout:| {2}(?!try)).*/gm,
     ) ?? [];
     // Concurrent moves end in any order, and only the first are listed.
     // Only a real run can fail after some writes, which has exit code 6.

@@ -3,7 +3,7 @@ import { expect, spyOn, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { checkedOptions } from "../../edge/node/option_warnings.ts";
+import { checkedOptions } from "../../edge/node/check_options.ts";
 import type { LocalCarillon, NodeOptions } from "../../edge/node/options.ts";
 import { openShared } from "../../edge/node/shared_nodes.ts";
 import { open } from "../../mod.ts";

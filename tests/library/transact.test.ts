@@ -5,7 +5,7 @@ import { parseTopology } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document/document.ts";
 import { transact } from "../../edge/library/transact.ts";
 import { continuations } from "../../edge/library/transact_misuse.ts";
-import { checked } from "../../edge/library/warnings.ts";
+import { checked } from "../../edge/library/checked.ts";
 import { globalPlatform } from "../../edge/requests/platform.ts";
 import type { Carillon, Entry, Transaction, Txn } from "../../mod.ts";
 import { root } from "../edge/security/credentials/callers.ts";

@@ -1,6 +1,6 @@
 /** Calls of `transact` with one idempotency key are applied at most once. Each of a, m and z is in a group of its own. */
 import { describe, expect, test } from "bun:test";
-import { checked } from "../../edge/library/warnings.ts";
+import { checked } from "../../edge/library/checked.ts";
 import type { CarillonHandle } from "../../edge/library/handle.ts";
 import type { Entry, Transaction } from "../../mod.ts";
 import { partitionsOf } from "../../services/call/partitions.ts";

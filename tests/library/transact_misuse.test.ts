@@ -1,6 +1,6 @@
 /** `transact` refuses a function that would commit a wrong sum, and then writes nothing. */
 import { describe, expect, test } from "bun:test";
-import { checked } from "../../edge/library/warnings.ts";
+import { checked } from "../../edge/library/checked.ts";
 import type { Carillon, Entry, Transaction } from "../../mod.ts";
 import { failure } from "../harness/failure.ts";
 import { slow } from "../harness/slow.ts";

@@ -1,7 +1,7 @@
 /** A function of `transact` reads its own writes, and a put can keep its TTL. The keys before "c" are in another group. */
 import { expect, test } from "bun:test";
 import fc from "fast-check";
-import { checked } from "../../edge/library/warnings.ts";
+import { checked } from "../../edge/library/checked.ts";
 import type { Carillon, Entry, Transaction, Txn } from "../../mod.ts";
 import type { Cluster } from "../harness/cluster.ts";
 import { isExhaustive } from "../harness/exhaustive.ts";

@@ -14,6 +14,7 @@ const publicInterface = [
   "core/errors.ts",
   "core/reasons.ts",
   "core/mark.ts",
+  "edge/util/check_options.ts",
   "edge/util/timer.ts",
   "edge/util/warnings.ts",
 ];
@@ -81,7 +82,6 @@ const layers: readonly (readonly [from: string, to: readonly string[]])[] = [
     ...publicInterface,
     "edge/formats/erased_partition.ts",
     "edge/util/errors.ts",
-    "edge/util/warnings.ts",
     "services/call/activities.ts",
     "services/call/arguments/duration.ts",
     "services/call/idempotency/idempotency.ts",

@@ -77,18 +77,6 @@ export function refuseMonths(value: unknown, parameter: string): void {
   });
 }
 
-/**
- * Units are case-insensitive, so `1M` is a minute, although many programs write a month that way. Returns at most one
- * warning, also for an age such as "1M ago". `place` names the input.
- */
-export function durationWarnings(value: unknown, place: string): string[] {
-  const count = typeof value === "string" ? months.exec(value)?.[1] : undefined;
-  if (count === undefined) return [];
-  return [
-    `${count}M in ${place} means minutes, not months; write ${count}m or ${Math.round(Number(count) * 30)}d`,
-  ];
-}
-
 /** Checks an option of the library, and rounds it up to whole milliseconds. Throws `bad-request`. */
 export function checkDuration(
   ms: number,

@@ -135,12 +135,12 @@ withMinio("temporary credentials work with an unknown region and a wrong clock",
   expect(await destination.list("")).toEqual(["a"]);
 });
 
-withMounts("a directory in memory causes a warning", async () => {
+withMounts("a directory in memory is refused, unless the data is there too", async () => {
   const folder = newFolder();
   mountSmall(folder, 1);
   try {
-    expect(await new Directory(folder).warnings("/proc")).toEqual([expect.stringContaining("is in memory")]);
-    expect(await new Directory(folder).warnings(folder)).toEqual([]);
+    await expect(new Directory(folder).checkLasts("/proc")).rejects.toThrow("is in memory");
+    await new Directory(folder).checkLasts(folder);
   } finally {
     unmount(folder);
   }

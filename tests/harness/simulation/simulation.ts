@@ -26,7 +26,7 @@ import { replace, VirtualTime } from "./time.ts";
 import "../../../edge/protocols/facades/deno/connect.ts";
 import "../../../edge/protocols/facades/etcd/server.ts";
 import "../../../edge/node/open.ts";
-import "../../../edge/node/option_warnings.ts";
+import "../../../edge/node/check_options.ts";
 import "../../../edge/backups/stored/encryption.ts";
 import "../../../edge/backups/schedule/schedule.ts";
 import "../../../edge/security/tls/load.ts";

@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
-import { checked } from "../../../edge/library/warnings.ts";
+import { checked } from "../../../edge/library/checked.ts";
 import { open } from "../../../mod.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { slow } from "../../harness/slow.ts";

@@ -17,7 +17,6 @@ import { mediaType } from "../../../formats/media_type.ts";
 import { objectOf } from "../../../formats/json_object.ts";
 import { badRequest, quote } from "../../../formats/problems.ts";
 import { recordsField, recordsType, type Typed } from "../../../formats/records.ts";
-import { warnOfMonths } from "../../../util/warnings.ts";
 import type { Operation, Parameter, Parsed } from "../api/operation.ts";
 import { dueAtOf } from "../../../formats/due_at.ts";
 import * as parameter from "../api/parameters.ts";
@@ -387,7 +386,6 @@ function limit<Name extends LimitName>(name: Name, described: Parameter) {
   return parameter.filling<(typeof limits)[Name]["field"], Parsed<number>>(
     limits[name].field,
     parameter.parsed(described, (text) => {
-      if (name === "max-age") warnOfMonths(text, name);
       const amount = limits[name].read(text);
       if (typeof amount === "number") return amount;
       throw badRequest(`Cannot use ${name} ${quote(text)}: ${amount.trouble}`, { parameter: name });

@@ -8,7 +8,7 @@ import { mtuBytes, settingsByKey } from "../config/settings.ts";
 import { checkedTokens, rootTokens } from "../config/tokens.ts";
 import { checkHosts } from "../config/unused.ts";
 import { defaultCheckpointLimits } from "../storage/checkpoints/limits.ts";
-import { checkOptions, nested } from "../util/warnings.ts";
+import { checkOptions, nested } from "../util/check_options.ts";
 import type { NodeOptions } from "./options.ts";
 
 type Group = NonNullable<TopologyInput["groups"]>[number];

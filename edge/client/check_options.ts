@@ -1,7 +1,7 @@
 /** Refuses the options of `open(url)` that a client would ignore. */
 import type { Known } from "../../services/operations/options.ts";
 import type { ConnectOptions } from "./remote.ts";
-import { checkOptions } from "../util/warnings.ts";
+import { checkOptions } from "../util/check_options.ts";
 
 const connect: Known<ConnectOptions> = {
   token: (value, call) =>

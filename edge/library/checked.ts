@@ -26,7 +26,7 @@ import { call, idempotent, type Known } from "../../services/operations/options.
 import { stepSignatures as steps } from "../../services/operations/steps.ts";
 import { tenantOperations } from "../../services/operations/tenants.ts";
 import type { Admin, CarillonWithAdmin } from "../admin/api.ts";
-import { checkOptions, warnOnce } from "../util/warnings.ts";
+import { checkOptions } from "../util/check_options.ts";
 import { copyOfData, copyOfOptions, copyOfValue } from "./copies.ts";
 import { settingExitCode } from "./exit_code.ts";
 import { refusalInside } from "./transact_misuse.ts";
@@ -84,7 +84,6 @@ function checkedAdmin(admin: Admin): Admin {
       refuseUndefined(Object(args[0]), ["groups"]);
       return await admin.finishRestore(...args);
     },
-    setQuota: (...args) => admin.setQuota(...args).then((rule) => (rule.warnings?.forEach(warnOnce), rule)),
   };
 }
 
@@ -137,20 +136,12 @@ class Checker implements Invoker {
       if (refusesKey && optionsIn<api.IdempotentOptions>(operation, args)?.idempotencyKey !== undefined) {
         throw unusableKey(...refusesKey);
       }
-      const result = checkedCall<Result>(this.#target, operation, args);
-      return operation.warning === undefined ? result : withWarning(operation, result) as Result;
+      return checkedCall<Result>(this.#target, operation, args);
     } catch (error) {
       if (operation.isStream) throw error;
       return Promise.reject(error) as Result;
     }
   }
-}
-
-async function withWarning(operation: Operation, pending: unknown): Promise<unknown> {
-  const result = await pending;
-  const warning = operation.warning!(result);
-  if (warning !== null) warnOnce(warning);
-  return result;
 }
 
 class CheckedLog extends InvokedLog {
