@@ -141,7 +141,7 @@ const verbs: Readonly<Record<string, Verb>> = {
     add: (txn, key) => txn.delete(key),
   },
   deleteRange: {
-    example: '{"deleteRange":{"prefix":"PREFIX"}}',
+    example: '{"deleteRange":{"prefix":"PREFIX/"}}',
     fields: [],
     add: (txn, _, item) => txn.deleteRange(item.range("deleteRange", ["everything"])),
   },

@@ -1,6 +1,6 @@
 /** Parses and formats retention limits with units, such as 7d and 10GB. */
 import type { Retention } from "../api.ts";
-import { durationUnits, parseDuration } from "../call/arguments/duration.ts";
+import { durationUnits, monthsTrouble, parseDuration } from "../call/arguments/duration.ts";
 
 type Units = readonly (readonly [unit: string, size: number])[];
 
@@ -32,7 +32,7 @@ export const limitNames = Object.keys(limits) as readonly LimitName[];
 function readAge(text: string): Amount {
   const ms = parseDuration(text, null) ?? 0;
   if (ms >= 1 && ms <= Number.MAX_SAFE_INTEGER) return Math.round(ms);
-  return { trouble: "it must be a number with ms, s, m, h, d or w, such as 7d" };
+  return { trouble: `it ${monthsTrouble(text) ?? "must be a number with ms, s, m, h, d or w, such as 7d"}` };
 }
 
 function readBytes(text: string): Amount {

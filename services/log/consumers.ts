@@ -10,9 +10,21 @@ import { order } from "../call/order.ts";
 import { queueService } from "../machines/command.ts";
 import { encodeCreateConsumer, encodeTrimFinished } from "../machines/queue/command.ts";
 import type { QueueResult } from "../machines/queue/machine.ts";
+import { consumersOf } from "../machines/queue/state.ts";
 import { tableOf } from "../machines/queue/tables.ts";
 import { checkTimed } from "../call/time.ts";
 import { parseConsumers } from "./names.ts";
+
+/**
+ * Whether the log has jobs with a delay, an id or a schedule, but no consumer. All its records are jobs then, because the row of a
+ * delay that has ended is dropped, and nothing else tells that job from a plain record.
+ */
+export function awaitsConsumer({ replicas }: Context, { name, home }: Homed): boolean {
+  const queues = replicas.queue(home).machine;
+  return consumersOf(queues.current, name).next().done === true &&
+    (queues.rows.size(tableOf(name, "delays")) + queues.rows.size(tableOf(name, "ids")) > 0 ||
+      queues.delayed(name, 0).length > 0);
+}
 
 /** Call before the log is created, so that a rejection leaves nothing behind. */
 export function checkConsumers(context: Context, names: readonly string[]): void {

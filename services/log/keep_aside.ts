@@ -16,8 +16,7 @@ import { oldestActive } from "../machines/queue/job_ops.ts";
 import { encodeKept } from "../machines/queue/kept.ts";
 import { encodeRows, rowHeadBytes, tableOf, type WholeRow } from "../machines/queue/tables.ts";
 import { orderedKey } from "../memory/packed_map.ts";
-import { awaitsConsumer } from "../queue/unfinished.ts";
-import { trimFinished } from "./consumers.ts";
+import { awaitsConsumer, trimFinished } from "./consumers.ts";
 
 /** Retention waits for a job that is due this soon, which is cheaper than writing it again. */
 const soonMicros = 10_000_000;

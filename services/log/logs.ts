@@ -23,7 +23,7 @@ import { timeOfMajor } from "../machines/log/time.ts";
 import { parseRetention } from "./arguments.ts";
 import { pastMs } from "../call/time.ts";
 import { untilBegun } from "../call/ordering/new_groups.ts";
-import { awaitsConsumer } from "../queue/unfinished.ts";
+import { awaitsConsumer } from "./consumers.ts";
 import { pastFence } from "./fences.ts";
 
 export class Logs {

@@ -5,24 +5,13 @@
 import { errorFrom } from "../../core/reasons.ts";
 import type { From } from "../api.ts";
 import type { Context } from "../call/context.ts";
+import { awaitsConsumer } from "../log/consumers.ts";
 import { type Homed, plainName } from "../machines/log/command.ts";
 import { restoreConsumer } from "../machines/log/names.ts";
 import { countCancelled } from "../machines/queue/cancelled.ts";
-import { consumersOf } from "../machines/queue/state.ts";
 import { tableOf } from "../machines/queue/tables.ts";
 import { orderedKey } from "../memory/packed_map.ts";
 import { deadLetterCount } from "./dead_letters.ts";
-
-/**
- * Whether the log has jobs with a delay, an id or a schedule, but no consumer. All its records are jobs then, because the row of a
- * delay that has ended is dropped, and nothing else tells that job from a plain record.
- */
-export function awaitsConsumer({ replicas }: Context, { name, home }: Homed): boolean {
-  const queues = replicas.queue(home).machine;
-  return consumersOf(queues.current, name).next().done === true &&
-    (queues.rows.size(tableOf(name, "delays")) + queues.rows.size(tableOf(name, "ids")) > 0 ||
-      queues.delayed(name, 0).length > 0);
-}
 
 /** For a trim to this offset, or a deletion. A trim that deletes any record also drops the jobs that are kept aside. */
 export function checkDrop(context: Context, log: Homed, end: number | "all", what: () => string): void {

@@ -158,7 +158,10 @@ test("every method works, and stores nothing on the node that is called", async 
   expect(await consumer.seek(1)).toMatchObject({ next: 1 });
   expect(await log.consumers()).toMatchObject([{ name: "worker" }]);
   expect(await consumer.forget({ insist: true })).toMatchObject({ existed: true });
-  expect([await log.trim(1), await log.info()]).toMatchObject([{ first: 1 }, { first: 1, next: 4 }]);
+  expect([await log.trim(1, { insist: true }), await log.info()]).toMatchObject([{ first: 1 }, {
+    first: 1,
+    next: 4,
+  }]);
   await service.log("audit").create({ group: "ap" });
   expect((await service.logs()).map(({ name, group }) => `${name}@${group}`)).toEqual([
     "audit@ap",

@@ -124,6 +124,7 @@ test("requirements are refused below command level 5", async () => {
   const sources = {
     credentials: { configured: [], change: () => Promise.resolve(true) },
     tokens: { none: false },
+    now: () => ({ wall: 0 }),
     supports: (level: number) => Promise.resolve(level < 5),
   } as unknown as CredentialSources;
   await importCredentials(sources, [await issuerOf({ keys })]);

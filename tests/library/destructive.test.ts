@@ -124,7 +124,8 @@ describe.each(["embedded", "client"])("%s", (flavour) => {
           return await carillon().txn().check("x", record).delete("x").commit();
         },
         () => kv.deleteRange({ key: "x" } as never),
-        () => kv.deleteRange({ prefix: "x/", everything: false } as never, shared),
+        () =>
+          kv.deleteRange({ prefix: "x", everything: false } as never, { ...shared as object, insist: true }),
       ]
     ) {
       await kv.put("x", "");

@@ -15,6 +15,7 @@ const publicInterface = [
   "core/reasons.ts",
   "core/mark.ts",
   "edge/util/check_options.ts",
+  "edge/util/storable.ts",
   "edge/util/timer.ts",
   "edge/util/warnings.ts",
 ];

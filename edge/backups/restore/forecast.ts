@@ -4,7 +4,7 @@
  */
 import { withoutRange, withRange } from "../../../core/key_ranges.ts";
 import type { GroupSpec, KeyRange } from "../../../core/topology.ts";
-import type { ClusterConfig, GroupConfig } from "../../admin/api.ts";
+import type { AdminChanges, ClusterConfig, GroupConfig } from "../../admin/api.ts";
 import { addGroup } from "../../cluster/changes/keys.ts";
 import { learnersOf } from "../../cluster/changes/learners.ts";
 import { setGroup } from "../../cluster/changes/membership.ts";
@@ -27,7 +27,21 @@ import { allWithin } from "../../cluster/document/ranges.ts";
 import { groupNamed } from "../../cluster/document/refusals.ts";
 import { shardNames } from "../../cluster/regions/owner.ts";
 import { configOf } from "../../cluster/status/config_of.ts";
-import type { LayoutChanges } from "./plan.ts";
+
+type Method =
+  | "addGroup"
+  | "addGroups"
+  | "setGroup"
+  | "addRegion"
+  | "setRegion"
+  | "addGlobal"
+  | "moveKeys"
+  | "moveLogs";
+export type LayoutChanges = {
+  readonly [Name in Method]: (
+    ...args: Parameters<AdminChanges[Name]>
+  ) => Promise<Pick<ClusterConfig, "version">>;
+};
 
 export class Forecast {
   readonly changes: LayoutChanges;

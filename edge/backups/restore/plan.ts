@@ -5,7 +5,7 @@
 import { covers, normalized } from "../../../core/key_ranges.ts";
 import { majority as majorityOf } from "../../../core/quorum.ts";
 import type { KeyRange } from "../../../core/topology.ts";
-import type { AdminChanges, ChangeOptions } from "../../admin/api.ts";
+import type { ChangeOptions } from "../../admin/api.ts";
 import type { ClusterConfig, GroupConfig, RegionConfig } from "../../cluster/document/config_view.ts";
 import { rangeText } from "../../cluster/changes/keys.ts";
 import { prefixOf, prefixRange } from "../../cluster/document/prefixes.ts";
@@ -15,6 +15,7 @@ import { areSiblings, isPlaced, regionOfGroup, shardNames } from "../../cluster/
 import { defaultPrefix, globalGroup, regionsToSurvive } from "../../cluster/document/policy.ts";
 import type { SavedLog } from "../file/content.ts";
 import { type Layout, savedLayout } from "../file/layout.ts";
+import type { LayoutChanges } from "./forecast.ts";
 import { shardFor, shardingUpdate, unpinned } from "./shards.ts";
 
 /** What is restored. */
@@ -36,19 +37,6 @@ export interface Step {
   readonly isMove?: true;
   run(admin: LayoutChanges, options: ChangeOptions): Promise<Pick<ClusterConfig, "version">>;
 }
-
-type Method =
-  | "addGroup"
-  | "addGroups"
-  | "setGroup"
-  | "addRegion"
-  | "setRegion"
-  | "addGlobal"
-  | "moveKeys"
-  | "moveLogs";
-export type LayoutChanges = {
-  readonly [Name in Method]: (...args: Parameters<AdminChanges[Name]>) => ReturnType<Step["run"]>;
-};
 
 export interface Plan {
   readonly steps: readonly Step[];

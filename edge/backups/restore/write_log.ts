@@ -114,16 +114,17 @@ export class LogWriter {
 
   async #appendAtTail(records: readonly NumberedRecord[]): Promise<AppendResult> {
     const options = { expect: this.#next, ...this.#call };
+    const values = records.map(({ type, bytes }) => ({ type, bytes }));
     if (this.#takesTimes) {
       try {
         const appendedAtMs = records.map((record) => record.appendedAtMs);
-        return await this.#log.appendAll(records, { ...options, appendedAtMs });
+        return await this.#log.appendAll(values, { ...options, appendedAtMs });
       } catch (error) {
         if (!refusesTimes(error)) throw error;
         this.#takesTimes = false;
       }
     }
-    return await this.#log.appendAll(records, options);
+    return await this.#log.appendAll(values, options);
   }
 
   async #compare(records: readonly NumberedRecord[]): Promise<void> {

@@ -6,15 +6,8 @@ import type { Admin, CarillonWithAdmin, ClusterConfig } from "../../admin/api.ts
 import { pendingReasonsOf } from "../../admin/older_reasons.ts";
 import type { Head } from "../../backups/file/content.ts";
 import type { Layout } from "../../backups/file/layout.ts";
-import { Forecast } from "../../backups/restore/forecast.ts";
-import {
-  displacement,
-  type LayoutChanges,
-  type Plan,
-  planLayout,
-  type Scope,
-  type Step,
-} from "../../backups/restore/plan.ts";
+import { Forecast, type LayoutChanges } from "../../backups/restore/forecast.ts";
+import { displacement, type Plan, planLayout, type Scope, type Step } from "../../backups/restore/plan.ts";
 import { retriesOn } from "../../backups/restore/retry.ts";
 import { rangesMaxHeader } from "../../cluster/document/range_lists.ts";
 import { shardNames } from "../../cluster/regions/owner.ts";

@@ -126,8 +126,8 @@ To apply it:
 });
 
 test.each([
-  ["it's $HOME *", `--prefix "it's \\$HOME"`],
-  ["-dash", "--prefix=-d"],
+  ["it's $HOME *", `--prefix "it's \\$HOME" --insist`],
+  ["-dash", "--prefix=-d --insist"],
   ["-dash", "-- -dash"],
   ["a b", "'a b'"],
   ["deno/app/\x02eu\0", "--deno app/eu"],

@@ -335,7 +335,7 @@ test(
     await cluster.sleep(4_000);
     await cluster.control("iad").recovery.giveUp(["fra"], ["fra"]);
     await open;
-    const range = { prefix: "i" };
+    const range = { start: "i", end: "j" };
     const calls = [
       () => kv.get("in/a"),
       () => kv.scan(range),

@@ -107,7 +107,7 @@ test("kv count passes on --at, and cluster commands --timeout", async () => {
   expect(parseInt(timeouts.at(-1)!)).toBeGreaterThan(30_000);
   for (const words of [["kv", "watch", "--count=1"], ["lock", "l", "--", "true"]]) {
     const { code, stderr } = await runProgram(["--timeout=5s", `--url=${node.url}`, ...words]);
-    expect([code, stderr]).toEqual([0, expect.stringContaining("--timeout does not end")]);
+    expect([code, stderr]).toEqual([2, expect.stringContaining("--timeout would not end")]);
   }
 });
 

@@ -197,7 +197,9 @@ test("an access token is required, over HTTP and through fetch", async () => {
   await expect(bare.kv.get("a")).rejects.toMatchObject({ code: "unauthenticated", outcome: "none" });
   await using told = await open(node.url!, { token: "secret" });
   expect(await told.kv.get("a")).toBeNull();
-  expect((await told.fetch(new Request("http://any/v1/kv/a"))).status).toBe(404);
+  const headers = { authorization: "Bearer secret" };
+  expect((await told.fetch(new Request("http://any/v1/kv/a", { headers }))).status).toBe(404);
+  expect((await told.fetch(new Request("http://any/v1/kv/a"))).status).toBe(401);
   expect((await node.fetch(new Request("http://any/v1/kv/a"))).status).toBe(401);
   expect((await node.fetch(new Request("http://any/livez"))).status).toBe(200);
 });

@@ -111,6 +111,13 @@ const shared: Record<string, Case> = {
     await s.cluster.sleep(laterMs);
     expect((await s.consumer.take()).jobs[0]).toMatchObject({ offset: 0, tries: 2 });
   },
+  async insist(s) {
+    const range = { prefix: `${s.prefix}1` };
+    await expect(s.call({}, range)).rejects.toMatchObject({
+      facts: { because: { kind: "covers-neighbour" } },
+    });
+    await s.call({ insist: true }, range);
+  },
   maxTries: givesUp("failed", () => ({})),
   failures: givesUp("dead", ({ name }) => ({ failures: `${name}-dead` })),
 };
@@ -131,13 +138,6 @@ const own: Record<string, Case> = {
     await entries.next();
     await s.kv.deleteRange({ prefix: s.prefix });
     expect(textsOf({ entries: await Array.fromAsync(entries) })).toEqual(["2"]);
-  },
-  async insist(s) {
-    const range = { prefix: `${s.prefix}1` };
-    await expect(s.call({}, range)).rejects.toMatchObject({
-      facts: { because: { kind: "covers-neighbour" } },
-    });
-    await s.call({ insist: true }, range);
   },
   async "kv.revert dryRun"(s) {
     await s.kv.delete(s.key);

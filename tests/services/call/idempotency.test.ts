@@ -43,7 +43,10 @@ test.each(writes)(
     await a.kv.put("there", "before");
     await a.append(["e", "u"], ["one", "two"]);
     const first = await write(a);
-    const digests = [a.digest(), b.digest()];
+    // An update runs as a transaction, whose machine records the positions of repetitions for listeners to skip.
+    const state = () =>
+      [a, b].map((one) => Object.entries(one.digest()).filter(([name]) => !name.endsWith("/txn")));
+    const digests = state();
     const second = await write(b);
     const third = await write(a);
     const expected = Array.isArray(first)
@@ -51,7 +54,7 @@ test.each(writes)(
       : { ...first, replayed: true };
     expect(plain(second)).toEqual(plain(expected));
     expect(plain(third)).toEqual(plain(expected));
-    expect([a.digest(), b.digest()]).toEqual(digests);
+    expect(state()).toEqual(digests);
   },
 );
 

@@ -114,13 +114,13 @@ function position(description: string): Parameter {
 }
 
 /** A key or a bound as text. `base64Of` is the same for bytes. */
-function keyText(description: string): Parsed<Key> {
-  return text(description, "user/ada");
+function keyText(description: string, example = "user/ada"): Parsed<Key> {
+  return text(description, example);
 }
 
-function base64Of(fills: string): Parameter {
+function base64Of(fills: string, example = "dXNlci9hZGE"): Parameter {
   const description = `\`${fills}\` in base64url, for bytes that are not UTF-8.`;
-  const described = plain(description, "dXNlci9hZGE", { contentEncoding: "base64url" });
+  const described = plain(description, example, { contentEncoding: "base64url" });
   return filling(fills, parsed(described, parseBase64));
 }
 
@@ -219,7 +219,10 @@ export const key64 = filling(
   "key",
   parsed({ ...key.key64, description: "The key in base64url." }, parseBase64),
 );
-export const prefix = { prefix: keyText("The prefix of the keys."), prefix64: base64Of("prefix") };
+export const prefix = {
+  prefix: keyText("The prefix of the keys.", "user/"),
+  prefix64: base64Of("prefix", "dXNlci8"),
+};
 export const range = {
   ...prefix,
   start: keyText("The start of the key range (inclusive)."),

@@ -33,7 +33,6 @@ const rangeParameters = [
   "keys-only",
   "live",
   "everything",
-  "insist",
 ];
 /** Entries that a stream reads at a time. */
 const streamPageEntries = 500;

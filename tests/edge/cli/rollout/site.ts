@@ -280,7 +280,9 @@ export class Site implements AsyncDisposable {
 
   #settings(name: string, host: string): string[] {
     const home = join(this.#root, host);
-    return `--config ${home}/carillon.toml --node.name ${name} --node.data ${home}/data --listen.http ${host}:4100`
+    // The generated unit sets this in the environment.
+    const plaintext = "--listen.plaintext on";
+    return `--config ${home}/carillon.toml --node.name ${name} --node.data ${home}/data --listen.http ${host}:4100 ${plaintext}`
       .split(" ");
   }
 

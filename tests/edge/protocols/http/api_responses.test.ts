@@ -111,7 +111,7 @@ test("keys", async () => {
     await askAll(node, called("incrementEntry"), { query: { key64 } });
   }
   await askAll(sparse.nodes[0]!, called("incrementEntry"));
-  await askAll(node, called("deleteEntries"), { query: { prefix: "none" } });
+  await askAll(node, called("deleteEntries"), { query: { prefix: "none/" } });
   await askAll(sparse.nodes[0]!, [...inPath, ...inQuery, ...called("putEntries", "addEntry")], { query: {} });
   await askAll(sparse.nodes[0]!, called("scanEntries"), { query: ada.query });
   await askAll(sparse.nodes[0]!, called("watchEntries"), { query: { key: "a" } });
@@ -148,7 +148,7 @@ test("logs, groups and names that are not there", async () => {
   await askAll(node, called("getRecord"), { path: { offset: "9" } });
   await askAll(node, called("getRecord"), { headers: { "if-none-match": "*" } });
   await askAll(node, called("getRecord"), { headers: { "if-match": '"7"' } });
-  await node.services.log("audit").trim(1);
+  await node.services.log("audit").trim(1, { insist: true });
   await askAll(node, called("readRecords"), { query: { from: "0" } });
   await askAll(node, called("getRecord"));
   await askAll(node, called("explainError"), { path: { code: "none" } });

@@ -332,7 +332,7 @@ describe("at a position", () => {
     const keys = Array.from({ length: 1_100 }, (_, index) => `still/${String(index).padStart(5, "0")}`);
     await Promise.all(keys.map((key) => put(key, "x")));
     const at = (await put("still/99999", "x")).headers.get("carillon-position")!;
-    expect((await request("/v1/kv?prefix=still/0", { method: "DELETE" })).status).toBe(200);
+    expect((await request("/v1/kv?prefix=still/0&insist=1", { method: "DELETE" })).status).toBe(200);
     const accept = { headers: { accept: "application/x-ndjson" } };
     const stream = await request(`/v1/kv?prefix=still/&keys-only&at=${at}`, accept);
     expect(stream.headers.get("carillon-position")).toBe(at);

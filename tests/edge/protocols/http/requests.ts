@@ -94,7 +94,7 @@ export function requestFor(
   const limit = id === "retainLog"
     ? { "max-records": "1000000" }
     : id === "setQuota"
-    ? { keys: "1000000" }
+    ? { keys: "1000000", replace: "1" }
     : {};
   // Likewise, one of several parameters selects the keys.
   const keys = wholes[id];
@@ -105,8 +105,6 @@ export function requestFor(
     ...(isSpecified ? {} : keys.usual),
     ...ends,
     ...limit,
-    // Most test nodes have no root token.
-    ...id === "createToken" && { "dry-run": "1" },
     ...id === "addGlobal" && { "dry-run": "1" },
     ...id === "revertEntries" && { "dry-run": "1" },
     // The only region has no other to which its keys could move.
