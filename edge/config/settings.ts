@@ -333,12 +333,13 @@ export function variableOf(key: string): string {
 /** Passes the invitation to `carillon start`, like `--join`, but hidden from other users of the machine. */
 export const invitationVariable = "CARILLON_INVITATION";
 
-/** Variables that the commands read themselves: they are not settings of a node. */
+/** Variables that the commands read or set themselves: they are not settings of a node. */
 export const clientVariables: readonly string[] = [
   "CARILLON_URL",
   "CARILLON_TOKEN",
   "CARILLON_CA",
   "CARILLON_ALLOW_HTTP",
+  "CARILLON_LOCK_TOKEN",
   "CARILLON_CONFIG",
   invitationVariable,
 ];

@@ -191,6 +191,7 @@ delays = { "fra-iad" = 44 }
       CARILLON_NODE_SERVICE_HOST: "10.0.0.1",
       CARILLON_SERVICE_PORT_HTTP: "4100",
       CARILLON_URL: "u",
+      CARILLON_LOCK_TOKEN: "7",
       CARILLON_DATA: "/kept",
       CARILLON_ROOT_TOKEN: "secret",
       CARILLON_VERSION: "1",
