@@ -251,6 +251,10 @@ export function directoryOf(path: string): string {
   return dirname(path);
 }
 
+export function exists(path: string): boolean {
+  return existsSync(path);
+}
+
 export function absolutePath(path: string): string {
   return resolve(path);
 }

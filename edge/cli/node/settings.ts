@@ -11,8 +11,17 @@ import { settings } from "../../config/settings.ts";
 import { readJoinFile } from "../../network/link/join/token_file.ts";
 import type { NodeOptions } from "../../node/options.ts";
 import { removed } from "../../node/resolve.ts";
+import { identifierOf } from "../../runtime/directories.ts";
 import { describeSystemError } from "../../runtime/system_errors.ts";
-import { hostName, isDirectory, locateFrom, readTextIfThere, readTextNow } from "../../runtime/system.ts";
+import {
+  absolutePath,
+  exists,
+  hostName,
+  isDirectory,
+  locateFrom,
+  readTextIfThere,
+  readTextNow,
+} from "../../runtime/system.ts";
 import type { Call } from "../command.ts";
 import { withData } from "./data_directory.ts";
 import { isInImage, tryImage } from "./in_image.ts";
@@ -98,8 +107,18 @@ export async function sourcesOf(call: Call): Promise<ConfigSources> {
       },
     });
   }
-  const locate = (other: string): string => locateFrom(path, other);
+  const locate = (other: string): string => locateOne(path, other);
   return { ...await flagSources(call), ...text !== null && { file: { path, text }, locate } };
+}
+
+/** Throws `config` if the path means two things. A guess could replace a node's token, key or backup directory. */
+function locateOne(file: string, path: string): string {
+  const found = locateFrom(file, path);
+  if (!exists(path) || identifierOf(found)() === identifierOf(path)()) return found;
+  refuse(
+    `the path "${path}": both "${absolutePath(found)}" and "${absolutePath(path)}" exist; ` +
+      `write the absolute path of the right one in ${file}`,
+  );
 }
 
 /** The sources for a command that uses the node's data directory. */

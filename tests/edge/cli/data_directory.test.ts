@@ -72,6 +72,13 @@ slow.test("two directories are ambiguous only if both are this node's", async ()
   expect(await served("other")).toBe("etc/data");
 });
 
+slow.test("a token file in both directories is refused", async () => {
+  const { at, fill, refusal } = scene();
+  await fill("old/data");
+  writeFileSync(at("old/token"), "another\n");
+  expect(await refusal("old")).toContain(`both "${at("etc/token")}" and "${at("old/token")}" exist`);
+});
+
 slow.test("a first start from another directory needs init, since the data may be in a third", async () => {
   const { served, refusal, init } = scene();
   expect(await refusal("other")).toContain('create the directory, as "carillon init" does');
