@@ -20,6 +20,7 @@ import { type ClientOptions, connect } from "./edge/client.ts";
 import { checkConnectOptions } from "./edge/client/check_options.ts";
 import type { CarillonHandle } from "./edge/library/handle.ts";
 import { checked } from "./edge/library/checked.ts";
+import { servable } from "./edge/requests/next_hop.ts";
 
 export type {
   Admin,
@@ -244,6 +245,6 @@ export function open(
 ): Promise<CarillonHandle> {
   return new Promise((resolve) => {
     checkConnectOptions(options);
-    resolve(checked(connect(urls, options)));
+    resolve(servable(checked(connect(urls, options))));
   });
 }

@@ -3,11 +3,11 @@ import { CarillonError } from "../core/errors.ts";
 import type { Carillon } from "../services/api.ts";
 import type { Known } from "../services/operations/options.ts";
 import { asCarillonError } from "./formats/problems.ts";
-import { hostOf, isAddress, mountMarks, nameOf } from "./protocols/http/guard.ts";
+import { hostOf, isAddress, nameOf } from "./protocols/http/guard.ts";
 import { mountable } from "./protocols/http/mountable.ts";
 import { partOf } from "./protocols/http/params.ts";
 import { problemReply } from "./protocols/http/reply.ts";
-import { copyOf, isCrossOrigin, lendToken } from "./requests/next_hop.ts";
+import { copyOf, forwardRestricted, isCrossOrigin, lendToken } from "./requests/next_hop.ts";
 import { answerWith } from "./runtime/fetch_adapter.ts";
 import { afterHost, malformed, smugglesPath } from "./runtime/sent_path.ts";
 import { checkOptions } from "./util/check_options.ts";
@@ -147,20 +147,6 @@ function forwardAdmitted(carillon: Api, request: Request): Response | Promise<Re
     // KV Connect returns the token to its caller.
     partOf(href, 1) !== "deno";
   return carillon.fetch(lends ? lendToken(request) : request);
-}
-
-/** Only the node that gets a request knows whether it checks tokens. If it does not, it refuses a marked request. */
-async function forwardRestricted(carillon: Api, request: Request): Promise<Response> {
-  const { url, headers, signal } = request;
-  if (new URL(url).searchParams.has("node")) {
-    // A node does not forward a marked request to another, so ask first.
-    const probe = await carillon.fetch(
-      new Request(new URL("/v1/whoami", url), { headers: mountMarks, signal }),
-    );
-    if (probe.status !== 401) return probe;
-    await probe.body?.cancel();
-  } else for (const [name, value] of Object.entries(mountMarks)) headers.set(name, value);
-  return await carillon.fetch(request);
 }
 
 function mountOf<T extends MountOptions>(call: string, carillon: Api, options: T, known: Known<T>): Mount {

@@ -8,6 +8,7 @@ import { checked } from "./library/checked.ts";
 import type { LocalCarillon, NodeOptions } from "./node/options.ts";
 import { neverSent } from "./requests/failure.ts";
 import { newHttpClient, usesWrappedFetch } from "./requests/http_client.ts";
+import { servable } from "./requests/next_hop.ts";
 import { type Outgoing, withHeaders } from "./requests/send.ts";
 import { detectingTlsPorts } from "./requests/tls_failure.ts";
 import type { Runtime } from "./runtime.ts";
@@ -39,7 +40,7 @@ export async function open(
   const [target, options = {}] = given;
   if (typeof target === "string" || target instanceof URL || Array.isArray(target)) {
     checkConnectOptions(options);
-    return checked(await connectFromHere([target].flat().map(String), options));
+    return servable(checked(await connectFromHere([target].flat().map(String), options)));
   }
   // Loaded lazily, so that client commands start faster.
   const [{ openNode }, { checkedOptions, checkPorts }, { openShared }] = await Promise.all([
@@ -61,7 +62,7 @@ function handleOf(
   checkTokens: (tokens: readonly string[]) => void,
 ): CarillonHandle & LocalCarillon {
   return {
-    ...checked(node),
+    ...servable(checked(node)),
     get url() {
       return node.url;
     },

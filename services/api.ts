@@ -135,7 +135,10 @@ export interface Carillon extends AsyncDisposable {
   ): AsyncIterable<DeliveryEvent>;
   /** Returns one node's view of the cluster: its nodes, groups, lag and readiness. */
   status(options?: CallOptions): Promise<ClusterStatus>;
-  /** The whole HTTP API as a fetch handler. A request needs its own `Authorization` header: the handle adds none. */
+  /**
+   * The whole HTTP API as a fetch handler. A request needs its own `Authorization` header: the handle adds none. As the
+   * handler of a server, it is like a mount without `authorize`.
+   */
   readonly fetch: (request: Request) => Response | Promise<Response>;
   /** Releases locks, ends job leases, and stops all pending calls, streams and timers. */
   close(): Promise<void>;

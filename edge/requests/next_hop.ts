@@ -1,6 +1,14 @@
 /** A request that is forwarded to a node: its headers, and whose token it carries. */
+import type { Carillon } from "../../services/api.ts";
 import { afterHost, withSentPath } from "../runtime/sent_path.ts";
 import { withUrl } from "./whole_body.ts";
+
+/** Names the node that has forwarded a request with `?node=`. */
+export const hopHeader = "carillon-hop";
+/** Marks a forwarded request whose caller may lack rights. It can only make the receiver refuse the request. */
+export const restrictedHeader = "carillon-restricted";
+/** Marks a request that a mounted API has not admitted. No node has such a name. */
+export const mountMarks = { [hopHeader]: "(mount)", [restrictedHeader]: "true" } as const;
 
 /** Headers for the next hop only (RFC 9110 7.6.1), and those that `fetch` writes itself. */
 const hopByHop: readonly string[] = [
@@ -39,6 +47,32 @@ export function lendToken(request: Request): Request {
 
 export function isTokenLent(request: Request): boolean {
   return lent in request;
+}
+
+/** Only the node that gets a request knows whether it checks tokens. If it does not, it refuses a marked request. */
+export async function forwardRestricted(
+  carillon: Pick<Carillon, "fetch">,
+  request: Request,
+): Promise<Response> {
+  const { url, headers, signal } = request;
+  if (new URL(url).searchParams.has("node")) {
+    // A node does not forward a marked request to another, so ask first.
+    const probe = await carillon.fetch(
+      new Request(new URL("/v1/whoami", url), { headers: mountMarks, signal }),
+    );
+    if (probe.status !== 401) return probe;
+    await probe.body?.cancel();
+  } else for (const [name, value] of Object.entries(mountMarks)) headers.set(name, value);
+  return await carillon.fetch(request);
+}
+
+/** Servers pass a handler a second argument. A `fetch` that is served directly then acts as a mount that admits no request. */
+export function servable<Handle extends Pick<Carillon, "fetch">>(handle: Handle): Handle {
+  const fetch = (request: Request, server?: unknown): Response | Promise<Response> =>
+    typeof server === "object"
+      ? forwardRestricted(handle, copyOf(request, request.url.slice(afterHost(request.url))))
+      : handle.fetch(request);
+  return { ...handle, fetch };
 }
 
 export function isCrossOrigin({ url, headers }: Request): boolean {

@@ -85,6 +85,20 @@ describe.each(["an embedded node", "a client"])("at the mount of %s", (kind) => 
     });
     expect(await node.kv.get("k")).toBeNull();
   });
+
+  test.each([[{}, 403, 403], [{ token }, 401, 201]])(
+    "a fetch that is served directly admits no request, with %j",
+    async (options, anonymous, withToken) => {
+      await using node = await open({ http, ...options });
+      await using client = await open(node.url!, { token });
+      const { fetch: handler } = kind === "a client" ? client : node;
+      await using server = Bun.serve({ hostname: http.host, port: 0, fetch: handler });
+      const put = async (headers = {}): Promise<number> =>
+        (await fetch(new URL("/v1/kv/k", server.url), { method: "PUT", body: "v", headers })).status;
+      expect([await put(), await put(bearer(token))]).toEqual([anonymous, withToken]);
+      expect((await node.kv.get("k"))?.text()).toBe(withToken === 201 ? "v" : undefined);
+    },
+  );
 });
 
 test("authorize gets the whole path, and Hono's context", async () => {

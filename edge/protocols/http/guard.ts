@@ -9,15 +9,9 @@ import { errorFrom } from "../../../core/reasons.ts";
 import type { NodeSpec } from "../../../core/topology.ts";
 import type { Session } from "../../access/session.ts";
 import { allowsOrigin } from "../../config/origins.ts";
+import { hopHeader, mountMarks, restrictedHeader } from "../../requests/next_hop.ts";
 import { restoreHeader } from "../../requests/send.ts";
 import type { HttpOptions, ServerContext } from "./context.ts";
-
-/** Names the node that has forwarded a request with `?node=`. */
-export const hopHeader = "carillon-hop";
-/** Marks a forwarded request whose caller may lack rights. It can only make the receiver refuse the request. */
-export const restrictedHeader = "carillon-restricted";
-/** Marks a request that a mounted API has not admitted. No node has such a name. */
-export const mountMarks = { [hopHeader]: "(mount)", [restrictedHeader]: "true" } as const;
 
 const tokenField = "header `Authorization: Bearer …`";
 const notAdmitted = 'the server that mounts this API has not admitted it with the option "authorize"';
@@ -51,8 +45,8 @@ function cannotMount(): CarillonError {
   return errorFrom("forbidden", {
     action: "serve this request",
     text: `the node has no tokens to check, and ${notAdmitted}`,
-    remark:
-      "; nothing was done, so mount it with { authorize: (request) => …, hosts }, or give the node a token",
+    remark: "; nothing was done, so mount it with fetchHandler, honoApp or nodeHandler and " +
+      "{ authorize: (request) => …, hosts }, or give the node a token",
   });
 }
 

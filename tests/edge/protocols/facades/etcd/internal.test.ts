@@ -1,6 +1,6 @@
 /** The entries of leases and compaction: who reaches them, and what invalid ones do. */
 import { expect } from "bun:test";
-import { hopHeader } from "../../../../../edge/protocols/http/guard.ts";
+import { hopHeader } from "../../../../../edge/requests/next_hop.ts";
 import { atomicKeyBytesMax } from "../../../../../edge/protocols/facades/etcd/leases.ts";
 import { open } from "../../../../../mod.ts";
 import { slow } from "../../../../harness/slow.ts";
