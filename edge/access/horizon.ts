@@ -160,6 +160,10 @@ export class KvWithinHorizon extends InvokedKv {
         cursor = page.cursor;
       } while (cursor !== null);
     }
+    // Some mistakes are refused only for a time, which the next call replaces with its position.
+    if (!given && !isPosition(moment)) {
+      await this.#kv.revert(range, moment, { ...options, dryRun: true, paged: true });
+    }
     const reverted = await this.#kv.revert(range, given ? moment : positions[0]!, options);
     if (reverted.cursor === null) return reverted;
     for (const at of [reverted.to, reverted.from]) {

@@ -116,7 +116,7 @@ class DispatchedKv extends InvokedKv {
         this.#partitions.whenKnown(
           () => "revert these keys",
           args[2],
-          () => revert(context, newTxn, ...args),
+          () => revert(context, this, newTxn, ...args),
         ),
     };
     return runOn(gathered, kvOperations.revert, args);

@@ -13,6 +13,7 @@ import { formatPosition, latest } from "../../../core/position.ts";
 import { errorFrom, reasonOf, reworded } from "../../../core/reasons.ts";
 import { groupById } from "../../../core/topology.ts";
 import type { CallOptions, Kv, Reverted, RevertedKey, RevertOptions, Txn, Version } from "../../api.ts";
+import { isPosition } from "../../call/arguments/moment.ts";
 import { refuseNeighbours } from "../../call/arguments/neighbours.ts";
 import type { Context } from "../../call/context.ts";
 import { parseAfter } from "../../call/arguments/parse.ts";
@@ -55,6 +56,7 @@ const listedMax = 20 * stepKeysMax;
 
 export async function revert(
   context: Context,
+  kv: Pick<Kv, "list">,
   newTxn: () => Txn,
   ...[range, to, options]: Parameters<Kv["revert"]>
 ): Promise<Reverted> {
@@ -71,6 +73,10 @@ export async function revert(
       }
       : resume(context, target, options.cursor);
     try {
+      // A position is deliberate, as that of an undo is.
+      if (options.cursor === undefined && !isPosition(to)) {
+        await refuseTooEarly(context, kv, keys, progress.plan, options);
+      }
       return await step(context, newTxn, keys, progress, options);
     } catch (error) {
       if (target.isDry) release(context, keys, progress.plan.name);
@@ -115,6 +121,30 @@ async function begin(context: Context, target: Target, to: Version, options: Cal
       }),
     );
   }
+}
+
+/** Throws `bad-request` if the range was empty at that time, as before an import, so that all its keys would be deleted. */
+async function refuseTooEarly(
+  context: Context,
+  kv: Pick<Kv, "list">,
+  keys: KeyRange,
+  { name, to, from }: Plan,
+  options: CallOptions,
+): Promise<void> {
+  const bounds = { start: binaryBytes(keys.from), ...keys.to !== null && { end: binaryBytes(keys.to) } };
+  const hasKeys = async (at: Version): Promise<boolean> => {
+    for await (const _ of kv.list({ ...bounds, ...limitsOf(options), at, keysOnly: true, limit: 1 })) {
+      return true;
+    }
+    return false;
+  };
+  if (keys.to === `${keys.from}\0` || await hasKeys(to) || !await hasKeys(from)) return;
+  release(context, keys, name);
+  throw errorFrom("bad-request", {
+    action: what(),
+    text: "none of them existed at that time, so all would be deleted",
+    remark: `; nothing was changed. Choose a later time or, to delete them, revert to the position ${to}`,
+  }, { facts: { to } });
 }
 
 /** A cursor can only narrow the range, which is what has been authorized. */

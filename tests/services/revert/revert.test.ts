@@ -182,6 +182,33 @@ slow.test.each(["a dry run", "a repeat that fails"])(
   },
 );
 
+test.each(["embedded", "over HTTP", "with a token"])(
+  "a time before all keys of a range is refused (%s)",
+  async (how) => {
+    await using cluster = await started(1, { options: () => ({ token: root }) });
+    const own = cluster.node("n1").kv;
+    const token = how === "with a token"
+      ? await tokenFor(cluster.node("n1"), "app", ["keys t/*=write"])
+      : root;
+    const { kv } = how === "embedded" ? cluster.node("n1") : await cluster.client("n1", token);
+    await own.put("other", "v");
+    await cluster.sleep(4_000);
+    await own.put("t/a", "v");
+    await own.put("t/b", "v");
+    expect(await failure(kv.revert({ prefix: "t/" }, "2s ago", { dryRun: true }))).toMatchObject({
+      code: "bad-request",
+    });
+    const { code, outcome, facts } = await failure(kv.revert({ prefix: "t/" }, "2s ago"));
+    expect([code, outcome, await state(own, "t/")]).toEqual(["bad-request", "none", {
+      "t/a": "v",
+      "t/b": "v",
+    }]);
+    expect(lines(await kv.revert({ key: "t/a" }, "2s ago"))).toEqual(["deleted t/a"]);
+    expect(lines(await kv.revert({ prefix: "t/" }, facts!["to"] as string))).toEqual(["deleted t/b"]);
+    expect(lines(await kv.revert({ prefix: "t/" }, "2s ago"))).toEqual([]);
+  },
+);
+
 test("a time before the first write is beyond the history, as in a new or restored cluster", async () => {
   await using cluster = await started(1);
   const { kv } = cluster.node("n1");
