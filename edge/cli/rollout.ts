@@ -1,6 +1,6 @@
 /** carillon rollout …: applies a directory that `carillon deploy` has generated. The steps are in `rollout/`. */
 import { CarillonError } from "../../core/errors.ts";
-import { partsOf, reworded } from "../../core/reasons.ts";
+import { errorFrom, partsOf, reworded } from "../../core/reasons.ts";
 import { shardingOf } from "../cluster/regions/flags.ts";
 import { onStopSignals } from "../runtime/program.ts";
 import { isAlive } from "../runtime/subprocess.ts";
@@ -339,22 +339,24 @@ async function beforeUp(
     );
     return unchanged;
   }
+  if (clusterId !== undefined && !isAsked) {
+    await checkTornDown(driver, directory, clusterId);
+    await checkRemoved(driver, directory, clusterId);
+  }
+  const backup = directory.hasBackups && !isAsked ? await latestBackup(call, directory, driver) : null;
+  if (backup !== null) {
+    throw errorFrom("check-failed", {
+      action: "start the cluster",
+      text: `no machine has data, but there is the backup ${backup}`,
+      remark: "; nothing was changed. Restore it or, only to begin an empty cluster, add --new-cluster",
+      next: restoreLine(directory, []),
+    });
+  }
   if (clusterId !== undefined) {
-    if (!isAsked) {
-      await checkTornDown(driver, directory, clusterId);
-      await checkRemoved(driver, directory, clusterId);
-    }
     await call.output.note(
       `warning: no machine has data of cluster ${clusterId}, so ${configFile} gets a new cluster.id`,
     );
     if (!call.on("dry-run")) await directory.setClusterId(undefined);
-  }
-  const backup = directory.hasBackups ? await latestBackup(call, directory, driver) : null;
-  if (backup !== null) {
-    await call.output.note(
-      `warning: no machine has data, so this starts an EMPTY cluster, although there is the backup ${backup}. ` +
-        `To bring the data back, run this instead: ${restoreLine(directory, [])}`,
-    );
   }
   const isNew = isAsked || clusterId !== undefined;
   if (call.on("dry-run")) return { directory, isNew };

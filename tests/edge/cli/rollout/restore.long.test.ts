@@ -127,7 +127,8 @@ test("a cluster that was started empty is replaced only on request, and with the
   writeFileSync(key, await newIdentityFile());
   expect(await site.refused("restore --yes")).toContain(key);
   renameSync(`${key}.kept`, key);
-  expect((await site.rollout("up")).stderr).toContain("run this instead: carillon rollout restore --dir ");
+  expect(await site.refused("up")).toContain("try: carillon rollout restore --dir ");
+  await site.must("up --new-cluster");
   await site.must("restore --dry-run");
   await site.at("fra-1", "kv put fra/a early");
   await site.backedUp();
@@ -139,7 +140,7 @@ test("a cluster that was started empty is replaced only on request, and with the
   await site.at("fra-1", "kv put newer 1");
   await site.backedUp();
   await site.lose("");
-  expect(await site.must("up")).toContain("the cluster is closed");
+  expect(await site.must("up --new-cluster")).toContain("the cluster is closed");
   await site.must("restore --yes");
   expect(await site.at("fra-1", "kv get newer")).toBe("1");
 });
@@ -258,5 +259,5 @@ exhaustiveTest("a group without a policy returns to its nodes from a file, or em
   expect(await site.statusOf("sin-1", "sin/a")).toBe(404);
   expect(await placement(site)).toEqual(before);
   await site.lose("");
-  await site.must("up");
+  await site.must("up --new-cluster");
 });
