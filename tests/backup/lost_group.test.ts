@@ -82,6 +82,19 @@ slow.test("a lost group gets its data from before the loss, and in another regio
   expect((await cluster.node("eu1").admin.config()).lostGroups).toMatchObject([{ isRestored: true }]);
 });
 
+slow.test("the restore of a file that was saved after a give-up names the group whose data it lacks", async () => {
+  await using cluster = await startRegional({ durability: "sync" });
+  await cluster.node("eu1").kv.put("eu/a", "1");
+  await giveUp(cluster);
+  await ends(cluster, "backup save after.carillon");
+  await ends(
+    cluster,
+    "backup restore after.carillon --existing keep",
+    0,
+    "Group us was given up before this backup",
+  );
+});
+
 slow.test.each(["open", "closed"])(
   "a group that is %s gets what has moved to it, and not what has left",
   async (state) => {

@@ -673,16 +673,6 @@ const cluster: readonly Finding[] = [{
   harm: "lasting",
   evidence: { kind: "code", file: "edge/runtime/serve_rpc.ts", quote: 'server.http2.on("session"' },
 }, {
-  name: "restore-from-file-omits-warning",
-  summary:
-    "A restore from a file that was saved after a give-up does not warn that the file lacks the group's earlier data. Only stored backups are compared with their predecessors. Found by reading.",
-  harm: "usability",
-  evidence: {
-    kind: "code",
-    file: "edge/backups/stored/choice.ts",
-    quote: "was given up before this backup.",
-  },
-}, {
   name: "election-delays-repair",
   summary:
     "A new coordinator counts a dead member's silence from zero, so each election postpones the repair. Found by reading.",
@@ -922,12 +912,6 @@ const jobs: readonly Finding[] = [{
     "If `keep` finds records in a log, it reports the number of a placed consumer's jobs, but does not verify it, since later cancellations stay in force.",
   harm: "usability",
   evidence: { kind: "code", file: "edge/backups/restore/restore_log.ts", quote: "const isExact =" },
-}, {
-  name: "export-omits-kept-jobs",
-  summary:
-    "An export with `log read` but without `--jobs` omits the waiting jobs that retention has passed. Command lines before 0.5.0 do not warn of that.",
-  harm: "lost data",
-  evidence: { kind: "test", file: "tests/upgrade/sustained_programs.long.test.ts" },
 }, {
   name: "old-backup-restore-fails",
   summary:

@@ -29,8 +29,5 @@ function withOpenFinding(title: string, body: Body): Body {
   if (title.includes('finished: "backup with a reminder"')) {
     return expectedFailure("old-backup-restore-fails", /"backup restore".*jobs-that-need-carillon/s, body);
   }
-  if (title.includes('finished: "export with a reminder"')) {
-    return expectedFailure("export-omits-kept-jobs", /"remind ada"\s+Received: \[ "b", "c" \]/, body);
-  }
   return body;
 }

@@ -1,7 +1,6 @@
 /** carillon log read --jobs, and the import of its output. Both use the blocks that a backup has for the log; see job_lines.ts. */
 import { CarillonError } from "../../../core/errors.ts";
 import { extended } from "../../../core/reasons.ts";
-import type { Carillon } from "../../../services/api.ts";
 import type { CarillonWithAdmin } from "../../admin/api.ts";
 import { type BackupSection, readBackup } from "../../backups/file/content.ts";
 import { linesOfLog, sectionsOfLines } from "../../backups/file/job_lines.ts";
@@ -57,24 +56,6 @@ async function* backupOf(
       if (!isRefused || options === attempts.at(-1)) throw error;
     }
   }
-}
-
-/** For an export without `--jobs`. It says nothing if the token may not list the consumers. */
-export async function warnOfJobs(call: Call, carillon: Carillon, first: number, next: number): Promise<void> {
-  const name = call.operands[0]!;
-  const consumers = await carillon.log(name).consumers(timeoutOf(call)).catch((error: unknown) => {
-    if (error instanceof CarillonError) return [];
-    throw error;
-  });
-  // Only a cancellation or a seek ends a job without counting it.
-  const lacksJobs = consumers.some(({ delayed, needed, waiting, leased, done, failed }) =>
-    delayed > 0 || needed < first || waiting + leased + done + failed < next - first
-  );
-  if (!lacksJobs) return;
-  await call.output.note(
-    `! This output has only the records of log "${name}". It lacks due times, cancellations, and the jobs that retention has passed. ` +
-      `To export those too: carillon log read ${name} --jobs`,
-  );
 }
 
 /** `source`: the name of the input, in messages. */

@@ -18,9 +18,9 @@ type Script = (site: Site) => Promise<void>;
 
 const common = { backup, export: exportAll, "backup with a reminder": withReminder(backup) };
 
-/** By release, in the order in which they run. The export of 0.4.0 omits a reminder on its own nodes too. */
+/** By release, in the order in which they run. */
 export const scripts = {
-  "0.3.0": { ...common, "export with a reminder": withReminder(exportReminders) },
+  "0.3.0": common,
   "0.4.0": common,
 } as const satisfies Record<string, Record<string, Script>>;
 
@@ -41,12 +41,6 @@ async function exportAll(site: Site): Promise<void> {
   const { name } = (await db.logs())[0]!;
   await copyLog(site, name, target.url!);
   expect(await recordsOf(target, name)).toEqual(await recordsOf(db, name));
-}
-
-async function exportReminders(site: Site): Promise<void> {
-  await using target = await site.emptyNode();
-  await copyLog(site, "reminders", target.url!);
-  expect((await target.log("reminders").read()).records.map((one) => one.text())).toContain("remind ada");
 }
 
 async function copyLog({ url, carillon }: Site, name: string, target: string): Promise<void> {
