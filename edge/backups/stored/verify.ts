@@ -56,6 +56,7 @@ export async function verifyListed(destination: Destination, file: string): Prom
       "config",
       `Cannot verify ${destination.name}/${file}: the listing omits "${name}", so a restore would not find it; ` +
         "check the location and the endpoint",
+      { facts: { atDestination: true } },
     );
   }
 }

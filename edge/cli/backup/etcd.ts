@@ -1,4 +1,5 @@
 /** carillon etcd import: copies a running etcd into the cluster. */
+import { CarillonError } from "../../../core/errors.ts";
 import { importEtcd } from "../../protocols/facades/etcd/import.ts";
 import { EtcdSource, type SourceOptions } from "../../protocols/facades/etcd/source.ts";
 import { loadAuthorities, loadCertificate } from "../../security/tls/load.ts";
@@ -23,15 +24,19 @@ export async function importFromEtcd(call: Call): Promise<number> {
     }
   });
   const { keys, leases, revision, latestRevision } = imported;
+  if (latestRevision !== revision) {
+    throw new CarillonError(
+      "check-failed",
+      `Cannot complete the import: etcd is at revision ${latestRevision} by now, and the copy of revision ${revision} ` +
+        "lacks those changes; stop etcd's clients, and repeat this with --replace. " +
+        "If they were stopped, only leases have expired, and the copy can be used",
+      { outcome: "applied", facts: { revision, latestRevision } },
+    );
+  }
   if (call.output.format !== "text") await call.output.json(imported);
   else {await call.output.note(
       `copied and verified ${count(keys, "key")} of revision ${revision}, with ${count(leases, "lease")}`,
     );}
-  if (latestRevision !== revision) {
-    await call.output.note(
-      `! etcd is at revision ${latestRevision} by now, and the copy lacks those changes; stop its clients, and repeat this with --replace`,
-    );
-  }
   return exits.fine;
 }
 

@@ -122,6 +122,7 @@ async function saveToBucket(call: Call, url: string, recipients: readonly string
         await verifyListed(destination, `${backup}/${wholePart}/${manifestFile}`).catch((error: Error) =>
           error
         );
+      if (failure instanceof CarillonError && failure.facts["atDestination"] === true) throw failure;
       // An access key may have only the right to write.
       if (failure) {
         await call.output.note(

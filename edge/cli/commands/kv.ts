@@ -333,10 +333,12 @@ async function renew(
   const result = await kv.renew(key, version, ttlMs, options);
   if (!result.ok) refuse(key, result);
   if (!result.renewed) {
-    await output.note(`Nothing was renewed: "${key}" has no TTL. To give it one, put it again with --ttl.`);
+    throw new CarillonError(
+      "check-failed",
+      `Cannot renew "${key}": it has no TTL, and still never expires; to give it one, write it again with: carillon kv put --ttl`,
+    );
   }
-  const { expiresAtMs } = result;
-  await output.result(result, expiresAtMs === undefined ? "stays" : new Date(expiresAtMs).toISOString());
+  await output.result(result, new Date(result.expiresAtMs!).toISOString());
 }
 
 async function deleteKey({ call, kv, operands: [key], options, output }: Connected): Promise<void> {

@@ -126,12 +126,12 @@ async function pagesOf(carillon: Inventory, options: QueuesOptions): Promise<Que
 }
 
 async function finishPages(call: Call, pages: readonly QueuePage[]): Promise<number> {
-  if (pages.some(({ unconfirmed }) => unconfirmed)) {
-    await call.output.note(
-      "warning: no quorum has confirmed this node's list of logs, so recently created ones may be missing; run: carillon doctor",
-    );
-  }
-  return await finish(call, [...new Set(pages.flatMap(({ unavailable }) => unavailable))]);
+  const exit = await finish(call, [...new Set(pages.flatMap(({ unavailable }) => unavailable))]);
+  if (!pages.some(({ unconfirmed }) => unconfirmed)) return exit;
+  await call.output.note(
+    "The list may lack recently created logs, since no quorum has confirmed this node's list of logs; run: carillon doctor",
+  );
+  return exits.failed;
 }
 
 function scheduleCells({ name, everyMs, cron, timeZone = "-", nextAtMs, lastAtMs }: Schedule): string[] {

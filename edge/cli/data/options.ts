@@ -57,8 +57,8 @@ export function optionsOf(call: Call): DataOptions {
   if (
     options.consistency === "session" && (options.after ?? options.maxStalenessMs ?? options.at) === undefined
   ) {
-    void call.output.note(
-      "Each command starts a new session, so this read may be of any age; add --after or --max-staleness",
+    call.fail(
+      "each command starts a new session, so this read could be of any age; add --after or --max-staleness, or use --consistency local",
     );
   }
   return Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined));

@@ -67,7 +67,7 @@ const faults: [string, string, FakeBucket["intercept"]][] = [
   ],
 ];
 
-test("save fails if what it has stored is damaged, and warns if it cannot read or find that", async () => {
+test("save fails if what it has stored is damaged or not listed, and warns if it cannot read that", async () => {
   await using bucket = await startBucket();
   await using cluster = await startRegional({ regions: { eu: 1 } });
   const save = () => command(cluster, bucket, "save", "s3://b/orders", "--unencrypted");
@@ -77,7 +77,9 @@ test("save fails if what it has stored is damaged, and warns if it cannot read o
     const { code, stderr } = await save();
     const isDamaged = ["changes a bit", "drops the data"].includes(fault);
     expect(stderr, fault).toContain(reason);
-    expect([code === 0, namesIn(bucket, "all").length], fault).toEqual(isDamaged ? [false, 0] : [true, 1]);
+    expect([code === 0, namesIn(bucket, "all").length], fault).toEqual(
+      isDamaged ? [false, 0] : [fault !== "lists nothing", 1],
+    );
   }
   bucket.intercept = () => undefined;
   expect(await save()).toMatchObject({ code: 0, stderr: "" });

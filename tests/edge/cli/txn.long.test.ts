@@ -46,10 +46,10 @@ describe("counters", () => {
     expect((await carillon(["kv", "get", "big"])).code).toBe(3);
   });
 
-  test("renew reports that a key has no TTL", async () => {
+  test("renew fails if a key has no TTL", async () => {
     await carillon(["kv", "put", "permanent", "v"]);
     expect(await carillon(["kv", "renew", "permanent", "--ttl", "1h"]))
-      .toMatchObject({ code: 0, stdout: "stays\n", stderr: expect.stringContaining("Nothing was renewed") });
+      .toMatchObject({ code: 4, stdout: "", stderr: expect.stringContaining("it has no TTL") });
   });
 });
 

@@ -225,11 +225,11 @@ slow.test("a bound reaches the replica through HTTP, batches, the CLI and a node
   expect(await (await fetch(`${cluster.url(4)}/v1/kv/a?max-staleness=1m`)).text()).toBe("old");
 });
 
-slow.test("a command warns that a session read without a position or a bound may be of any age", async () => {
+slow.test("a command refuses a session read without a position or a bound", async () => {
   await using cluster = await start();
   const get = (...flags: string[]) =>
     cluster.carillon(1, ["kv", "get", "a", "--consistency", "session", ...flags]);
-  expect(await get()).toMatchObject({ stdout: "old", stderr: expect.stringContaining("may be of any age") });
+  expect(await get()).toMatchObject({ code: 2, stdout: "", stderr: expect.stringContaining("of any age") });
   expect(await get("--max-staleness", "1m")).toMatchObject({ stdout: "old", stderr: "" });
 });
 

@@ -74,7 +74,7 @@ slow.test("a list of queues says so if its node may not know of the newest logs"
   await cluster.node(1).log("jobs").create({ consumers: ["x"] });
   expect(await client.queues()).toEqual({ consumers: [], cursor: null, unavailable: [], unconfirmed: true });
   expect(await cluster.carillon(3, ["queue", "ls"])).toMatchObject({
-    code: 0,
+    code: 1,
     stderr: expect.stringContaining("no quorum has confirmed this node's list of logs"),
   });
 });

@@ -9,6 +9,8 @@ import { HealthRequest, HealthResponse } from "../../../../../edge/protocols/fac
 import { EtcdSource } from "../../../../../edge/protocols/facades/etcd/source.ts";
 import { type Carillon, open } from "../../../../../mod.ts";
 import { counterKey, unstamped } from "../../../../../services/machines/kv/etcd_layout.ts";
+import { runProgram } from "../../../../harness/program.ts";
+import { slow } from "../../../../harness/slow.ts";
 import { until } from "../../../../harness/until.ts";
 import { root, tokenFor } from "../../../security/credentials/callers.ts";
 import { bytes, Client, eventsOf, openWithEtcd, span } from "./kit.ts";
@@ -181,6 +183,18 @@ test("an import copies keys and leases, refuses existing data, and notices a dif
   } finally {
     source.close();
   }
+});
+
+slow.test("the import command fails if etcd has changed during the copy", async () => {
+  await using from = await openWithEtcd();
+  await using to = await openWithEtcd({ http: { host: "127.0.0.1", port: 0 } });
+  using original = new Client(from.etcdUrl);
+  const run = () => runProgram(["etcd", "import", from.etcdUrl!, "--url", to.url!, "--replace"]);
+  let isWriting = true;
+  const failed = run().finally(() => isWriting = false);
+  while (isWriting) await Promise.all(["a", "b", "c"].map((key) => original.put(key, "v")));
+  expect(await failed).toMatchObject({ code: 4, stderr: expect.stringContaining("lacks those changes") });
+  expect(await run()).toMatchObject({ code: 0 });
 });
 
 test("a node that stops ends its streams, and frees its port", async () => {
