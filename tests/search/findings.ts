@@ -633,12 +633,6 @@ const cluster: readonly Finding[] = [{
   harm: "usability",
   evidence: { kind: "code", file: "edge/client/token.ts", quote: "if (token === refused) throw error;" },
 }, {
-  name: "revert-omits-warning",
-  summary:
-    "`kv revert` omits its warning that the range was empty if the read for that fails. Found by reading.",
-  harm: "usability",
-  evidence: { kind: "code", file: "edge/cli/data/revert.ts", quote: "found.catch(() => true)" },
-}, {
   name: "native-marker-fails-silently",
   summary:
     "A new standalone node that cannot write `commands/native` counts as upgraded, so its etcd revisions begin at a timestamp. Found by reading.",
