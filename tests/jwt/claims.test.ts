@@ -105,6 +105,19 @@ test("place neither includes nor follows from reading and writing, and every rig
   expect(() => grants("keys t/1/=place")).toThrow("the right place needs a prefix");
 });
 
+test("grants that reach a neighbour are mistakes", async () => {
+  const mistakes = async (...texts: string[]) =>
+    grantWarnings(await issuerOf({ keys, grants: grants(...texts), claims: { org: "org" } }));
+  expect(await mistakes("keys t/4*=read")).toEqual([expect.stringContaining('also covers "t/42/…"')]);
+  expect(await mistakes("keys t/{sub}/*=read", "keys t/{org}/*=read"))
+    .toEqual([expect.stringContaining('both {sub} and {org} after "t/"')]);
+  expect(await mistakes("keys t/4/*=read", "keys t/4=read", "keys user*=read", "logs t/4/mails*=read"))
+    .toEqual([]);
+  expect(await mistakes("keys t/{org}/*=read", "keys t/{org}/{sub}/*=write", "keys u/{sub}/*=read")).toEqual(
+    [],
+  );
+});
+
 test("a claim that users can edit gets a warning", async () => {
   const warnings = async (org: string) =>
     grantWarnings(await issuerOf({ keys, grants: templates, claims: { org } }));

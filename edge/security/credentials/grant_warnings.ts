@@ -1,4 +1,5 @@
 /** Likely mistakes in valid credentials. Storing one needs `insist`, and nodes log those that are stored. */
+import { lacksSeparator } from "../../../services/call/arguments/neighbours.ts";
 import { shown } from "../../util/escape.ts";
 import type { Credential } from "./record.ts";
 
@@ -50,5 +51,36 @@ export function grantWarnings(
         `exclude them with --require "sts!=pending", or in "requires" with { "claim": "sts", "isNot": "pending" }`,
     );
   }
-  return [...editable, ...weak, ...literals];
+  return [
+    ...editable,
+    ...weak,
+    ...literals,
+    ...overlaps(grants).map((text) => `credential "${name}" ${text}`),
+  ];
+}
+
+/** Grants that reach the data of another tenant or user. */
+function overlaps(grants: Credential["grants"]): string[] {
+  const placeholders = new Map<string, string>();
+  return grants.flatMap((grant) => {
+    if (grant.kind === "cluster") return [];
+    const text = grant.name ?? grant.prefix;
+    const [, before, first] = /^([^{]*)(\{\w+\})/.exec(text) ?? [];
+    if (first === undefined) {
+      return grant.kind === "keys" && grant.name === undefined && /[/:]/.test(text) && lacksSeparator(text)
+        ? [
+          `has the prefix ${shown(text)}, which also covers ${
+            shown(`${text}2/…`)
+          }; end it with its separator`,
+        ]
+        : [];
+    }
+    const other = placeholders.get(`${grant.kind} ${before}`) ?? first;
+    placeholders.set(`${grant.kind} ${before}`, other);
+    return other === first ? [] : [
+      `has both ${other} and ${first} after ${
+        shown(before!)
+      }, so equal values reach the same data; give each its own prefix`,
+    ];
+  });
 }
