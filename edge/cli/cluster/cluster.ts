@@ -156,13 +156,6 @@ async function warnOfAbsent(call: Call, named: readonly string[]): Promise<void>
   );
 }
 
-/** Returns `done` if the node exists. An unknown name is not an error, but may be a typo. */
-async function goneOr(call: Call, name: string, done: string): Promise<string> {
-  const { nodes } = await withNode(call, (carillon) => carillon.admin.config(timeoutOf(call)));
-  const names = nodes.map((node) => node.name);
-  return names.includes(name) ? done : `The cluster has no node ${name}; it has ${names.join(", ")}`;
-}
-
 export async function replace(call: Call): Promise<number> {
   const [name] = call.operands as [string];
   const by = call.text("by");
@@ -171,7 +164,7 @@ export async function replace(call: Call): Promise<number> {
   return await change(
     call,
     warnedFirst(call, (admin, options) => admin.replaceNode(name, by, options)),
-    nodeReplaced(name, by, await goneOr(call, name, `Replaced node ${name} with ${by}`)),
+    nodeReplaced(name, by, `Replaced node ${name} with ${by}`),
   );
 }
 

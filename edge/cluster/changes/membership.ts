@@ -316,13 +316,16 @@ export function replaceNode(name: string, by: string): Change {
   };
 }
 
-/** Throws unless the leaving or removed node was replaced by `by`. An unknown name passes. */
-function checkSuccessor({ nodes, departures = [] }: ClusterDocument, name: string, by: string): void {
+/** Throws unless the leaving or removed node was replaced by `by`. */
+function checkSuccessor(document: ClusterDocument, name: string, by: string): void {
+  const { nodes, departures = [] } = document;
   const leaving = nodes.find((node) => node.name === name);
   const departure = departures.findLast((one) =>
     leaving === undefined ? one.name === name : one.id === leaving.id
   );
-  if (departure === undefined ? leaving === undefined : departure.successor === by) return;
+  if (departure?.successor === by) return;
+  // After a false success, the operator would take away a machine that still votes.
+  if (departure === undefined) nodeNamed(document, name);
   const successor = departure?.successor ?? null;
   refuse(
     successor === null

@@ -64,6 +64,7 @@ const mistakes = [
   ["nodes invite n5 --link 127.0.0.1:9", "n4 has the link address 127.0.0.1:9"],
   ["nodes invite n5 --http http://127.0.0.1:9", "n4 has the URL http://127.0.0.1:9"],
   ["nodes replace n1 --by n1", "a node cannot replace itself"],
+  ["nodes replace n33 --by n2", 'there is no node "n33"; the nodes are n1, n2, n3, n4'],
   ["nodes replace n1 --by n4", "n4 has not joined yet"],
   ["nodes replace n1 --by n7", 'there is no node "n7"; the nodes are n1, n2, n3, n4'],
   ["nodes drain n7", 'there is no node "n7"; the nodes are n1, n2, n3, n4'],
@@ -105,7 +106,6 @@ test("acceptors that are none, or one of them twice, are refused for every calle
 test("to remove a node that is not there is no error, but the name may be mistyped", async () => {
   const none = "The cluster has no node n33; it has n1, n2, n3, n4\n";
   expect(await succeed(n1, "nodes remove n33")).toBe(none);
-  expect(await succeed(n1, "nodes replace n33 --by n2")).toBe(none);
 });
 
 test("--dry-run shows what would be, and changes nothing", async () => {
