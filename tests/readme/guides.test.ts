@@ -43,13 +43,13 @@ test("a wrong comment, a line that never prints and a warning are noticed", asyn
     `for (const n of [1, 2]) console.log(n); // 1, then 2`,
     `console.log("a"); // b`,
     `if (false) console.log("c"); // c`,
-    `await (await open("http://localhost:4100")).kv.get("k", { notAnOption: 1 });`,
+    `console.warn("a warning");`,
   ];
   const differences = await differencesOf(guideOf("wrong.md", ["```ts", ...code, "```"].join("\n")));
-  expect(differences.map((text) => /^line \d+|notAnOption/.exec(text)?.[0])).toEqual([
+  expect(differences.map((text) => /^line \d+|a warning/.exec(text)?.[0])).toEqual([
     "line 4",
     "line 5",
-    "notAnOption",
+    "a warning",
   ]);
 });
 
