@@ -5,6 +5,11 @@ import type { NodeView } from "../../core/view.ts";
 import type { Carillon } from "../../services/api.ts";
 import type { RangeSize } from "../../services/dispatch/gather/sizes.ts";
 import { effectsOf } from "../../services/call/effects.ts";
+import {
+  lacksSeparator,
+  refuseNeighbours,
+  refuseWildcard,
+} from "../../services/call/arguments/neighbours.ts";
 import { parseLogName } from "../../services/log/names.ts";
 import type { LogSelection } from "../../services/log/selection.ts";
 import { counterKey } from "../../services/machines/kv/etcd_layout.ts";
@@ -19,6 +24,7 @@ import {
   cancelLogsByOperator,
   splitByOperator,
 } from "../cluster/changes/regions/targets.ts";
+import { endsHistory } from "../cluster/status/move_status.ts";
 import { setRegion } from "../cluster/changes/regions/changes.ts";
 import type { AuditTrail } from "../security/credentials/audit.ts";
 import { describe, type NodeEvent } from "../health/event.ts";
@@ -144,13 +150,18 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
           moverOf(options),
         ).then((config) => withErasure(config, { keys: { from, to } }, group, isDry(options)));
       }
-      return await control(options).movePrefix(
-        range.prefix,
-        group,
-        isDry(options),
-        options?.pin,
-        moverOf(options),
-      ).then((config) => withErasure(config, { prefix: range.prefix! }, group, isDry(options)));
+      const { prefix } = range;
+      const move = (dryRun: boolean): Promise<ClusterConfig> =>
+        control(options).movePrefix(prefix, group, dryRun, options?.pin, moverOf(options));
+      const advice = "give their range: from and to, or in the CLI --from and --before";
+      refuseWildcard("move these keys", prefix, advice);
+      // Only a move out of a region harms a neighbour. Without a separator, as in "m", a prefix divides the key space.
+      if (
+        /[/:]/.test(prefix) && lacksSeparator(prefix) && endsHistory(await move(true), prefixRange(prefix))
+      ) {
+        refuseNeighbours("move these keys out of their region", range, undefined, advice);
+      }
+      return await withErasure(await move(isDry(options)), { prefix }, group, isDry(options));
     },
     cancelMoves: async (group, range, options) =>
       await change(cancelByOperator(boundsOf(range), group), options),

@@ -259,10 +259,26 @@ slow.test("a prefix that the backup lacks is refused, and changes no layout", as
       stderr: expect.stringContaining(`no key or log with it${hint}; nothing was written`),
     });
   }
+  expect(await run(target, "backup restore all --prefix tenant/4 --existing replace")).toMatchObject({
+    code: 2,
+    stderr: expect.stringContaining("To include them all, add --insist"),
+  });
   expect(await stateOf(target)).toEqual(before);
   expect(await must(target, "backup restore all --prefix tenant/42/a")).toContain(
     "restored 1 key, and 0 records in 0 logs",
   );
+  await must(target, "backup restore all --prefix tenant/4 --existing replace --layout keep --insist");
+  expect(await target.node(1).kv.get("tenant/43/a")).not.toBeNull();
+});
+
+slow.test("a prefix that ends inside a name takes no neighbour out of its region", async () => {
+  await using cluster = await start(three, regions);
+  expect(await run(cluster, "keys move sin --prefix tenant/4")).toMatchObject({
+    code: 2,
+    stderr: expect.stringContaining("--from and --before"),
+  });
+  await must(cluster, "keys move fra --prefix tenant/4");
+  await must(cluster, "keys move sin --from tenant/4 --before tenant/5");
 });
 
 test("the suggested restore goes to the cluster that --url has named", async () => {

@@ -3,6 +3,7 @@ import { normalized, overlapsAny, rangeAt } from "../../../core/key_ranges.ts";
 import { errorFrom } from "../../../core/reasons.ts";
 import type { KeyRange } from "../../../core/topology.ts";
 import type { Missing, MissingKeys } from "../../../services/backup/missing.ts";
+import { lacksSeparator, refuseNeighbours } from "../../../services/call/arguments/neighbours.ts";
 import { RangeSet } from "../../../services/machines/sorted_ranges.ts";
 import { binaryString } from "../../../services/memory/bytes.ts";
 import type { CarillonWithAdmin, ClusterConfig } from "../../admin/api.ts";
@@ -51,12 +52,25 @@ export async function selection(
   const [group, prefix] = [call.text("group"), call.text("prefix")];
   if (group !== undefined) return await ofGroup(call, carillon, backup, group);
   if (prefix === undefined) return undefined;
+  if (
+    !call.on("insist") && lacksSeparator(prefix) && await selectsData(backup, neighboursOf(prefix)) !== false
+  ) {
+    refuseNeighbours("restore these keys", { prefix }, undefined, "add --insist");
+  }
   return {
     ...within([prefixRange(prefix)]),
     hasLog: ({ name }) => name.startsWith(prefix),
     missing: backup.head.missing,
     problems: new Map(),
   };
+}
+
+/** What continues the prefix's last name, as `tenant/42/` does for `tenant/4`. The name of one key or log may have none. */
+function neighboursOf(prefix: string): Selection {
+  const start = binaryRange(prefixRange(prefix)).from;
+  const continues = (name: string): boolean =>
+    name.startsWith(start) && /[^/:]/.test(name.charAt(start.length)) && name !== `${start}-failed`;
+  return { hasKey: (key) => continues(binaryString(key)), hasLog: ({ name }) => continues(name) };
 }
 
 /** Undefined if only the restore itself can tell. */

@@ -6,9 +6,9 @@ import { covers, normalized } from "../../../core/key_ranges.ts";
 import type { KeyRange } from "../../../core/topology.ts";
 import type { ClusterConfig } from "../../cluster/control.ts";
 import { rangeText } from "../../cluster/changes/keys.ts";
-import { contains, overlap } from "../../cluster/document/ranges.ts";
+import { contains } from "../../cluster/document/ranges.ts";
 import type { MoveJobStatus, MoveStatus } from "../../cluster/document/config_view.ts";
-import { isPending } from "../../cluster/status/move_status.ts";
+import { endsHistory, isPending } from "../../cluster/status/move_status.ts";
 import { quote } from "../../cluster/document/refusals.ts";
 import { targetsCalled } from "../../cluster/regions/owner.ts";
 import { groupCalled } from "../../cluster/regions/view.ts";
@@ -113,10 +113,6 @@ export function keysMoved(range: KeyRange, group: string): Judge {
     );
     return "done" in outcome && endsHistory(asked, range) ? { ...outcome, note: erasureNote } : outcome;
   };
-}
-
-export function endsHistory({ moves = [], moveJobs = [] }: ClusterConfig, range: KeyRange): boolean {
-  return [...moves, ...moveJobs].some((move) => move.endsHistory && overlap(move, range));
 }
 
 /** Null unless a move that the command waits for has failed, and been cleaned up. `awaited`: sentences of `asked`. */

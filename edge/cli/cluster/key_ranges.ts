@@ -5,13 +5,12 @@ import { rangesShownMax, rangesWithin } from "../../cluster/document/range_lists
 import { overlap } from "../../cluster/document/ranges.ts";
 import { storedRange } from "../../protocols/facades/deno/keys.ts";
 import type { ClusterConfig, LogMoveStatus, MoveJobStatus, MoveRange, MoveStatus } from "../../admin/api.ts";
-import { isPending, pendingMoves } from "../../cluster/status/move_status.ts";
+import { endsHistory, isPending, pendingMoves } from "../../cluster/status/move_status.ts";
 import { prefixRange } from "../../cluster/document/prefixes.ts";
 import { targetsCalled } from "../../cluster/regions/owner.ts";
 import { groupCalled } from "../../cluster/regions/view.ts";
 import { change, type Submit, warnOfHistory } from "./cluster.ts";
 import {
-  endsHistory,
   type IsOwn,
   type Judge,
   keysMerged,

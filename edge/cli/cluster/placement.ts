@@ -1,11 +1,11 @@
 /** carillon place and locate. */
 import type { Home } from "../../../services/api.ts";
+import { refuseWildcard } from "../../../services/call/arguments/neighbours.ts";
 import { quote, quoted } from "../../cluster/document/refusals.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 import { reportErasure } from "../data/erasure.ts";
 import { interruptible } from "../io/interruptible.ts";
-import { refuseWildcard } from "../prefixes.ts";
 import { warnOfHistory, withinMs } from "./cluster.ts";
 
 const dayMs = 86_400_000;
@@ -19,7 +19,6 @@ export function place(call: Call): Promise<number> {
     keepHistory: call.on("keep-history"),
     insist: call.on("insist"),
   };
-  refuseWildcard(call, prefix);
   return withNode(call, async (carillon) => {
     const planned = await carillon.place(prefix, region, { ...options, dryRun: true });
     if (planned.endsHistory) await warnOfHistory(call);
@@ -51,7 +50,7 @@ export function place(call: Call): Promise<number> {
 
 export function locate(call: Call): Promise<number> {
   const { output } = call;
-  refuseWildcard(call, call.operands[0]);
+  refuseWildcard("locate these keys", call.operands[0]!);
   return withNode(call, async (carillon) => {
     const found = await carillon.locate(call.operands[0]!, { ...timeoutOf(call), local: call.on("local") });
     if (output.format !== "text") await output.json(found);

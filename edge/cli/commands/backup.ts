@@ -115,7 +115,11 @@ export const backupCommands: readonly Command[] = [
         value: "add|replace|skip",
         help: "how to restore tokens and issuers (default: add, if the cluster has no data)",
       },
-      { name: "insist", help: "accept another cluster's backup although this cluster has data" },
+      {
+        name: "insist",
+        help:
+          "accept another cluster's backup although this cluster has data, and a prefix that ends inside a name",
+      },
       {
         name: "dry-run",
         help:

@@ -4,7 +4,6 @@ import { deleteInPages } from "../../../services/kv/deletion_pages.ts";
 import { defaultServiceLimits } from "../../../services/limits.ts";
 import { parseErased } from "../../../services/machines/keys.ts";
 import { Progress } from "../io/progress.ts";
-import { refuseWildcard } from "../prefixes.ts";
 import type { Connected } from "./on_node.ts";
 
 export async function deleteRange({ call, kv, options, output }: Connected): Promise<void> {
@@ -17,7 +16,6 @@ export async function deleteRange({ call, kv, options, output }: Connected): Pro
   if (ifVersion !== undefined || idempotencyKey !== undefined) {
     call.fail("--if-version and --idempotency-key apply only to a single key");
   }
-  refuseWildcard(call, call.text("prefix"));
   const [range, insist] = [everything ? { everything } : bounds, call.on("insist")];
   if (call.on("dry-run")) {
     parseErased(range, defaultServiceLimits);

@@ -10,7 +10,6 @@ import { count } from "../../util/units.ts";
 import type { Call } from "../command.ts";
 import { timeoutOf } from "../connect.ts";
 import { preview } from "../io/content.ts";
-import { refuseWildcard } from "../prefixes.ts";
 import type { Connected } from "./on_node.ts";
 
 /** A terminal gets this many keys of each action, so that a few deletions show among thousands of other changes. */
@@ -101,7 +100,6 @@ export function rangeOf(call: Call): Parameters<Kv["revert"]>[0] {
   ) {
     call.fail("specify either a KEY, a range (--prefix, --start, --end), --deno or --everything");
   }
-  refuseWildcard(call, prefix);
   if (key !== undefined) return { key };
   if (everything) return { everything };
   if (path !== undefined) {

@@ -1,7 +1,7 @@
 /** Describes key and log moves for operators. */
 import type { GroupId } from "../../../core/ids.ts";
 import type { PendingReason, Reason } from "../../../core/reasons.ts";
-import { groupName, type GroupSpec } from "../../../core/topology.ts";
+import { groupName, type GroupSpec, type KeyRange } from "../../../core/topology.ts";
 import { lostIn, type NodeView } from "../../../core/view.ts";
 import { leavesRegion } from "../../../services/erasure/residency.ts";
 import type { LogSelection } from "../../../services/log/selection.ts";
@@ -17,6 +17,7 @@ import {
 import { keysCommand, rangeText } from "../changes/keys.ts";
 import { cancelCommand, logsText, waitsForKeys } from "../changes/log_moves.ts";
 import { sourcesLeft } from "../changes/move_jobs.ts";
+import { overlap } from "../document/ranges.ts";
 import { uncheckedAmong } from "../document/unchecked.ts";
 import { awaitsRecovery } from "../recovery/abandon.ts";
 import { groupsAtSurvivors } from "../recovery/recovery.ts";
@@ -288,4 +289,8 @@ function progressOf({ isOver, stage }: MoveProgress, source: string, target: str
     return `stay in group ${source}; their copies in group ${target} are being deleted`;
   }
   return `are moving to group ${target}`;
+}
+
+export function endsHistory({ moves = [], moveJobs = [] }: ClusterConfig, range: KeyRange): boolean {
+  return [...moves, ...moveJobs].some((move) => move.endsHistory && overlap(move, range));
 }

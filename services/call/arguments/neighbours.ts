@@ -5,7 +5,7 @@
 import { errorFrom } from "../../../core/reasons.ts";
 import type { KeyBounds } from "../../api.ts";
 
-/** Throws `bad-request` if the range has a prefix that ends inside a name. */
+/** Throws `bad-request` if the range has a prefix that ends inside a name, or looks like a pattern. */
 export function refuseNeighbours(
   action: string,
   range: object,
@@ -15,7 +15,9 @@ export function refuseNeighbours(
   const { prefix: given = "" }: KeyBounds = range;
   const prefix = typeof given === "string" ? given : new TextDecoder().decode(given);
   // Bytes that are no text have no names.
-  if (options?.insist === true || !/^[^\uFFFD]*[\p{L}\p{M}\p{N}]$/u.test(prefix)) return;
+  if (options?.insist === true || prefix.includes("\uFFFD")) return;
+  refuseWildcard(action, prefix, advice);
+  if (!lacksSeparator(prefix)) return;
   const [shown, other] = [prefix, `${prefix}2/…`].map((text) => JSON.stringify(text));
   throw errorFrom("bad-request", {
     kind: "covers-neighbour",
@@ -26,10 +28,17 @@ export function refuseNeighbours(
   }, { facts: { prefix } });
 }
 
-export function lacksSeparator(prefix: string): boolean {
-  return /[\p{L}\p{M}\p{N}]$/u.test(prefix);
+/** Grants and quotas have patterns. Taken literally, one would report success and change no key. */
+export function refuseWildcard(action: string, prefix: string, advice?: string): void {
+  if (!/\*$|(^|\/)\*\//.test(prefix)) return;
+  throw errorFrom("bad-request", {
+    kind: "invalid-value",
+    action,
+    text: `the prefix ${JSON.stringify(prefix)} is no pattern, so remove the "*"`,
+    remark: `. Nothing was changed${advice === undefined ? "" : `. If the keys have a "*", ${advice}`}`,
+  }, { facts: { prefix } });
 }
 
-export function alsoCovered(prefix: string): string {
-  return `the prefix ${JSON.stringify(prefix)} also covers keys such as ${JSON.stringify(`${prefix}2/…`)}`;
+export function lacksSeparator(prefix: string): boolean {
+  return /[\p{L}\p{M}\p{N}]$/u.test(prefix);
 }

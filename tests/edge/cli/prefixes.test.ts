@@ -22,6 +22,7 @@ test("a wildcard or a missing slash neither reports a false success nor moves ot
   expect(await run("place t/4 c")).toEqual(
     saying(2, 'also covers keys such as "t/42/…"'),
   );
+  expect(await run("keys move c --prefix t/42/*")).toEqual(saying(2, 'remove the "*"'));
   expect((await cluster.node(1).locate("t/42/")).homes.map(({ group }) => group)).toEqual(["b"]);
   expect(await run("place t/5 c")).toEqual(saying(2, "--insist"));
   expect(await run("place t/5 c --insist")).toEqual([0, ""]);

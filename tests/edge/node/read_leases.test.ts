@@ -98,7 +98,7 @@ slow.test("keys that move to another group and back are never stale at a holder"
   let isMoving = true;
   const moved = (async () => {
     for (const group of ["iad", "global"]) {
-      await admin.moveKeys(group, { prefix: "global/f" });
+      await admin.moveKeys(group, { from: "global/f", to: "global/g" });
       await movesEnded(cluster);
     }
   })().finally(() => isMoving = false);

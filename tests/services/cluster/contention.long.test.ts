@@ -154,7 +154,7 @@ test("a hot key moves without losing or repeating a transfer, and those that it 
   await cluster.sleep(300);
   using copied = spyOn(Copies.prototype, "add");
   using rounds = spyOn(Copies.prototype, "settle");
-  await cluster.node(1).admin.moveKeys("r2", { prefix: `${prefixOf(1)}n` });
+  await cluster.node(1).admin.moveKeys("r2", { from: `${prefixOf(1)}n`, to: `${prefixOf(1)}o` });
   expect(Math.max(...await times)).toBeLessThan(2_000);
   // Each round copies only the key's last change.
   expect(copied.mock.calls.length).toBeWithin(1, rounds.mock.calls.length + 1);

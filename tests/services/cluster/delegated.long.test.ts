@@ -166,7 +166,7 @@ test("a retry waits for its parked part, although the result of the other part h
     else refused(new CarillonError("overloaded", "Cannot propose the decision"));
   });
   await write();
-  await cluster.node(ap).admin.moveKeys("us", { prefix: "sa/count" });
+  await cluster.node(ap).admin.moveKeys("us", { from: "sa/count", to: "sa/counu" });
   await cluster.sleep(700);
   const retry = write().catch((error) => error);
   await cluster.sleep(50);

@@ -51,6 +51,14 @@ test.each(["embedded", "client"])("%s: a prefix that ends inside a name needs in
   for (const call of [kv.deleteRange(range), kv.revert(range, position), kv.purge(range)].map(failure)) {
     expect(await call).toMatchObject({ outcome: "none", facts: { because: { kind: "covers-neighbour" } } });
   }
+  for (const pattern of [{ prefix: "tenant/42/*" }, { prefix: "tenant/*/" }]) {
+    for (
+      const call of [kv.deleteRange(pattern), kv.revert(pattern, position), kv.purge(pattern)].map(failure)
+    ) {
+      expect(await call).toMatchObject({ outcome: "none", facts: { because: { kind: "invalid-value" } } });
+    }
+    expect(await kv.deleteRange(pattern, { insist: true })).toMatchObject({ deleted: 0 });
+  }
   expect(await kv.revert(range, position, { insist: true, dryRun: true })).toMatchObject({ deleted: 1 });
   expect(await kv.deleteRange(range, { insist: true })).toMatchObject({ deleted: 1 });
   await kv.purge(range, { insist: true });
