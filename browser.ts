@@ -1,6 +1,6 @@
 /**
  * The Carillon client for web pages. It has the interface of `@carillon/carillon/client`, but downloads the code of
- * `admin`, `place`, `locate`, `revert`, `lock`, `consume`, `work` and `fetch` on first use.
+ * `admin`, `place`, `locate`, `purge`, `revert`, `lock`, `consume`, `work`, `fetch` and streams on first use.
  *
  * @module
  */

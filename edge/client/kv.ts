@@ -5,7 +5,6 @@ import type {
   CallOptions,
   Counted,
   CountOptions,
-  DeletedRange,
   DeleteResult,
   Entry,
   Incremented,
@@ -78,13 +77,12 @@ import {
   withContent,
 } from "./items.ts";
 import { laneOf } from "./lanes.ts";
-import { explainMissingRoute } from "./missing_route.ts";
+import { iteratorIn } from "./part.ts";
 import type { Parts } from "./parts.ts";
 import {
   type Body,
   callOf,
   headersOf,
-  rangeQuery,
   type Recorded,
   send,
   stalenessText,
@@ -93,7 +91,6 @@ import {
   writeOf,
 } from "./request.ts";
 import type { FullAnswer, Transport } from "./transport.ts";
-import { remoteWatch } from "./watch.ts";
 
 const { keyBytesMax } = defaultServiceLimits;
 /** A failed condition then reports the value that it has found. */
@@ -268,22 +265,13 @@ class RemoteKv implements PurgingKv {
     );
   }
 
-  async purge(...[range, options = {}]: Parameters<PurgingKv["purge"]>): Promise<Purged> {
-    const keys = parseErased(range as DeletedRange, { keyBytesMax }, "purge");
-    refuseNeighbours("purge these keys", range, options);
-    return await send(this.#transport, kvOperations.purge, options, {
-      method: "POST",
-      path: withQuery("/v1/purge", rangeQuery(keys)),
-      lane: laneOf(keys.from),
-      result: (result) => ({
-        position: textOf(result, "position"),
-        groups: result["groups"] as string[],
-        ...Array.isArray(result["unconfirmed"]) && { unconfirmed: result["unconfirmed"] },
-        ..."erasure" in result && { erasure: textOf(result, "erasure") },
-      }),
-    }).catch((error: unknown) => {
-      throw explainMissingRoute(error, "purge these keys", "joining");
-    });
+  purge(...args: Parameters<PurgingKv["purge"]>): Promise<Purged> {
+    const transport = this.#transport;
+    return this.#parts.management.use(
+      transport,
+      args[1] || {},
+      (part) => part.remotePurge(transport, ...args),
+    );
   }
 
   async lock(name: string, options?: LockOptions): Promise<Lock> {
@@ -382,11 +370,22 @@ class RemoteKv implements PurgingKv {
   }
 
   watch(range: WatchRange, options: WatchOptions = {}): Watch {
-    return remoteWatch(this.#transport, () => {
+    const [transport, { streams }] = [this.#transport, this.#parts];
+    const query = (): URLSearchParams => {
       parseRange(range, { keyBytesMax });
       const { key, prefix, start, end } = range;
       return new URLSearchParams(withQuery("", { key, prefix, start, end }));
-    }, options);
+    };
+    if (streams.loaded !== undefined) return streams.loaded.remoteWatch(transport, query, options);
+    // The first `caught-up` answers the requests for progress that precede the download.
+    let watch: Watch | undefined;
+    const changes = iteratorIn(
+      streams,
+      transport,
+      options.signal,
+      ({ remoteWatch }) => (watch = remoteWatch(transport, query, options))[Symbol.asyncIterator](),
+    );
+    return Object.assign(changes, { requestProgress: () => watch?.requestProgress() });
   }
 
   #put(

@@ -1,5 +1,6 @@
 /** The whole client, for programs whose size does not matter, and whose files may be replaced while they run. */
 import * as locks from "../../services/kv/lock.ts";
+import * as streams from "./streams.ts";
 import * as workers from "./workers.ts";
 import * as jobs from "./jobs.ts";
 import * as management from "./management.ts";
@@ -14,6 +15,7 @@ export const loadedParts: Parts = {
   schedules: loaded(schedules),
   jobs: loaded(jobs),
   passing: loaded(passing),
+  streams: loaded(streams),
   workers: loaded(workers),
 };
 

@@ -39,7 +39,6 @@ import { parseOffset } from "../../services/log/offsets.ts";
 import { parseId, parseJobOptions } from "../../services/queue/times.ts";
 import { type Batched, batchItem } from "./batch_item.ts";
 import { currentContext } from "./context.ts";
-import { follow } from "./follow.ts";
 import {
   contentOf,
   deletedOf,
@@ -57,7 +56,7 @@ import {
 } from "./items.ts";
 import { laneOfAll, laneOfLog } from "./lanes.ts";
 import { explainMissingRoute } from "./missing_route.ts";
-import { iteratorIn, workerIn } from "./part.ts";
+import { iteratorIn, moduleOf, workerIn } from "./part.ts";
 import type { Parts } from "./parts.ts";
 import { consumerOf, hostOf, insisting, RemoteConsumer } from "./queue.ts";
 import { type Body, type DataRequest, headersOf, jsonBody, polled, type Recorded, send } from "./request.ts";
@@ -211,6 +210,8 @@ class RemoteLog implements Queue {
     // Nor after a recovery or a restore that has lost records which it has seen, and whose offsets are used again.
     let after: string | undefined;
     let from = first.offset;
+    const { follow } = this.#parts.streams.loaded ??
+      await moduleOf(this.#parts.streams, this.#transport, signal);
     const chunks = follow(this.#transport, {
       hasPosition: () => true,
       path: () =>

@@ -9,6 +9,7 @@ import { remoteInventory } from "./inventory.ts";
 import { remotePlacement } from "./placement.ts";
 import type { Transport } from "./transport.ts";
 
+export { remotePurge } from "./purge.ts";
 export { remoteRevert } from "./revert.ts";
 
 /** `admin` has another `usage`. */

@@ -60,6 +60,15 @@ export class LazyPart<Module> implements Part<Module> {
   }
 }
 
+/** For a stream, which starts asynchronously anyway. */
+export function moduleOf<Module>(
+  part: Part<Module>,
+  transport: Transport,
+  signal: AbortSignal | undefined,
+): Promise<Module> {
+  return part.use(transport, { signal }, (module) => Promise.resolve(module));
+}
+
 /** The iterator that `open` returns. Several loops may share it, which a generator would serialize. */
 export function iteratorIn<Module, T>(
   part: Part<Module>,

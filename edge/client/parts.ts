@@ -14,14 +14,16 @@ export interface Parts {
   readonly schedules: Part<typeof import("./schedules.ts")>;
   readonly jobs: Part<typeof import("./jobs.ts")>;
   readonly passing: Part<typeof import("./passing.ts")>;
+  readonly streams: Part<typeof import("./streams.ts")>;
   readonly workers: Part<typeof import("./workers.ts")>;
 }
 
 export const lazyParts: Parts = {
-  management: new LazyPart("admin, place, locate and revert", () => import("./management.ts")),
+  management: new LazyPart("admin, place, locate, purge and revert", () => import("./management.ts")),
   locks: new LazyPart("lock", () => import("../../services/kv/lock.ts")),
   schedules: new LazyPart("schedules and replay", () => import("./schedules.ts")),
   jobs: new LazyPart("jobs", () => import("./jobs.ts")),
   passing: new LazyPart("fetch", () => import("./passing.ts")),
+  streams: new LazyPart("watch, tail and deliveries", () => import("./streams.ts")),
   workers: new LazyPart("consume", () => import("./workers.ts")),
 };

@@ -22,7 +22,6 @@ import { carillonOperations } from "../../services/operations/carillon.ts";
 import type { Admin, CarillonWithAdmin } from "../admin/api.ts";
 import { abandoning } from "./abandoning.ts";
 import { refuseExposed } from "./clear_text.ts";
-import { follow } from "./follow.ts";
 import {
   contentOf,
   documentIn,
@@ -37,6 +36,7 @@ import { clientKv } from "./kv.ts";
 import { laneOfAll } from "./lanes.ts";
 import { appendToSeveral, ClientLog, listLogs } from "./log.ts";
 import { managementMethods } from "./management_methods.ts";
+import { moduleOf } from "./part.ts";
 import type { Parts } from "./parts.ts";
 import { callOf, send } from "./request.ts";
 import { parseToken, type TokenFunction } from "./token.ts";
@@ -235,6 +235,8 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Extens
       after = position;
       onBegin?.(position);
     };
+    const { follow } = this.#parts.streams.loaded ??
+      await moduleOf(this.#parts.streams, this.#transport, signal);
     const chunks = follow(this.#transport, {
       path,
       signal,

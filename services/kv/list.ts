@@ -20,7 +20,7 @@ export async function* list(
 
 /** The options for the page after `cursor`. The first page has met the consistency, and asking again would leave its position. */
 export function nextPage(options: ScanOptions | undefined, cursor: string): ScanOptions {
-  if (splitCursor(cursor)[1] === undefined) return { ...options, cursor };
+  if (options?.live === true || splitCursor(cursor)[1] === undefined) return { ...options, cursor };
   const { consistency: _c, after: _a, maxStalenessMs: _m, strict: _s, ...rest } = options ?? {};
   return { ...rest, cursor };
 }

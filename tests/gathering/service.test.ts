@@ -182,9 +182,12 @@ test("every method works, and stores nothing on the node that is called", async 
   expect(await take(service.commands(names, { after: "start" }), 1, isMessage)).toMatchObject([{ position }]);
   const parts = await Array.fromAsync(readBackup((await service.backup()).chunks(), "it"));
   expect(parts.at(-1)!.content).toMatchObject({ keys: 3, logs: 3, records: 6 });
-  const deleted = await log.delete({ idempotencyKey: "d" });
+  const deleted = await log.delete({ idempotencyKey: "d", insist: true });
   expect([deleted.existed, deleted.replayed]).toEqual([true, undefined]);
-  expect(await log.delete({ idempotencyKey: "d" })).toMatchObject({ existed: true, replayed: true });
+  expect(await log.delete({ idempotencyKey: "d", insist: true })).toMatchObject({
+    existed: true,
+    replayed: true,
+  });
   expect((await service.status()).groups.map(({ coordinator }) => coordinator)).toEqual(names);
   expect((await service.telemetry()).nodeName).toBe("eu");
 

@@ -7,6 +7,7 @@ import * as jobs from "../../../edge/client/jobs.ts";
 import * as management from "../../../edge/client/management.ts";
 import { LazyPart } from "../../../edge/client/part.ts";
 import * as schedules from "../../../edge/client/schedules.ts";
+import * as streams from "../../../edge/client/streams.ts";
 import type { JobLog, Queue } from "../../../services/api.ts";
 import type { Pass } from "../../../edge/requests/send.ts";
 import * as locks from "../../../services/kv/lock.ts";
@@ -38,6 +39,7 @@ function page() {
     schedules: part(schedules),
     jobs: part(jobs),
     passing: part(passing),
+    streams: part(streams),
     workers: part(workers),
   };
   return { client: connectWith(parts, "http://127.0.0.1", { batch: false }, pass), downloads, sent };
@@ -50,6 +52,9 @@ const calls: Record<string, (client: ReturnType<typeof connectWith>, options: ob
   lock: (client, options) => client.kv.lock("a", options),
   schedules: (client, options) => (client.log("a") as JobLog).schedules(options),
   jobs: (client, options) => (client.log("a") as Queue).jobs(options),
+  watch: (client, options) => client.kv.watch({}, options)[Symbol.asyncIterator]().next(),
+  tail: (client, options) => client.log("a").tail({ from: 0, ...options })[Symbol.asyncIterator]().next(),
+  deliveries: (client, options) => client.deliveries(["a"], options)[Symbol.asyncIterator]().next(),
   consume: (client, options) => client.log("a").consume("b", options).next(),
 };
 

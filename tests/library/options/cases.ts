@@ -74,10 +74,10 @@ const shared: Record<string, Case> = {
   async live(s) {
     const { cursor } = await s.kv.scan({ prefix: s.prefix, limit: 1 });
     await s.kv.delete(`${s.prefix}3`);
+    // A session's replica may lag behind another handle's write.
+    await s.cluster.sleep(laterMs);
     expect(textsOf(await s.call({ cursor, live: true }))).toEqual(["2"]);
   },
-  // one_moment.test.ts has its effect.
-  "kv.getMany live": async (s) => expect(await s.outcome({ live: true, at: s.version })).toBe("bad-request"),
   async keepTtl(s) {
     const { key } = s;
     await s.kv.put(key, "", { ttlMs: minuteMs });
@@ -132,6 +132,8 @@ const own: Record<string, Case> = {
       expect(await s.outcome({ after: (await s.kv.add(s.prefix, "")).version })).toBe("no-quorum");
     };
   },
+  // one_moment.test.ts has its effect.
+  "kv.getMany live": async (s) => expect(await s.outcome({ live: true, at: s.version })).toBe("bad-request"),
   async "kv.list limit"(s) {
     // It is the size of a page, and the second page is read later.
     const entries = s.open({ limit: 2, consistency: "linearizable", live: true });

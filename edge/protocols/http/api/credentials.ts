@@ -31,8 +31,7 @@ export const credentialOperations: Readonly<Record<string, Operation>> = {
   "POST /v1/credentials": {
     id: "createToken",
     summary: "Create a token",
-    details:
-      "Only this response contains the token. Unless it is a dry run, the node must have a root token." +
+    details: "Only this response contains the token. The node must have a root token." +
       ' A grant is `{"kind":"keys","prefix":"shop/","rights":["write"]}`, or has a `name` instead of the ' +
       "`prefix`.",
     query: { timeout },

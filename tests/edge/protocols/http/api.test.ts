@@ -3,6 +3,7 @@
  * refused. `api_responses.test.ts` does the same for responses.
  */
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "bun:test";
+import { Tokens } from "../../../../edge/access/tokens.ts";
 import type { Parameter } from "../../../../edge/protocols/http/api/operation.ts";
 import { startNodes, type TestCluster } from "./nodes.ts";
 import { until } from "../../../harness/until.ts";
@@ -13,11 +14,14 @@ import { onVirtualTime } from "../../../harness/virtual_time.ts";
 onVirtualTime();
 
 let cluster: TestCluster;
+/** Only a node with a root token creates others. */
+let guarded: TestCluster;
 /** Examples that depend on what is in the node. */
 const real: Record<string, string> = { node: "n1" };
 
 beforeAll(async () => {
   cluster = await startNodes({ nodes: [{ name: "n1", link: "n1:4101" }] });
+  guarded = await startNodes({ nodes: [{ name: "n1" }] }, () => ({ tokens: new Tokens(["root"]) }));
   const { request, services } = cluster.nodes[0]!;
   for (const key of ["user/ada", "user/bob"]) await services.kv.put(key, "hello");
   await services.log("audit").create();
@@ -37,14 +41,22 @@ beforeEach(async () => {
   await services.multicast(["main"], "two");
   real["after"] = real["at"] = real["carillon-position"] = sent.position;
 });
-afterAll(() => cluster[Symbol.asyncDispose]());
+afterAll(async () => {
+  await guarded[Symbol.asyncDispose]();
+  await cluster[Symbol.asyncDispose]();
+});
 
 /** "fine", or the status and the parameter or header that the error is about. */
 async function told(what: Described, additions?: Additions): Promise<string> {
   if (what.operation.id === "revertEntries") {
     additions = { ...additions, query: { to: real["at"]!, ...additions?.query } };
   }
-  const response = await cluster.nodes[0]!.request(...requestFor(what, additions));
+  const needsToken = what.operation.id === "createToken";
+  if (needsToken) {
+    const headers = { authorization: "Bearer root", ...additions?.headers };
+    additions = { ...additions, headers, query: { "dry-run": "1", ...additions?.query } };
+  }
+  const response = await (needsToken ? guarded : cluster).nodes[0]!.request(...requestFor(what, additions));
   if (what.operation.id === "beginRestore") {
     await cluster.nodes[0]!.request("/v1/restores", { method: "DELETE" });
   }

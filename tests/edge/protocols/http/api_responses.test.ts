@@ -135,6 +135,8 @@ test("logs, groups and names that are not there", async () => {
   await askAll(node, called("listLogs"), { query: { cursor: "a:b" } });
   await askAll(node, called("appendRecords"), { headers: { "carillon-expect-offset": "9" } });
   await askAll(node, called("appendToLogs"), { query: { logs: "none" }, body: "x" });
+  await node.services.log("audit").append("two");
+  await askAll(node, called("settleRecords"), { query: { release: "1-1-1" } });
   await node.services.log("far").create({ group: "other" });
   await askAll(node, called("settleRecords"), { query: { fail: "0-1-1", failures: "far" } });
   await askAll(node, called("multicast", "followMessages", "followOrder"), { query: { groups: "none" } });
@@ -324,7 +326,7 @@ test("changes of the cluster that cannot be made now", async () => {
 test("a prefix that is too long, or whose move is cancelled", async () => {
   await using cluster = await start();
   await askAll(cluster.node, called("place", "locate", "measurePrefix", "erase"), {
-    query: { prefix: "k".repeat(2_177) },
+    query: { prefix: `${"k".repeat(2_176)}/` },
   });
   const placer = { place: () => Promise.reject(new CarillonError("exists-differently", "Cannot place it")) };
   await using cancelling = await start({ cluster: { placer } as unknown as ClusterControl });
@@ -348,6 +350,8 @@ test("writes that some nodes do not know yet", async () => {
   using peer = besideOlderNode();
   await using cluster = await start({}, { nodes: [{ name: "n1" }, { name: "n2" }], groups });
   const { node } = cluster;
+  await node.services.log("audit").append("two");
+  await askAll(node, called("settleRecords"), { query: { release: "1-1-1" } });
   await node.services.log("far").create({ group: "other" });
   peer.isOlder = true;
   await askAll(node, called("addEntry", "incrementEntry", "commitTransaction"));
@@ -420,6 +424,8 @@ test("credentials that cannot be verified, read or changed", async () => {
   }
   for (const digit of "01") await askAll(node, called("importCredentials"), importing(digit));
   await askAll(node, called("createToken"), { headers });
+  const body = '{"name":"new","grants":[{"kind":"cluster","rights":["observe"]}]}';
+  await askAll(node, called("createToken"), { headers, body });
 });
 
 test("nodes that cannot be reached", async () => {
@@ -463,7 +469,7 @@ test("a node that is overloaded, draining, or out of disk space", async () => {
   await askAll(full.node, described.filter((one) => !writes.includes(one)));
   await askAll(full.node, called("revertEntries", "takeSnapshot", "replayDeadLetters"));
   full.node.orderer.isLeftBehind = () => false;
-  await askAll(full.node, called("deleteLog"), { path: { log: "audit" } });
+  await askAll(full.node, called("deleteLog"), { path: { log: "audit" }, query: { insist: "1" } });
   throttle.forEach((leave) => leave());
   events.close();
   await askAll(busy.node, called("listEvents"), {

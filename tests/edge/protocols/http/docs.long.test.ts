@@ -1,5 +1,6 @@
 /** The examples of docs/reference/http.md and /openapi.json, typed into a shell, against a node on a real port. */
 import { expect } from "bun:test";
+import { Tokens } from "../../../../edge/access/tokens.ts";
 import { operations } from "../../../../edge/protocols/http/routes.ts";
 import { needs } from "../../../harness/prerequisite.ts";
 import { examplesOf, Reader, runInShell } from "../../../readme/console.ts";
@@ -44,7 +45,8 @@ needs("curl", Bun.which("curl") !== null)(
         // The example of `place` names the group of `carillon dev`.
         groups: [{ name: "eu", keys: [{}] }, { name: "main" }],
       },
-      undefined,
+      // Only a node with a root token creates others.
+      () => ({ tokens: new Tokens(["root"]) }),
       { simulation: false },
     );
     const node = cluster.nodes[0]!;
@@ -57,7 +59,8 @@ needs("curl", Bun.which("curl") !== null)(
     expect(commands.length).toBe(Object.keys(operations).length);
     const examples = commands.map(({ source }, line) => ({
       line,
-      command: source.replace("curl ", "curl -s -o /dev/null -w '%{http_code}' "),
+      command: source.replace("curl ", "curl -o /dev/null -w '%{http_code}' ")
+        .replaceAll("curl ", "curl -s -H 'Authorization: Bearer root' "),
       shown: [],
     }));
     const printed = await runInShell(examples, new Map([["localhost:4100", `127.0.0.1:${server.port}`]]), {});
