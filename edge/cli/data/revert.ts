@@ -34,8 +34,11 @@ export async function revert({ call, kv, output }: Connected): Promise<void> {
   const options = { ...timeoutOf(call), paged: true, insist: call.on("insist") };
   // A real run begins with a dry one, so that it knows its position before it writes.
   const first = await kv.revert(range, moment, { ...options, dryRun: true }).catch((error: unknown) => {
-    const oldest = error instanceof CarillonError && error.code === "compacted" && error.facts["oldest"];
-    throw typeof oldest === "string" ? suggesting(error, commandFor(call, oldest, "--dry-run")) : error;
+    const position = error instanceof CarillonError &&
+      error.facts[error.code === "compacted" ? "oldest" : "to"];
+    throw typeof position === "string"
+      ? reworded(error as CarillonError, { next: commandFor(call, position, "--dry-run") })
+      : error;
   });
   const { to } = first;
   const again = commandFor(call, to);
@@ -85,7 +88,6 @@ export async function revert({ call, kv, output }: Connected): Promise<void> {
     return await output.json(revertedData({ ...done, changes: done.changes.slice(0, stepKeysMax) }));
   }
   if (shown.length > 0) await showKeys(call, kv, done, shown);
-  if (done.deleted > 0) await noteIfEmpty(call, kv, range, to);
   const summary = summaryOf(call, done, shown.length, skipped.has(reasons.written));
   await (output.human ? output.line(summary) : output.note(summary));
 }
@@ -108,26 +110,6 @@ export function rangeOf(call: Call): Parameters<Kv["revert"]>[0] {
   }
   const bounds: [string, Key | undefined][] = Object.entries({ prefix, start, end });
   return Object.fromEntries(bounds.filter(([, bound]) => bound !== undefined));
-}
-
-/** As when the time is too early by mistake, such as before the data was restored or imported. */
-async function noteIfEmpty(
-  call: Call,
-  kv: Kv,
-  range: Parameters<Kv["revert"]>[0],
-  at: string,
-): Promise<void> {
-  const options = { ...timeoutOf(call), at };
-  const found = "key" in range
-    ? kv.get(range.key, options).then((entry) => entry !== null)
-    : kv.scan({ ...options, ...!("everything" in range) && range, limit: 1, keysOnly: true }).then((
-      { entries },
-    ) => entries.length > 0);
-  const note = await found.then(
-    (hadKeys) => hadKeys ? null : "none of these keys existed at that time, so the revert deletes them all",
-    (error: Error) => `it is unknown whether any of these keys existed at that time. ${error.message}`,
-  );
-  if (note !== null) await call.output.note(`warning: ${note}`);
 }
 
 /** The cursor returns to the start of the line, so that the result or an error overwrites it. */

@@ -144,12 +144,18 @@ test.each([
   expect(await state(kv)).toEqual({ [key]: "v" });
 });
 
-test("a dry run warns if the time is before all of the keys", async () => {
+test("a time before all of the keys is refused, and the printed commands delete them", async () => {
   await using cluster = await started(1);
-  const position = await fill(cluster.node("n1"), "tenant/41/", 1, () => "pro");
-  await cluster.node("n1").kv.put("tenant/42/plan", "pro");
-  expect(await typed(`carillon kv revert --prefix tenant/42/ --to ${position} --dry-run`, at(cluster)))
-    .toEqual([0, expect.stringContaining("warning: none of these keys existed at that time")]);
+  const { kv } = cluster.node("n1");
+  await kv.put("tenant/41/plan", "pro");
+  await cluster.sleep(4_000);
+  await kv.put("tenant/42/plan", "pro");
+  const [code, text] = await typed('carillon kv revert --prefix tenant/42/ --to "2s ago"', at(cluster));
+  expect([code, text]).toEqual([2, expect.stringContaining("none of them existed at that time")]);
+  const [, dry] = await typed(lastCommand(text), at(cluster));
+  expect(await state(kv, "tenant/42/")).toEqual({ "tenant/42/plan": "pro" });
+  await typed(lastCommand(dry), at(cluster));
+  expect(await state(kv)).toEqual({ "tenant/41/plan": "pro" });
 });
 
 test("if the history falls short, it offers the oldest state that it has", async () => {

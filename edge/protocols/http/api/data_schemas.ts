@@ -182,11 +182,6 @@ export const dataSchemas = {
         "The nodes that have not confirmed the purge, and may serve old values until they catch up.",
     },
     "erasure?": text("The id for `GET /v1/erasure`."),
-    "warnings?": {
-      type: "array",
-      items: object({ kind: text(), text: text() }),
-      description: "Present if the prefix ends inside a name.",
-    },
   }),
   RevertedEntries: object({
     to: {
