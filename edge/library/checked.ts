@@ -29,7 +29,7 @@ import type { Admin, CarillonWithAdmin } from "../admin/api.ts";
 import { checkOptions } from "../util/check_options.ts";
 import { copyOfData, copyOfOptions, copyOfValue } from "./copies.ts";
 import { settingExitCode } from "./exit_code.ts";
-import { refusalInside } from "./transact_misuse.ts";
+import { currentScope, refusalInside } from "./transact_misuse.ts";
 import type { CarillonHandle } from "./handle.ts";
 
 /** The methods that return a handle, and take no options. */
@@ -54,9 +54,10 @@ export function checked(
   carillon: CarillonWithAdmin & api.Extensions,
 ): CarillonHandle {
   const checker = new Checker(carillon);
+  const runs = new WeakSet<object>();
   return {
-    ...checkedSession(carillon),
-    session: (...args) => checkedSession(checkedCall(carillon, handles.session, args)),
+    ...checkedSession(carillon, runs),
+    session: (...args) => checkedSession(checkedCall(carillon, handles.session, args), runs),
     deliveries: (...args) => checker.invoke(carillonOperations.deliveries, args),
     usage: (...args) => checker.invoke(tenantOperations.usage, args),
     largest: (...args) => checker.invoke(tenantOperations.largest, args),
@@ -87,12 +88,14 @@ function checkedAdmin(admin: Admin): Admin {
   };
 }
 
+/** `runs`: those of the handle's transactions. Another handle may be that of another cluster. */
 function checkedSession(
   carillon: api.Session,
+  runs: WeakSet<object>,
 ): Pick<api.Queues, "log"> & api.JobCalls & api.Session & api.Purging {
   const checker = new Checker(carillon);
   return {
-    kv: bound(new InvokedKv(new Checker(carillon.kv)), kvOperations),
+    kv: bound(new InvokedKv(new Checker(carillon.kv, runs)), kvOperations),
     log(...args) {
       const log = new CheckedLog(checkedCall(carillon, handles.log, args));
       return bound(bound(log, logOperations), { consumer: handles.consumer, work: workSignature });
@@ -104,8 +107,11 @@ function checkedSession(
     transact<T>(body: (tx: api.JobTransaction) => T | Promise<T>, ...rest: unknown[]): Promise<T> {
       const refusal = refusalInside(transact.label);
       if (refusal !== null) return Promise.reject(refusal);
-      const run = typeof body === "function" ? (tx: api.Transaction) => body(checkedTransaction(tx)) : body;
-      return checkedPromise(carillon, transact, [run, ...rest]);
+      const run = (tx: api.Transaction): T | Promise<T> => {
+        runs.add(tx);
+        return body(checkedTransaction(tx));
+      };
+      return checkedPromise(carillon, transact, [typeof body === "function" ? run : body, ...rest]);
     },
     sessionToken: () => carillon.sessionToken(),
   };
@@ -121,9 +127,11 @@ function bound<T extends object>(object: T, names: Partial<Record<keyof T, unkno
 
 class Checker implements Invoker {
   readonly #target: object;
+  readonly #runs: WeakSet<object> | undefined;
 
-  constructor(target: object) {
+  constructor(target: object, runs?: WeakSet<object>) {
     this.#target = target;
+    this.#runs = runs;
   }
 
   invoke<Args extends unknown[], Result>(operation: Operation<Args, Result>, args: Args): Result {
@@ -133,6 +141,10 @@ class Checker implements Invoker {
         ? null
         : refusalInside(operation.label);
       if (refusal !== null) throw refusal;
+      const scope = currentScope();
+      if (scope !== undefined && this.#runs?.has(scope)) {
+        for (const key of currentKeysOf(operation, args)) scope.bypass(key);
+      }
       if (refusesKey && optionsIn<api.IdempotentOptions>(operation, args)?.idempotencyKey !== undefined) {
         throw unusableKey(...refusesKey);
       }
@@ -142,6 +154,12 @@ class Checker implements Invoker {
       return Promise.reject(error) as Result;
     }
   }
+}
+
+/** The keys whose current values a call of `Kv` reads. */
+function currentKeysOf({ method }: Signature, [keys, options]: unknown[]): api.Key[] {
+  const isCurrent = /^(get|getMany|read)$/.test(method) && Object(options).at === undefined;
+  return isCurrent ? [keys].flat() as api.Key[] : [];
 }
 
 class CheckedLog extends InvokedLog {

@@ -10,6 +10,7 @@ import type { TakeSnapshot } from "../../services/dispatch/gather/snapshot.ts";
 import { getMany } from "../../services/kv/get_many.ts";
 import { defaultServiceLimits as limits } from "../../services/limits.ts";
 import {
+  contains,
   type KeyRange,
   parseBound,
   parseBounds,
@@ -130,6 +131,8 @@ class Run implements api.JobTransaction, Scope {
   /** The ends of the reads in progress. */
   readonly #pending = new Set<Promise<unknown>>();
   readonly #overlaps = new Overlaps();
+  /** The keys that the function has read without `tx`. */
+  readonly #bypassed = new Set<string>();
   readonly #writes = new Writes();
   readonly #jobs: api.JobRef[] = [];
   /** Never committed. It makes an invalid write throw where the function makes it. */
@@ -172,6 +175,10 @@ class Run implements api.JobTransaction, Scope {
     if (this.#state !== "running") return null;
     this.#refusal ??= error;
     return error;
+  }
+
+  bypass(key: api.Key): void {
+    this.#bypassed.add(binaryOf(key));
   }
 
   get(key: api.Key): Promise<api.Entry | null> {
@@ -420,7 +427,8 @@ class Run implements api.JobTransaction, Scope {
           if (error.facts["replayed"] === true) return "repeated";
           if (error.outcome === "none") throw this.#keys.undecided(error);
         }
-        isDoubtful ||= error.outcome === "unknown";
+        // Another call with this key is in progress. A fence writes nothing, so its own outcome is `none` even then.
+        isDoubtful ||= error.outcome === "unknown" || error.code === "in-progress";
         // Running the function again could apply it twice. The same request gets the first one's result.
         const resends = isDoubtful ? isTemporary(error) : error.code === "overloaded";
         if (resends && await this.#deadline.pause(error.retryAfterMs ?? resendMs)) continue;
@@ -519,7 +527,14 @@ class Run implements api.JobTransaction, Scope {
   #tryOn(key: api.Key, addTo: AddTo, isIncrement = false): string {
     const binary = binaryOf(key);
     this.#try(addTo, this.#writes.has(binary) ? this.#store.txn() : this.#trial);
-    if (this.#state !== "running" || !this.#overlaps.write(binary, isIncrement)) return binary;
+    if (this.#state !== "running") return binary;
+    if (!isIncrement && this.#bypassed.has(binary) && !this.ranges.some((one) => contains(one, binary))) {
+      throw this.refuse(misuse(
+        `its function writes ${quoted(binary)}, but has read it without tx, which can lose an update`,
+        "Read it with tx.get",
+      ));
+    }
+    if (!this.#overlaps.write(binary, isIncrement)) return binary;
     throw this.refuse(misuse(
       `its function has written ${
         quoted(binary)

@@ -1,6 +1,7 @@
 /** Detects the mistakes in a function of `transact` that would commit a wrong result. */
 import { CarillonError } from "../../core/errors.ts";
 import { errorFrom } from "../../core/reasons.ts";
+import type { Key } from "../../services/api.ts";
 import { contains, type KeyRange } from "../../services/machines/keys.ts";
 
 export function misuse(text: string, advice: string): CarillonError {
@@ -94,6 +95,8 @@ function note(reads: KeyReads, beganAt: number): void {
 export interface Scope {
   /** Fails the run with this error, and returns it. Null if its function has ended. */
   refuse(error: CarillonError): CarillonError | null;
+  /** Notes a read without `tx`, which no check covers. */
+  bypass(key: Key): void;
 }
 
 /** The part of `AsyncLocalStorage` that is used here. */
@@ -115,10 +118,14 @@ let storage: Storage | null | undefined;
 let current: Scope | undefined;
 let running = 0;
 
+/** The run whose function is making the present call. */
+export function currentScope(): Scope | undefined {
+  return running === 0 ? undefined : storage?.getStore() ?? current;
+}
+
 /** For a write that bypasses `tx`. Null unless the function of a `transact` makes it, which then fails too. */
 export function refusalInside(label: string): CarillonError | null {
-  const scope = running === 0 ? undefined : storage?.getStore() ?? current;
-  return scope?.refuse(misuse(
+  return currentScope()?.refuse(misuse(
     `its function calls ${label}, which would commit on its own, once in every run`,
     "Write through tx and pass that to helpers, or make this call before or after the transaction",
   )) ?? null;

@@ -56,6 +56,13 @@ describe.each(["embedded", "HTTP"])("%s", (kind) => {
     expect(await one.transact((tx) => charge(tx).then(() => 1), { idempotencyKey: "k".repeat(254) })).toBe(1);
   });
 
+  slow.test("a call waits while another one with its key runs at the same node", async () => {
+    await using kit = await start(100);
+    const declines = (tx: Transaction): Promise<void> => tx.get("a").then(() => {});
+    await Promise.all([declines, declines, charge, charge].map((body) => kit.one.transact(body, keyed)));
+    expect(await kit.balances()).toBe("90,10,0");
+  });
+
   test("a repeat that throws or declines because of the first call reports that it was applied", async () => {
     await using kit = await start(10);
     const { one, other } = kit;

@@ -95,6 +95,24 @@ describe.each(["embedded", "HTTP"])("%s", (kind) => {
     }
   });
 
+  test("a write that is based on a read without tx is refused, unless that is of the past or of another handle", async () => {
+    await using kit = await start();
+    const { kv } = kit.carillon;
+    const plus = (entry: Entry | null | undefined) => ({ json: numberOf(entry) + 1 });
+    await kit.refuses("has read it without tx", [
+      async (tx) => tx.put("ada", plus(await kv.get("ada"))),
+      async (tx) => tx.put("bob", plus((await kv.getMany(names))[1])),
+      async (tx) => (await kit.carillon.session().kv.read("ada")).entry && tx.delete("ada"),
+    ]);
+    const [{ position: at }, other] = [await kv.read("ada"), await kit.cluster.client(1)];
+    await kit.carillon.transact(async (tx) => {
+      tx.put("ada", plus(await kv.get("ada", { at })));
+      tx.put("bob", plus(await other.kv.get("bob")));
+      if (await kv.get("eve") === null) tx.increment("eve");
+    });
+    expect(await balances(kit.carillon)).toBe("101,1,1");
+  });
+
   test("concurrent calls, calls that a function leaves in a timer, and reads without tx are not nested", async () => {
     await using kit = await start();
     const { carillon } = kit;
