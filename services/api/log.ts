@@ -22,7 +22,7 @@ export interface Retention {
  * records. Store the generation with any offset that you resume from.
  */
 export interface GenerationOptions {
-  /** Throws `not-found` unless the log has this generation. Default: any generation. */
+  /** Throws `not-found` unless the log has this generation. Default: any generation. A write refuses `undefined`. */
   readonly generation?: number | undefined;
 }
 

@@ -3,7 +3,7 @@ import type * as api from "../api.ts";
 import type { PurgingKv as Kv } from "../api.ts";
 import { lockPrefix } from "../kv/lock_prefix.ts";
 import { type ArgsOf, type Invoker, type Operations, operationsOf, type ResultOf } from "./operation.ts";
-import { call, defined, idempotent, isIdempotent, type Known, read } from "./options.ts";
+import { call, defined, flag, idempotent, isIdempotent, type Known, read } from "./options.ts";
 
 export const bounds: Known<api.KeyBounds> = { prefix: true, start: true, end: true };
 const range: Known<api.WatchRange> = { ...bounds, key: true };
@@ -28,7 +28,7 @@ const watching: Known<api.RenewalWatchOptions> = {
 const conditional: Known<api.WriteOptions> = {
   ...idempotent,
   ifVersion: defined(
-    "ifVersion: undefined, so the write is unconditional; to require that the key is as you read it, " +
+    "ifVersion: undefined, flag, so the write is unconditional; to require that the key is as you read it, " +
       "pass { ifEntry: entry }, which also accepts null",
   ),
   ifEntry: true,
@@ -79,7 +79,7 @@ export const kvOperations: Operations<Kv> = operationsOf<Kv>("kv.", {
     deletes: true,
     scope: erased,
     parameters: [deletedRange],
-    options: { ...call, paged: true, insist: true },
+    options: { ...call, paged: true, insist: flag },
     refusesKey: ["delete a range of keys", "a retry would also delete keys written since"],
   },
   revert: {
@@ -87,7 +87,7 @@ export const kvOperations: Operations<Kv> = operationsOf<Kv>("kv.", {
     deletes: true,
     scope: erased,
     parameters: [deletedRange, "moment"],
-    options: { ...call, dryRun: true, paged: true, cursor: true, insist: true },
+    options: { ...call, dryRun: flag, paged: true, cursor: true, insist: flag },
     refusesKey: ["revert keys", "a revert to a position is safe to repeat"],
   },
   purge: {
@@ -96,7 +96,7 @@ export const kvOperations: Operations<Kv> = operationsOf<Kv>("kv.", {
     deletes: true,
     scope: erased,
     parameters: [deletedRange],
-    options: { ...call, insist: true },
+    options: { ...call, insist: flag },
     refusesKey: ["purge keys", "a purge is safe to repeat"],
   },
   lock: {

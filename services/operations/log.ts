@@ -9,17 +9,20 @@ import {
   type ResultOf,
   type Signature,
 } from "./operation.ts";
-import { call, defined, idempotent, isIdempotent, type Known, read } from "./options.ts";
+import { call, defined, flag, idempotent, isIdempotent, type Known, read } from "./options.ts";
 
+const generation = defined(
+  "generation: undefined, so it would change any log of this name; pass a generation, or leave the option out",
+);
 const append: Known<api.AppendOptions> = {
   ...idempotent,
   appendedAtMs: true,
-  generation: true,
+  generation,
   delayMs: true,
   dueAt: true,
   id: true,
   expect: defined(
-    "expect: undefined, so the append is unconditional; pass an offset, or leave the option out",
+    "expect: undefined, flag, so the append is unconditional; pass an offset, or leave the option out",
   ),
 };
 const leasing = { leaseMs: true, maxTries: true, failures: true } as const;
@@ -82,7 +85,7 @@ export const logOperations: Operations<LogCalls> = operationsOf<LogCalls>("log."
     leavesStrict: true,
     deletes: true,
     parameters: [],
-    options: { ...idempotent, insist: true },
+    options: { ...idempotent, insist: flag },
   },
   info: describes,
   append: { ...appends, verb: "append", parameters: ["value"], options: append },
@@ -122,7 +125,7 @@ export const logOperations: Operations<LogCalls> = operationsOf<LogCalls>("log."
     ...manages,
     deletes: true,
     parameters: ["other"],
-    options: { ...idempotent, generation: true, insist: true },
+    options: { ...idempotent, generation, insist: flag },
   },
   // An append with the same id would drop the job too.
   cancel: { ...appends, parameters: ["other"], options: idempotent },
@@ -146,7 +149,7 @@ export const logOperations: Operations<LogCalls> = operationsOf<LogCalls>("log."
     effect: "write",
     deletes: true,
     parameters: ["other"],
-    options: { ...call, limit: true, discard: true, failures: true },
+    options: { ...call, limit: true, discard: flag, failures: true },
     refusesKey: ["replay dead letters", "each is replayed only once"],
   },
   jobs: {
@@ -216,7 +219,7 @@ export const consumerOperations: Operations<Consumer> = operationsOf<Consumer>("
     effect: "write",
     deletes: true,
     parameters: ["other"],
-    options: { ...call, unfinished: true, delays: true, insist: true },
+    options: { ...call, unfinished: true, delays: true, insist: flag },
     refusesKey: ["move a consumer", `with an offset, ${isIdempotent}`],
   },
   forget: {
@@ -224,7 +227,7 @@ export const consumerOperations: Operations<Consumer> = operationsOf<Consumer>("
     effect: "write",
     deletes: true,
     parameters: [],
-    options: { ...call, insist: true },
+    options: { ...call, insist: flag },
     refusesKey: ["forget a consumer", isIdempotent],
   },
 });

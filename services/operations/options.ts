@@ -9,7 +9,13 @@ export type Known<T> = { readonly [Name in T extends unknown ? keyof T : never]-
 
 export type Names = Readonly<Record<string, true | Rule>>;
 
-export const call: Known<CallOptions> = { signal: true, timeoutMs: true, strict: true };
+/** Anything else would cancel nothing, or throw later in a timer. */
+const signal: Rule = (value, call) =>
+  value === undefined || value === null || typeof (value as AbortSignal).addEventListener === "function"
+    ? null
+    : `${call} takes only an AbortSignal, such as controller.signal`;
+
+export const call: Known<CallOptions> = { signal, timeoutMs: true, strict: true };
 export const idempotent: Known<IdempotentOptions> = { ...call, idempotencyKey: true };
 export const read: Known<ReadOptions> = {
   ...call,
@@ -25,6 +31,10 @@ export const read: Known<ReadOptions> = {
   maxStalenessMs: true,
   session: true,
 };
+
+/** For a flag that widens or prevents a deletion. The text "false", as from a variable, would count as true. */
+export const flag: Rule = (value, call) =>
+  value === undefined || typeof value === "boolean" ? null : `${call} takes only true or false for it`;
 
 /** The usual reason in `Operation.refusesKey`. */
 export const isIdempotent = "the operation is already idempotent";

@@ -13,6 +13,8 @@ import { carillonOperations } from "../../services/operations/carillon.ts";
 import { kvOperations } from "../../services/operations/kv.ts";
 import { consumerOperations, logOperations } from "../../services/operations/log.ts";
 import { callOn, type Operation } from "../../services/operations/operation.ts";
+import { idempotent } from "../../services/operations/options.ts";
+import { tenantOperations } from "../../services/operations/tenants.ts";
 import { slow } from "../harness/slow.ts";
 import { childrenOf, parseProgram, type SyntaxNode } from "../planted/syntax.ts";
 
@@ -194,17 +196,24 @@ async function faultsOfOperations(): Promise<string[]> {
     ttlMs: 1_000,
     moment: version,
   };
-  const transact = { label: "transact", method: "transact", parameters: ["other"], options: {} };
+  const transact = { label: "transact", method: "transact", parameters: ["other"], options: idempotent };
   const targets = [
     [carillon.kv, kvOperations],
     [log, logOperations],
     [log.consumer("c"), consumerOperations],
-    [carillon, { ...carillonOperations, transact }],
+    [carillon, { ...carillonOperations, ...tenantOperations, transact }],
   ] as [object, Record<string, Operation>][];
   const all = new Set(
     targets.flatMap(([, table]) => Object.values(table).flatMap(({ options }) => Object.keys(options))),
   );
-  const others = ["k", 0, ["k"], { prefix: "k/" }, (tx: { delete(key: string): void }) => tx.delete("k")];
+  const others = [
+    "k",
+    "k/",
+    0,
+    ["k"],
+    { prefix: "k/" },
+    (tx: { delete(key: string): void }) => tx.delete("k"),
+  ];
   const faults = await Promise.all(
     targets.flatMap(([target, table]) =>
       Object.values(table).filter(({ method, isStream, effect }) =>

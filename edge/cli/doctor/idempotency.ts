@@ -47,7 +47,7 @@ export function turnoverFindings(reports: readonly Pick<Report, "turnovers">[], 
     const remedy = 2 * held < records
       ? "give busy tenants groups of their own"
       : kind === "unknown"
-      ? "unless it is revoked, limit the issuer with --rate"
+      ? "unless it is revoked, limit the issuer with the --rate of carillon issuer create"
       : remedyFor(table, "--rate", "lock it out", urlFlag);
     return warning(
       "tenants",
