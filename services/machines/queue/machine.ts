@@ -34,7 +34,7 @@ import {
   timeJobs,
   trimFinished,
 } from "./job_ops.ts";
-import { forgottenAt, rememberForgotten } from "./forgotten.ts";
+import { rememberForgotten } from "./forgotten.ts";
 import { Jobs } from "./jobs.ts";
 import { changeJob } from "./one_job.ts";
 import { beginRestore, placeConsumer, restoreRows } from "./restore.ts";
@@ -470,12 +470,10 @@ export class QueueMachine implements Machine {
     if (!reader.done) return badRequest;
     if (this.#logs.isDeleted(target.log)) return { kind: "gone" };
     const now = this.#state.lastLease = target.position.major;
-    const at = forgottenAt(target, name);
-    const revival = at === undefined ? {} : { forgottenAt: at };
     const consumer = ensureConsumer(target, name, now);
     return target.jobs.inherit(name, consumer)
-      ? { kind: "sought", next: consumer.next, ...revival }
-      : { kind: "partial", ...revival };
+      ? { kind: "sought", next: consumer.next }
+      : { kind: "partial" };
   }
 
   #changed(log: string): void {

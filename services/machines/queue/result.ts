@@ -40,13 +40,8 @@ export interface Running {
  */
 export type DispositionResult = "fine" | "lost" | "unknown" | "no-dead-letter-log";
 
-/** `forgottenAt`: the command has created its consumer under a name that was forgotten then. */
-export interface Revival {
-  readonly forgottenAt?: Micros;
-}
-
 export type QueueResult =
-  | Revival & {
+  | {
     readonly kind: "taken";
     readonly lease: number;
     readonly records: readonly LeasedRecord[];
@@ -64,13 +59,13 @@ export type QueueResult =
   | { readonly kind: "settled"; readonly results: readonly DispositionResult[] }
   | { readonly kind: "forgotten"; readonly existed: boolean }
   /** `next`: the first record that has not been delivered to the consumer. */
-  | Revival & { readonly kind: "sought"; readonly next: number }
+  | { readonly kind: "sought"; readonly next: number }
   /** The requested offset is beyond the tail. */
   | { readonly kind: "past-tail"; readonly next: number }
   /** The delays are set, or the log is trimmed as far as its consumers allow. */
   | { readonly kind: "applied" }
   /** The creation, seek or deletion of a consumer has handled only some of the waiting jobs, and must be repeated. */
-  | Revival & { readonly kind: "partial" }
+  | { readonly kind: "partial" }
   /** The numbers of its row. */
   | { readonly kind: "scheduled"; readonly numbers: readonly number[] }
   | { readonly kind: "too-many-schedules" }

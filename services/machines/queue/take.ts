@@ -31,17 +31,16 @@ export function take(target: Target, reader: Reader, name: string, isV2: boolean
   if (logs.isDeleted(log)) return { kind: "gone" };
   const { first, next } = logs.extent(log);
   let consumer = state.consumers.edit(consumerKey(log, name));
-  const revived = consumer === undefined ? forgottenAt(target, name) : undefined;
   if (consumer === undefined) {
     if ((flags & takeMustExist) !== 0) return { kind: "no-consumer" };
+    const revived = forgottenAt(target, name);
     if ((flags & takeMustNotRevive) !== 0 && revived !== undefined) return { kind: "no-consumer" };
     consumer = ensureConsumer(target, name, isV2 ? now : 0);
   }
   const lease = state.lastLease = now;
   const records: LeasedRecord[] = [];
   const spent: LeasedRecord[] = [];
-  const plain = { kind: "taken", lease, records, spent } as const;
-  const taken = revived === undefined ? plain : { ...plain, forgottenAt: revived };
+  const taken = { kind: "taken", lease, records, spent } as const;
   const isFull = (): boolean =>
     isV2 ? records.length === limit || spent.length === spentMax : records.length + spent.length === limit;
   const handOut = (offset: number, tries: number, crashes = 0): void => {
