@@ -48,12 +48,14 @@ export interface Times {
   /** The steady time minus the cluster's time. Negative only while that is unconfirmed. */
   readonly shift: Micros;
   readonly steady: Micros;
+  /** The hybrid clock minus the steady time, as after a crash. */
+  readonly ahead: Micros;
   /** The latest leaps, oldest first. Replaced when one is added. */
   readonly leaps: readonly Leap[];
 }
 
 /** The times of a node that has no clock. */
-export const noTimes: Times = { trust: "unknown", error: 0, shift: 0, steady: 0, leaps: [] };
+export const noTimes: Times = { trust: "unknown", error: 0, shift: 0, steady: 0, ahead: 0, leaps: [] };
 
 export class Timekeeper implements Times {
   trust: Trust = "unknown";
@@ -81,6 +83,10 @@ export class Timekeeper implements Times {
 
   get steady(): Micros {
     return Math.round(this.#time + this.shift);
+  }
+
+  get ahead(): Micros {
+    return this.#context().clock.aheadOfWall;
   }
 
   get #time(): Micros {

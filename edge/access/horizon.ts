@@ -6,6 +6,7 @@
  * there is compared with the state at the horizon instead.
  */
 import type { CarillonError } from "../../core/errors.ts";
+import { formatPosition, parsePosition } from "../../core/position.ts";
 import { errorFrom } from "../../core/reasons.ts";
 import type * as api from "../../services/api.ts";
 import type { Entry, Moment, Version } from "../../services/api.ts";
@@ -41,29 +42,39 @@ export interface HorizonsOptions {
 
 export class Horizons {
   readonly #options: HorizonsOptions;
-  readonly #positions = new WeakMap<Caller, Version>();
+  readonly #positions = new WeakMap<Caller, readonly [usual: Version, ofLaterPages: Version]>();
   readonly #continuations = new Recent<number>(continuationsMax);
 
   constructor(options: HorizonsOptions) {
     this.#options = options;
   }
 
-  /** Null if the caller may read all history of the keys that it needs. */
-  of(caller: Caller, needs: readonly Need[]): Version | null {
+  /**
+   * Null if the caller may read all history of the keys that it needs. For a later page of a listing, a JWT counts from its
+   * `iat` itself, because the first page may have been read within that second at another node.
+   */
+  of(caller: Caller, needs: readonly Need[], isLaterPage: boolean = false): Version | null {
     const { context, credentials, policy, nowMs } = this.#options;
     const isFree = (need: Need): boolean =>
       need.resource !== "keys" || policy.allows(caller, { ...need, right: "history" });
     if (caller.credential === null || needs.every(isFree)) return null;
     if (context?.orderer.topology.order.merge !== "ts") return present;
     if (!this.#positions.has(caller)) {
-      const now = nowMs();
-      const sinceMs = Math.max(
-        credentials.existedAtMs(caller.credential, now),
-        caller.claims?.existedAtMs ?? 0,
+      const { credential, claims } = caller;
+      const created = credentials.createdAt(credential) ??
+        positionAgo(context, credentials.loadedMsAgo(credential));
+      const since = (ms: number): Version => {
+        const issued = positionAgo(context, Math.max(0, nowMs() - ms));
+        return issued > created ? issued : created;
+      };
+      this.#positions.set(
+        caller,
+        claims === null
+          ? [created, created]
+          : [since(claims.existedAtMs), since(Math.min(claims.issuedAtMs, claims.existedAtMs))],
       );
-      this.#positions.set(caller, positionAt(context, new Date(Math.min(sinceMs, now))));
     }
-    return this.#positions.get(caller)!;
+    return this.#positions.get(caller)![isLaterPage ? 1 : 0];
   }
 
   positionAt(moment: Moment): Version {
@@ -72,12 +83,12 @@ export class Horizons {
   }
 
   /** Lets the same token, or any JWT of the same subject, continue what it was allowed to begin. */
-  expect({ scope, tenant }: Caller, step: string): void {
-    this.#continuations.set(`${scope} ${tenant} ${step}`, this.#options.nowMs());
+  expect(caller: Caller, step: string): void {
+    this.#continuations.set(stepOf(caller, step), this.#options.nowMs());
   }
 
-  expects({ scope, tenant }: Caller, step: string): boolean {
-    const expectedAtMs = this.#continuations.get(`${scope} ${tenant} ${step}`) ?? -Infinity;
+  expects(caller: Caller, step: string): boolean {
+    const expectedAtMs = this.#continuations.get(stepOf(caller, step)) ?? -Infinity;
     return this.#options.nowMs() < expectedAtMs + continuationMs;
   }
 }
@@ -115,7 +126,9 @@ export class KvWithinHorizon extends InvokedKv {
     const { position, cursor, entries } = page;
     // A cursor may hold a position too.
     const isCurrent = options.at === undefined && options.cursor === undefined;
-    const horizon = isCurrent ? null : this.#after(position, kvOperations.scan, options);
+    const horizon = isCurrent
+      ? null
+      : this.#after(position, kvOperations.scan, options, options.at === undefined);
     if (
       horizon !== null && !this.#horizons.expects(this.#caller, nextPage(options, position, options.cursor))
     ) {
@@ -189,8 +202,8 @@ export class KvWithinHorizon extends InvokedKv {
   }
 
   /** The horizon for the keys of a call, if it is after the position. */
-  #after(position: Version, operation: Operation<never>, keys: unknown): Version | null {
-    const horizon = this.#horizons.of(this.#caller, needsOf(operation as Operation, [keys]));
+  #after(position: Version, operation: Operation<never>, keys: unknown, isLaterPage = false): Version | null {
+    const horizon = this.#horizons.of(this.#caller, needsOf(operation as Operation, [keys]), isLaterPage);
     return horizon !== null && position < horizon ? horizon : null;
   }
 
@@ -227,6 +240,18 @@ export class KvWithinHorizon extends InvokedKv {
         "as in the grant 'PREFIX*=read,history'",
     }, { facts: { right: "history", credential: name, ...horizon !== present && { oldest: horizon } } });
   }
+}
+
+/** Counts from the hybrid clock, which may have given a recent deletion a timestamp in the future. Throws `joining`. */
+function positionAgo(context: Context, ms: number): Version {
+  const now = parsePosition(positionAt(context, "0s ago"))!;
+  const major = Math.floor(now.major + context.times().ahead - ms * 1_000);
+  return formatPosition({ ...now, major: Math.max(0, major) });
+}
+
+/** A token that is created again under its name is another caller. */
+function stepOf({ scope, tenant, credential }: Caller, step: string): string {
+  return `${scope} ${tenant} ${credential?.hash} ${step}`;
 }
 
 function nextPage(options: api.ScanOptions, position: Version, cursor: string | undefined): string {

@@ -87,9 +87,7 @@ export async function revokeCredential(
   const change = subject === undefined
     ? remove(name)
     : revokeSubject(name, parse(subjectName, subject, "this subject"), nowMs);
-  return {
-    existed: await credentials.change(change, { nowMs, signal, dryRun, effects: effectsOf(options) }),
-  };
+  return { existed: await credentials.change(change, { signal, dryRun, effects: effectsOf(options) }) };
 }
 
 const newerFeatures = [{
@@ -111,7 +109,7 @@ const newerFeatures = [{
 }] as const;
 
 async function store(
-  { credentials, tokens, supports, now, health }: CredentialSources,
+  { credentials, tokens, supports }: CredentialSources,
   added: readonly Credential[],
   change: CredentialChange,
   options: TokenOptions,
@@ -148,7 +146,6 @@ async function store(
     }, { retryable: true, retryAfterMs: 1_000 });
   }
   await credentials.change(change, {
-    nowMs: Math.floor(unixMillis(timeAt(now().wall, health).time)),
     signal: options.signal,
     dryRun: options.dryRun,
     effects: effectsOf(options),

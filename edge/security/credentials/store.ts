@@ -4,7 +4,7 @@
  */
 import { CarillonError } from "../../../core/errors.ts";
 import { reworded } from "../../../core/reasons.ts";
-import type { Entry, Kv } from "../../../services/api.ts";
+import type { Entry, Kv, Version } from "../../../services/api.ts";
 import { sleep } from "../../../services/call/activities.ts";
 import { carrying, type Effects } from "../../../services/call/effects.ts";
 import { defaultServiceLimits } from "../../../services/limits.ts";
@@ -36,8 +36,11 @@ export interface CredentialStoreOptions {
 interface Stored {
   readonly format: number;
   readonly credentials: readonly Credential[];
-  /** By name. It is no part of a credential, so no import can backdate it. A change by a node of 0.5.0 drops it. */
-  readonly existedAtMs?: Readonly<Record<string, number>> | undefined;
+  /**
+   * By name, the first version of this value that had the credential. Default: this version. It is no part of a credential,
+   * so no import can backdate it. A change by a node of 0.5.0 drops it.
+   */
+  readonly createdAt?: Readonly<Record<string, Version | undefined>>;
 }
 
 export interface StoreCallOptions {
@@ -53,9 +56,9 @@ export class CredentialStore {
   readonly #listeners = new Set<() => void>();
   #configured: readonly TokenCredential[] = [];
   #stored: readonly Credential[] = [];
-  /** By `identityOf`: the stored times, and the monotonic time since which this node has known each credential. */
-  #existedAtMs = new Map<string, number | undefined>();
-  #knownSince = new Map<string, number>();
+  /** By `identityOf`: the position of each stored credential, and the monotonic time at which each configured one was loaded. */
+  #createdAt = new Map<string, Version>();
+  #loadedAt = new Map<string, number>();
   #byName = new Map<string, Credential>();
   #byHash = new Map<string, TokenCredential>();
   #issuers: readonly IssuerCredential[] = [];
@@ -97,11 +100,15 @@ export class CredentialStore {
     return this.#byHash.get(hash);
   }
 
-  /** The earliest time at which the credential is known to have existed, in Unix milliseconds. */
-  existedAtMs(credential: Credential, nowMs: number): number {
-    const [identity, mono] = [identityOf(credential), this.#clock.mono()];
-    return this.#existedAtMs.get(identity) ??
-      Math.ceil(nowMs - (mono - (this.#knownSince.get(identity) ?? mono)));
+  /** The earliest position at which a stored credential is known to have existed. */
+  createdAt(credential: Credential): Version | undefined {
+    return this.#createdAt.get(identityOf(credential));
+  }
+
+  /** How long ago this node loaded a credential of its configuration file; 0 for any other. */
+  loadedMsAgo(credential: Credential): number {
+    const now = this.#clock.mono();
+    return now - (this.#loadedAt.get(identityOf(credential)) ?? now);
   }
 
   onChange(listener: () => void): void {
@@ -112,6 +119,9 @@ export class CredentialStore {
   configure(credentials: readonly TokenCredential[]): { readonly added: number; readonly gone: number } {
     const before = this.#configured;
     this.#configured = reusing(before, credentials);
+    this.#loadedAt = new Map(
+      credentials.map(identityOf).map((id) => [id, this.#loadedAt.get(id) ?? this.#clock.mono()]),
+    );
     const added = this.#configured.filter((one) => !before.includes(one)).length;
     const gone = before.length - (credentials.length - added);
     if (added + gone > 0) this.#index();
@@ -160,7 +170,7 @@ export class CredentialStore {
   /** Applies `make` with compare-and-set, and calls it again after a conflict. Returns whether anything changed. */
   async change(
     make: CredentialChange,
-    { nowMs, signal, effects, dryRun }: StoreCallOptions & { readonly nowMs: number },
+    { signal, effects, dryRun }: StoreCallOptions,
   ): Promise<boolean> {
     const call = signal === undefined ? {} : { signal };
     const failed = (error: unknown): never => explain(error, "change the credentials");
@@ -169,10 +179,8 @@ export class CredentialStore {
       const stored = decode(entry)?.credentials ?? newerFormat();
       const credentials = make(stored);
       if (credentials === stored) return false;
-      const existedAtMs = Object.fromEntries(
-        credentials.map((one) => [one.name, this.existedAtMs(one, nowMs)]),
-      );
-      const next: Stored = { format: formatOf(credentials), credentials, existedAtMs };
+      const createdAt = Object.fromEntries(credentials.map((one) => [one.name, this.createdAt(one)]));
+      const next: Stored = { format: formatOf(credentials), credentials, createdAt };
       const bytes = new TextEncoder().encode(JSON.stringify(next));
       const { valueBytesMax } = defaultServiceLimits;
       if (bytes.length > valueBytesMax) {
@@ -219,8 +227,10 @@ export class CredentialStore {
     this.#isReadable = stored !== null;
     const known = new Set(this.#stored);
     this.#stored = reusing(this.#stored, stored?.credentials ?? []);
-    const times = new Map(Object.entries(stored?.existedAtMs ?? {}));
-    this.#existedAtMs = new Map(this.#stored.map((one) => [identityOf(one), times.get(one.name)]));
+    const positions = new Map(Object.entries(stored?.createdAt ?? {}));
+    this.#createdAt = new Map(
+      this.#stored.map((one) => [identityOf(one), positions.get(one.name) ?? version!]),
+    );
     for (const warning of this.#stored.filter((one) => !known.has(one)).flatMap(grantWarnings)) {
       this.#options.log?.(`The ${warning}`);
     }
@@ -231,10 +241,6 @@ export class CredentialStore {
     // The configuration file takes precedence for a name.
     this.#byName = new Map([...this.#stored, ...this.#configured].map((one) => [one.name, one]));
     const all = [...this.#byName.values()];
-    const [since, mono] = [this.#knownSince, this.#clock.mono()];
-    this.#knownSince = new Map(
-      all.map(identityOf).map((identity) => [identity, since.get(identity) ?? mono]),
-    );
     this.#byHash = new Map(all.flatMap((one) => one.hash === undefined ? [] : [[one.hash, one]]));
     const issuers = all.filter((one): one is IssuerCredential => one.issuer !== undefined);
     const known = this.#issuers;

@@ -19,6 +19,9 @@ afterAll(async () => {
 
 const later = (): Promise<void> => elapse(5, "horizons count whole milliseconds");
 
+/** Its `iat` is not before the call. */
+const signNow = (payload = {}): Promise<string> => signer.sign({ iat: nowSeconds() + 1, ...payload });
+
 async function kvOf(token: string | (() => string), carillon = node): Promise<Kv> {
   const client = await open(carillon.url!, { token });
   opened.push(client);
@@ -54,7 +57,7 @@ for (const kind of ["token", "jwt"]) {
     const began = new Date().toISOString();
     await later();
     const at = await withSecrets(prefix);
-    const token = kind === "jwt" ? await signer.sign() : await tokenFor(node, "later", ["keys *=write"]);
+    const token = kind === "jwt" ? await signNow() : await tokenFor(node, "later", ["keys *=write"]);
     const kv = await kvOf(token);
     const { cursor } = await node.kv.scan({ prefix, at, limit: 2 });
     const calls = [
@@ -131,10 +134,20 @@ test("a listing continues with a renewed JWT, but not with another subject's", a
   await node.kv.put("pages/b", "new");
   await later();
   const next = { prefix: "pages/", cursor: cursor! };
-  token = await signer.sign({ sub: "eve" });
+  token = await signNow({ sub: "eve" });
   expect((await failure(kv.scan(next))).code).toBe("compacted");
-  token = await signer.sign();
+  token = await signNow();
   expect((await kv.scan(next)).entries.map((entry) => entry.text())).toEqual(["old"]);
+});
+
+test("a token that is created again under its name does not continue the listing of the first", async () => {
+  for (const key of ["a", "b"]) await node.kv.put(`again/${key}`, "secret");
+  const first = await kvOf(await tokenFor(node, "again", ["keys again/*=read"]));
+  const { cursor } = await first.scan({ prefix: "again/", limit: 1 });
+  await node.admin.revokeCredential("again");
+  await node.kv.delete("again/b");
+  const second = await kvOf(await tokenFor(node, "again", ["keys again/*=read"]));
+  expect((await failure(second.scan({ prefix: "again/", cursor: cursor! }))).code).toBe("compacted");
 });
 
 test("a watch and a mirror end up current when their JWT is renewed", async () => {
