@@ -249,13 +249,11 @@ async function restoreInto(
   }
   if (restoring !== null) return await report(call, restoring, { ...missing && { missing }, ...settings });
   if (problems.size > 0 && !isHeadOnly) {
-    throw new CarillonError(
-      "exists-differently",
-      `${
-        [...problems.values()].join("; ")
-      }. Everything else would be restored; nothing was changed (dry run)`,
-      { facts: { logs: [...problems.keys()] } },
-    );
+    throw errorFrom("exists-differently", {
+      action: "restore every log",
+      text: [...problems.values()].join("; "),
+      remark: ". Everything else would be restored; nothing was changed (dry run)",
+    }, { facts: { logs: [...problems.keys()] } });
   }
   const needed = head.joined && only && neededOf(only, backup);
   if (call.output.format !== "text") await call.output.json({ dryRun: true, ...settings, needed });

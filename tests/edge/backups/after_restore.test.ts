@@ -14,7 +14,7 @@ afterAll(() => rmSync(root, { recursive: true, force: true }));
 
 slow.test("all regions make one backup once restored data is open", async () => {
   const to = join(root, "backups");
-  const stored = () => existsSync(to) ? readdirSync(to) : [];
+  const stored = () => existsSync(to) ? readdirSync(to).filter((name) => !name.startsWith(".")) : [];
   // No regular backup may fall into the test.
   const minutes = [1_440, 1_400, 1_300, 1_000].find((one) => Date.now() / 60_000 % one < one - 30);
   await using cluster = await start({ to, every: `${minutes}m` }, { eu: 1, us: 1 });

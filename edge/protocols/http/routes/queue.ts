@@ -218,7 +218,7 @@ export const queueRoutes: Routes = {
       },
     },
     errors: ["not-found", "past-tail"],
-    curl: "curl -X POST 'localhost:4100/v1/logs/audit/consumers/mailer/seek?from=tail-0'",
+    curl: "curl -X POST 'localhost:4100/v1/logs/audit/consumers/archiver/seek?from=tail-0'",
     async serve(call) {
       call.authorize();
       if (call.given.from === noSeek) return call.answer(await skipSeek(call.log, call.options));

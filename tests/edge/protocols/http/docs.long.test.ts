@@ -65,6 +65,8 @@ needs("curl", Bun.which("curl") !== null)(
     }));
     const printed = await runInShell(examples, new Map([["localhost:4100", `127.0.0.1:${server.port}`]]), {});
     await server.stop(true);
-    expect(examples.filter((_, index) => !/^20[014]$/.test(printed[index]!))).toEqual([]);
+    // A single node has replaced none.
+    const expected = (command: string): RegExp => command.includes("/successor?") ? /^404$/ : /^20[014]$/;
+    expect(examples.filter(({ command }, index) => !expected(command).test(printed[index]!))).toEqual([]);
   },
 );

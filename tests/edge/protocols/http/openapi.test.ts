@@ -85,7 +85,7 @@ slow.test("responses have the fields that the schemas name, and no others", asyn
     const { id, answers } = what.operation;
     for (const { body = {} } of Object.values(answers)) {
       // Without a range, this deletes one entry and returns no body.
-      const range = ["deleteEntries", "purgeEntries"].includes(id) ? { query: { prefix: "none" } } : {};
+      const range = ["deleteEntries", "purgeEntries"].includes(id) ? { query: { prefix: "none/" } } : {};
       if (body.json) await check(body.json, id, [json(await textOf(node, ...requestFor(what, range)))]);
       if (!body.ndjson) continue;
       const query = {

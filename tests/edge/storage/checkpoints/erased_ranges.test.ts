@@ -112,7 +112,7 @@ slow.test("a purge refuses readers immediately, and erases at former owners, wha
   expect((await admin.audit()).records[0])
     .toMatchObject({
       action: "purge",
-      details: "prefix=tenant/ start=tenant/ end=tenant0",
+      details: "start=tenant/ end=tenant0",
       outcome: "applied",
     });
   await erasedAt(cluster, "eu1");
