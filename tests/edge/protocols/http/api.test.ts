@@ -7,7 +7,15 @@ import { Tokens } from "../../../../edge/access/tokens.ts";
 import type { Parameter } from "../../../../edge/protocols/http/api/operation.ts";
 import { startNodes, type TestCluster } from "./nodes.ts";
 import { until } from "../../../harness/until.ts";
-import { type Additions, called, type Described, described, requestFor, writes } from "./requests.ts";
+import {
+  type Additions,
+  called,
+  type Described,
+  described,
+  replaceGone,
+  requestFor,
+  writes,
+} from "./requests.ts";
 import { defaultHttpLimits } from "../../../../edge/protocols/http/limits.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 
@@ -30,6 +38,7 @@ beforeAll(async () => {
   const consumer = services.log("audit").consumer("mailer");
   await consumer.settle({ done: [(await consumer.take()).jobs[0]!.id] });
   real["cursor"] = (await (await request("/v1/kv?limit=1")).json()).cursor;
+  await replaceGone(cluster.nodes[0]!);
   const firstEvent = async () => (await (await request("/v1/events")).json()).events[0];
   real["event"] = (await until("the node has reported an event", firstEvent)).id;
 });

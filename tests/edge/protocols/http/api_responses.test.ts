@@ -15,7 +15,15 @@ import { Upgraded } from "../../../../services/call/levels/upgraded.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 import { answerOf, answersOf } from "./described.ts";
 import { type AppContext, startNodes, type TestCluster, type TestNode } from "./nodes.ts";
-import { type Additions, called, type Described, described, requestFor, writes } from "./requests.ts";
+import {
+  type Additions,
+  called,
+  type Described,
+  described,
+  replaceGone,
+  requestFor,
+  writes,
+} from "./requests.ts";
 
 onVirtualTime();
 
@@ -58,6 +66,7 @@ async function start(
 test("what works, and what a request can do wrong", async () => {
   await using cluster = await start();
   const { node } = cluster;
+  await replaceGone(node);
   for (const what of described) await ask(node, what);
   await askAll(node, described, { query: { limt: "1" } });
   await askAll(node, called("getBackup"), { query: { log: "absent" } });

@@ -5,6 +5,7 @@ import { operations } from "../../../../edge/protocols/http/routes.ts";
 import { needs } from "../../../harness/prerequisite.ts";
 import { examplesOf, Reader, runInShell } from "../../../readme/console.ts";
 import { startNodes } from "./nodes.ts";
+import { replaceGone } from "./requests.ts";
 
 const page = await Bun.file(new URL("../../../../docs/reference/http.md", import.meta.url)).text();
 
@@ -50,6 +51,7 @@ needs("curl", Bun.which("curl") !== null)(
       { simulation: false },
     );
     const node = cluster.nodes[0]!;
+    await replaceGone(node, { authorization: "Bearer root" });
     const server = Bun.serve({ port: 0, hostname: "127.0.0.1", idleTimeout: 0, fetch: node.app.fetch });
     const { paths } = await (await node.request("/openapi.json")).json();
     const commands = Object.values(
@@ -65,8 +67,6 @@ needs("curl", Bun.which("curl") !== null)(
     }));
     const printed = await runInShell(examples, new Map([["localhost:4100", `127.0.0.1:${server.port}`]]), {});
     await server.stop(true);
-    // A single node has replaced none.
-    const expected = (command: string): RegExp => command.includes("/successor?") ? /^404$/ : /^20[014]$/;
-    expect(examples.filter(({ command }, index) => !expected(command).test(printed[index]!))).toEqual([]);
+    expect(examples.filter((_, index) => !/^20[014]$/.test(printed[index]!))).toEqual([]);
   },
 );

@@ -1,11 +1,12 @@
 /** /openapi.json is a valid document, and the bodies of responses match its schemas. */
 import { registerSchema, type SchemaObject, validate } from "@hyperjump/json-schema/openapi-3-1";
 import { expect, test } from "bun:test";
+import { Tokens } from "../../../../edge/access/tokens.ts";
 import { examples } from "../../../../edge/protocols/http/api/examples.ts";
 import { mediaTypeOf } from "../../../../edge/protocols/http/negotiate.ts";
 import { slow } from "../../../harness/slow.ts";
 import { startNodes, type TestNode, udpLink } from "./nodes.ts";
-import { described, requestFor } from "./requests.ts";
+import { described, replaceGone, requestFor } from "./requests.ts";
 
 const json = (text: string): unknown => JSON.parse(text);
 
@@ -46,10 +47,18 @@ slow.test("responses have the fields that the schemas name, and no others", asyn
         links: () => [udpLink],
         linkCounts: () => ({ handshakes: 1, handshakesRefused: 0, datagramsIgnored: 0 }),
       },
+      // Only a node with a root token creates others.
+      tokens: new Tokens(["root"]),
     }),
   );
-  const node = cluster.nodes[0]!;
+  const guarded = cluster.nodes[0]!;
+  const node: TestNode = {
+    ...guarded,
+    request: (path, init) =>
+      guarded.request(path, { ...init, headers: { authorization: "Bearer root", ...init?.headers } }),
+  };
   const { kv, log, append, multicast } = node.services;
+  await replaceGone(node);
   await kv.put(Uint8Array.of(0xff), Uint8Array.of(0xff));
   await kv.put("user/ada", "hello");
   await kv.delete(Uint8Array.of(0xff));

@@ -2,6 +2,7 @@
 import type { Operation } from "../../../../edge/protocols/http/api/operation.ts";
 import { operations } from "../../../../edge/protocols/http/routes.ts";
 import { paths } from "../../../../edge/protocols/http/api/parameters.ts";
+import type { TestNode } from "./nodes.ts";
 
 export interface Described {
   readonly operation: Operation;
@@ -54,6 +55,19 @@ const gone: Readonly<Record<string, string>> = {
   removeGroup: "gone",
   deleteLog: "old",
 };
+
+/** Makes the request of `replaceNode` a repetition, which a single node can answer. */
+export async function replaceGone(
+  { request }: TestNode,
+  headers: Record<string, string> = {},
+): Promise<void> {
+  for (const what of [...called("inviteNode"), ...called("replaceNode")]) {
+    const query = what.operation.id === "inviteNode" ? { name: "gone" } : {};
+    const response = await request(...requestFor(what, { path: { node: "gone" }, query, headers }));
+    const text = await response.text();
+    if (!response.ok) throw new Error(text);
+  }
+}
 
 const wholes: Readonly<
   Record<string, { readonly usual: Record<string, string>; readonly others: readonly string[] }>
