@@ -229,7 +229,7 @@ test("a vote is certain only if every outcome of the earlier writes gives it", a
   const late = votesOn(txn().append("log", ""));
   // The append has a timestamp in the future, so the deletion precedes it.
   await cluster.sleep(5);
-  node.log("log").delete().catch(() => {});
+  node.log("log").delete({ insist: true }).catch(() => {});
   expect(await late).toEqual([null]);
 });
 
