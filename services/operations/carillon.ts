@@ -2,7 +2,7 @@
 import type { Carillon, IdempotentOptions, TxnResult } from "../api.ts";
 import { type Step, Steps } from "../txn/steps.ts";
 import { type Invoker, type Operations, operationsOf } from "./operation.ts";
-import { idempotent, read } from "./options.ts";
+import { idempotent, read, signal } from "./options.ts";
 
 export interface CarillonCalls extends Pick<Carillon, "logs" | "append" | "multicast" | "deliveries"> {
   /** `Txn.commit`, with the steps that the transaction has collected and validated. */
@@ -40,7 +40,7 @@ export const carillonOperations: Operations<CarillonCalls> = operationsOf<Carill
     effect: "read",
     isStream: true,
     parameters: ["groups"],
-    options: { after: true, signal: true, onBegin: true },
+    options: { after: true, signal, onBegin: true },
   },
   commit: {
     scope: "steps",

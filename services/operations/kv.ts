@@ -3,7 +3,7 @@ import type * as api from "../api.ts";
 import type { PurgingKv as Kv } from "../api.ts";
 import { lockPrefix } from "../kv/lock_prefix.ts";
 import { type ArgsOf, type Invoker, type Operations, operationsOf, type ResultOf } from "./operation.ts";
-import { call, defined, flag, idempotent, isIdempotent, type Known, read } from "./options.ts";
+import { call, defined, flag, idempotent, isIdempotent, type Known, read, signal } from "./options.ts";
 
 export const bounds: Known<api.KeyBounds> = { prefix: true, start: true, end: true };
 const range: Known<api.WatchRange> = { ...bounds, key: true };
@@ -20,7 +20,7 @@ const replacing: Known<api.ReplacingOptions> = {
 };
 const watching: Known<api.RenewalWatchOptions> = {
   after: true,
-  signal: true,
+  signal,
   onStalled: true,
   onReconnect: true,
   renewals: true,
@@ -104,7 +104,7 @@ export const kvOperations: Operations<Kv> = operationsOf<Kv>("kv.", {
     effect: "ongoing",
     scope: (name) => ({ prefix: lockPrefix(name) }),
     parameters: ["other"],
-    options: { ttlMs: true, waitMs: true, signal: true, note: true, onError: true },
+    options: { ttlMs: true, waitMs: true, signal, note: true, onError: true },
   },
   scan: { ...reads, verb: "scan", scope: scanned, parameters: [], options: scan },
   list: { ...reads, isStream: true, scope: scanned, parameters: [], options: scan },

@@ -9,7 +9,7 @@ import {
   type ResultOf,
   type Signature,
 } from "./operation.ts";
-import { call, defined, flag, idempotent, isIdempotent, type Known, read } from "./options.ts";
+import { call, defined, flag, idempotent, isIdempotent, type Known, read, signal } from "./options.ts";
 
 const generation = defined(
   "generation: undefined, so it would change any log of this name; pass a generation, or leave the option out",
@@ -51,7 +51,7 @@ export const workSignature: Signature = {
     timeLimitMs: true,
     abortOnOutage: true,
     onError: true,
-    signal: true,
+    signal,
   } satisfies Known<api.WorkOptions>,
 };
 
@@ -120,7 +120,7 @@ export const logOperations: Operations<LogCalls> = operationsOf<LogCalls>("log."
     options: call,
     refusesKey: ["delete a schedule", isIdempotent],
   },
-  tail: { ...reads, isStream: true, parameters: [], options: { from: true, generation: true, signal: true } },
+  tail: { ...reads, isStream: true, parameters: [], options: { from: true, generation: true, signal } },
   trim: {
     ...manages,
     deletes: true,
@@ -164,7 +164,7 @@ export const logOperations: Operations<LogCalls> = operationsOf<LogCalls>("log."
     effect: "ongoing",
     isStream: true,
     parameters: ["other"],
-    options: { ...leasing, batch: true, onError: true, signal: true },
+    options: { ...leasing, batch: true, onError: true, signal },
   },
   consumers: describes,
 });

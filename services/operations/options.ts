@@ -10,7 +10,7 @@ export type Known<T> = { readonly [Name in T extends unknown ? keyof T : never]-
 export type Names = Readonly<Record<string, true | Rule>>;
 
 /** Anything else would cancel nothing, or throw later in a timer. */
-const signal: Rule = (value, call) =>
+export const signal: Rule = (value, call) =>
   value === undefined || value === null || typeof (value as AbortSignal).addEventListener === "function"
     ? null
     : `${call} takes only an AbortSignal, such as controller.signal`;

@@ -64,6 +64,7 @@ const rejected: readonly (readonly [Call, string])[] = [
 
 const thrown: readonly (readonly [Call, string])[] = [
   [(c) => c.kv.list({ prefx: "k" }), 'did you mean "prefix"?'],
+  [(c) => c.kv.watch({ key: "k" }, { signal: new AbortController() }), "controller.signal"],
   [(c) => c.kv.watch({ prefx: "k" }), 'did you mean "prefix"?'],
   [(c) => c.txn().put("k", "v", { ifVersion: null }), "use txn.check(key, entry)"],
   [(c) => c.txn().check("k", null, { unrenewedSince: undefined }), "leave the option out"],
