@@ -21,6 +21,7 @@ import type { Consumer } from "../../machines/queue/consumer.ts";
 import { readReplayHead } from "../../machines/queue/letters.ts";
 import { addsRow } from "../../machines/queue/one_job.ts";
 import { type Operation, readTxn } from "../../machines/txn/command.ts";
+import { onlyReplaces } from "../../machines/txn/replacing.ts";
 import { positionBytes, type Reader } from "../../memory/bytes.ts";
 import type { Hosted } from "../../replica/replicas.ts";
 import type { Context } from "../context.ts";
@@ -53,6 +54,7 @@ export function growthOf(
       return ofKv(store, reader);
     case txnService: {
       const own = readTxn(reader)?.filter((one) => one.group === group) ?? [];
+      if (onlyReplaces(own) && !exists(store, own[0]!.key)) return [];
       const usesReserve = usesLeaseReserve(own);
       const growths = own.flatMap((one) =>
         usesReserve && isOfLease(one) ? ofAppend : ofOperation(store, one)

@@ -14,6 +14,7 @@ import {
 import { type Footprint, keyMemoryOf } from "../../machines/kv/footprint.ts";
 import type { KvMachine } from "../../machines/kv/machine.ts";
 import { type Operation, readTxn } from "../../machines/txn/command.ts";
+import { onlyReplaces } from "../../machines/txn/replacing.ts";
 import { numberContent } from "../../machines/txn/counters.ts";
 import { positionBytes, type Reader } from "../../memory/bytes.ts";
 import { type Content, typeBytes } from "../../memory/content.ts";
@@ -83,7 +84,7 @@ function ofTxn(context: Context, group: GroupId, operations: readonly Operation[
   const write = (key: string, next: (now: Footprint) => Footprint): void => {
     const store = storeOf(context, group, key);
     if (store === null) return;
-    const before = store.footprints.of(key) ?? absent;
+    const before = store.footprints.of(key) ?? (onlyReplaces(operations) ? entry(key, 0, false) : absent);
     const now = written.get(key)?.after ?? (erased.some((range) => contains(range, key)) ? absent : before);
     written.set(key, { before, after: next(now) });
   };
