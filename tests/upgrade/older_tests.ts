@@ -6,18 +6,23 @@ import { join } from "node:path";
 
 const root = join(import.meta.dir, "../..");
 
+const entryPoints = ["mod", "client", "browser", "server", "mirror", "sqlite", "state-machine"];
+const source = ["core", "services", "edge", ...entryPoints.map((name) => `${name}.ts`)];
+
 interface OlderTests {
   readonly commit: string;
   /** Paths below `tests`, without `.test.ts`. */
   readonly tests: readonly string[];
-  /** Expected failures by name, and why each breaks no program. */
+  /** Expected failures by name, with their causes. */
   readonly different: Readonly<Record<string, string>>;
 }
 
 const movedModules: Readonly<Record<string, string>> = {
   "edge/cluster/document": "edge/cluster/document/document",
+  "edge/library/warnings": "edge/library/checked",
   "edge/node/host": "edge/node/host/host",
   "edge/node/markers": "edge/node/disk/markers",
+  "edge/node/option_warnings": "edge/node/check_options",
   "edge/node/partition_goals": "edge/node/goals/partition_goals",
   "edge/node/partitions": "edge/node/goals/partitions",
   "services/call/command_levels": "services/call/levels/command_levels",
@@ -29,14 +34,14 @@ export function runTestsOf({ commit, tests, different }: OlderTests, passesMin: 
   const files = tests.map((name) => `tests/${name}.test.ts`);
   const folder = mkdtempSync(join(tmpdir(), "carillon-older-tests-"));
   try {
-    const archive = Bun.spawnSync(["git", "archive", commit, "tests", "package.json"], { cwd: root });
+    const archive = Bun.spawnSync(["git", "archive", commit, ...source.map((name) => `:!${name}`)], {
+      cwd: root,
+    });
     expect(archive.exitCode, archive.stderr.toString()).toBe(0);
     expect(Bun.spawnSync(["tar", "-x", "-C", folder], { stdin: archive.stdout }).exitCode).toBe(0);
     if (tests.includes("chaos/watch")) pinWriter(join(folder, "tests/chaos/watch.test.ts"));
-    if (commit === "1c42a026") acceptLaterLevels(join(folder, "tests/harness/cluster.ts"));
     followMovedModules(folder);
-    const entryPoints = ["mod.ts", "client.ts", "server.ts", "mirror.ts", "sqlite.ts", "state-machine.ts"];
-    for (const name of ["core", "services", "edge", "node_modules", ...entryPoints]) {
+    for (const name of [...source, "node_modules"]) {
       symlinkSync(join(root, name), join(folder, name));
     }
     const { stderr } = Bun.spawnSync([process.execPath, "test", "--timeout", "60000", ...files], {
@@ -69,11 +74,6 @@ function followMovedModules(folder: string): void {
     );
     if (moved !== source) writeFileSync(file, moved);
   }
-}
-
-/** That harness waits for exactly the command level of its release. */
-function acceptLaterLevels(file: string): void {
-  writeFileSync(file, readFileSync(file, "utf8").replace("commandLevel() === 4", "commandLevel() >= 4"));
 }
 
 /** That test awaits a write that it never repeats, so its writer must not move to the node that it kills. */
