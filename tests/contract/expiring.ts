@@ -52,7 +52,7 @@ export function expiring(fact: Fact): void {
       const version = put.ok ? put.version : "";
       await kv.delete("b");
       await kv.insert("b", "stays", { ttlMs });
-      await kv.update("b", "stays");
+      await kv.put("b", "stays");
       const renewed = await kv.renew("a", version, 600_000);
       return { ttlMs, version, renewed, isInTime: Date.now() < deadline };
     };

@@ -63,7 +63,8 @@ function withReminder(script: Script): Script {
       await until("retention has run", async () => (await log.info()).first === first);
       await script(site);
     } finally {
-      await log.delete();
+      // Today's nodes refuse to drop the job, and an earlier client cannot insist.
+      await log.delete().catch(() => fetch(`${site.url}/v1/logs/reminders?insist=1`, { method: "DELETE" }));
     }
   };
 }
