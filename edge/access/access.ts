@@ -8,6 +8,7 @@ import type { Carillon, Version } from "../../services/api.ts";
 import { learnOfClosings } from "../../services/dispatch/restore_dispatcher.ts";
 import { defaultServiceLimits, type ServiceLimits } from "../../services/limits.ts";
 import type { Services } from "../../services/services.ts";
+import { Hash } from "../../services/memory/hash.ts";
 import type { AdminSources } from "../admin/local.ts";
 import type { ClusterControl } from "../cluster/control.ts";
 import { Events } from "../health/events.ts";
@@ -79,6 +80,7 @@ export interface AccessOptions extends NodeFigures {
   readonly nodes?: readonly Peer[];
   /** The same at nodes that know the same members. */
   readonly fingerprint?: () => string;
+  readonly clusterId?: () => string | undefined;
   /** See `PeerRequests.send`. Default: this node has no links. */
   readonly sendToNode?: SendToNode;
   readonly quotaStore?: AdminSources["quotaStore"];
@@ -274,6 +276,12 @@ export class Access {
   /** Names and addresses, for requests that name their node. */
   get nodes(): readonly Peer[] {
     return this.#node.nodes ?? [];
+  }
+
+  /** By this, a client recognizes its cluster. It is a hash, because probes need no token. */
+  get identity(): string | undefined {
+    const id = this.#node.clusterId?.();
+    return id && new Hash().text(id).digest();
   }
 
   /** A client spreads only over nodes for which both are the same. Undefined if this node is alone. */

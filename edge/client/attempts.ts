@@ -38,6 +38,7 @@ export class Attempts {
   #hasForgotten = false;
   /** The last error that a node reported. It is more informative than a later connection failure. */
   #reported: CarillonError | null = null;
+  #ofOtherCluster: CarillonError | undefined;
   /** The client's position, if a node has found it far in the future. */
   #foreign: string | undefined;
 
@@ -65,6 +66,7 @@ export class Attempts {
     if (error instanceof NoResponse) this.#nodes.timedOut(this.node, sentAt, error.ms);
     else {
       if (source !== "connection") this.#reported = error;
+      else if (this.#nodes.isForeign(this.node)) this.#reported ??= this.#ofOtherCluster = error;
       if (isAboutNode(error, source)) this.#nodes.leave(this.node);
     }
     const isRetryable = error.retryable || error.code === "closed";
@@ -109,6 +111,9 @@ export class Attempts {
   /** The error of a call that this client has ended with `error`. */
   ended(error: CarillonError, sent?: Sent): CarillonError {
     if (sent !== undefined && error.outcome !== "none") this.resends?.doubt(sent);
+    if (error.code === "timeout" && this.#reported === this.#ofOtherCluster) {
+      return error.outcome === "none" ? this.#reported : withOutcome(this.#reported, "unknown");
+    }
     return error.outcome === "none" && error.code === "timeout" ? this.#reported ?? error : error;
   }
 

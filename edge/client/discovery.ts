@@ -41,7 +41,7 @@ export class Discovery {
       this.#tried.add(url);
       void this.#nearest.measure(url).then((found) => {
         const isExpected = found.name === name && found.region === nodes.current.region;
-        if (found.isReady && isExpected) nodes.addDiscovered(url, found);
+        if (found.isReady && isExpected && !nodes.isForeign(found)) nodes.addDiscovered(url, found);
       });
     });
   }

@@ -1,7 +1,7 @@
-/** Asks a node's `/livez` whether it responds at all, when the outcome of a request depends on that. */
+/** Asks a node's `/livez` whether it responds at all, and for which cluster, when a request depends on that. */
 import { errorFrom } from "../../core/reasons.ts";
-import { NoResponse } from "../requests/failure.ts";
-import type { Send } from "../requests/send.ts";
+import { NoResponse, notSent, reasonOf } from "../requests/failure.ts";
+import type { Answer, Send } from "../requests/send.ts";
 import type { Timers } from "../util/timer.ts";
 import type { Closing } from "./closing.ts";
 import { Deadline, Share } from "./deadline.ts";
@@ -52,21 +52,17 @@ export class Liveness {
   }
 
   /**
-   * Checks that a node responds before sending it a write without an idempotency key. Such a write cannot fail over,
-   * so a hanging node would leave its outcome unknown.
+   * Checks a node before it gets a call. `isFinal`: that is a write without an idempotency key. Such a write cannot
+   * fail over, so a hanging node would leave its outcome unknown.
    */
-  async probe({ url }: Node, deadline: Deadline): Promise<void> {
+  async probe(node: Node, deadline: Deadline, isFinal: boolean): Promise<void> {
+    const { url } = node;
     const share = new Share(deadline, this.#nodes.shares);
     try {
-      const answer = await this.#send(`${url}/livez`, {
-        method: "GET",
-        headers: {},
-        signal: share.signal,
-      });
-      await answer.discard();
+      const answer = await this.#verify(node, share.signal);
       // A container's address disappears when its node stops. A write sent there would time out with outcome
       // `unknown`.
-      if (answer.header("carillon-draining") !== null) {
+      if (isFinal && answer.header("carillon-draining") !== null) {
         throw errorFrom("draining", {
           action: `write at ${url}`,
           text: "the node is stopping",
@@ -78,5 +74,40 @@ export class Liveness {
     } finally {
       share.disarm();
     }
+  }
+
+  /** For a batch: `send`, after a probe if the node needs one. */
+  verifying(node: Node, send: Send): Send {
+    if (this.mayUse(node)) return send;
+    return (url, outgoing) =>
+      this.#verify(node, outgoing.signal).then(
+        () => send(url, outgoing),
+        (error) => Promise.reject(notSent(reasonOf(error))),
+      );
+  }
+
+  /** Whether a call needs no probe. The first calls do not wait for the one that tells which cluster they use. */
+  mayUse(node: Node): boolean {
+    if (!this.#nodes.isVerified(node)) return false;
+    if (node.cluster !== undefined || this.#nodes.all.length === 1) return true;
+    node.cluster = null;
+    const deadline = new Deadline(this.#clock, undefined, this.#closing, pingMs);
+    // The call reports its own failure.
+    void this.#verify(node, deadline.signal).catch(() => {}).finally(() => deadline.clear());
+    return true;
+  }
+
+  async #verify(node: Node, signal: AbortSignal): Promise<Answer> {
+    let answer: Answer | undefined;
+    try {
+      answer = await this.#send(`${node.url}/livez`, { method: "GET", headers: {}, signal });
+      await answer.discard();
+    } finally {
+      this.#nodes.found(node, answer?.header("carillon-identity"), true);
+    }
+    if (!this.#nodes.isForeign(node)) return answer;
+    throw notSent(
+      "it belongs to another cluster, and was sent no call; remove this URL, or open a new client if your cluster was restored",
+    );
   }
 }

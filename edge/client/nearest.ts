@@ -17,13 +17,19 @@ const samples = 3;
 const rechecks = 2;
 const probeMs = 2_000;
 
-interface Measurement extends Identity {
+interface Measurement extends Identity, Pick<Node, "cluster"> {
   /** Infinity if the node did not respond. */
   readonly roundTripMs: number;
   readonly isReady: boolean;
 }
 
-const unreachable: Measurement = { roundTripMs: Infinity, isReady: false, name: null, region: null };
+const unreachable: Measurement = {
+  roundTripMs: Infinity,
+  isReady: false,
+  name: null,
+  region: null,
+  cluster: undefined,
+};
 /** Another program has responded. No node has this name. */
 const foreign: Measurement = { ...unreachable, name: "" };
 
@@ -80,6 +86,7 @@ export class Nearest {
     let roundTripMs = Infinity;
     let isReady = false;
     let region: string | null = null;
+    let cluster: string | null = null;
     const names = new Set<string | null>();
     try {
       for (let sample = 0; sample < samples; sample++) {
@@ -93,11 +100,12 @@ export class Nearest {
         if (answer.header("carillon-position") === null) return foreign;
         roundTripMs = Math.min(roundTripMs, this.#clock.mono() - sentAt);
         isReady = answer.status === 200;
-        const cluster = answer.header("carillon-cluster");
-        region = cluster && `${cluster} ${answer.header("carillon-region")}`;
+        cluster = answer.header("carillon-identity");
+        const members = answer.header("carillon-cluster");
+        region = members && `${members} ${answer.header("carillon-region")}`;
         names.add(answer.header("carillon-served-by"));
       }
-      return { roundTripMs, isReady, region, name: names.size === 1 ? [...names][0]! : null };
+      return { roundTripMs, isReady, region, cluster, name: names.size === 1 ? [...names][0]! : null };
     } catch {
       // That is the result. A call that goes to this node reports the cause.
       return unreachable;
@@ -108,6 +116,7 @@ export class Nearest {
 
   async #probe(node: Node): Promise<Measurement> {
     const measurement = await this.measure(node.url);
+    this.#nodes.found(node, measurement.cluster);
     this.#nodes.identify(node, measurement);
     return measurement;
   }
@@ -115,6 +124,7 @@ export class Nearest {
   #choose(measured: Map<Node, Measurement>): void {
     const nodes = this.#nodes;
     if (!measured.has(nodes.current)) return;
+    for (const node of measured.keys()) if (nodes.isForeign(node)) measured.set(node, unreachable);
     const sorted = [...measured].sort(([, a], [, b]) =>
       Number(b.isReady) - Number(a.isReady) || a.roundTripMs - b.roundTripMs || 0
     );

@@ -6,6 +6,8 @@ import { Seen } from "./seen.ts";
 const avoidMs = 10_000;
 /** A node that has served no call for this long, while others served them, is cut off or stuck. */
 const failingMs = 2_000;
+/** After this long without a response, a URL may lead to another cluster. One that gets no calls may fail unnoticed. */
+const silentMs = { inUse: 60_000, unused: 1_000 };
 const discoveredMax = 64;
 /** Discovered nodes divide a timeout into at most this many shares. */
 const sharesOfDiscovered = 3;
@@ -27,6 +29,8 @@ export interface Node extends Identity {
   weight: number;
   name: string | null;
   region: string | null;
+  /** The `Carillon-Identity` of its last probe; null if there was none. Undefined before that, and after a failure. */
+  cluster: string | null | undefined;
   /** Its last probe has found it ready, and it has not failed since. */
   isReady: boolean;
   /** It has become the current node or that of a shard, and has not failed since. */
@@ -64,6 +68,8 @@ export class Nodes {
   changes = 0;
   /** What ends each long poll that only waits, with its node. */
   readonly waits: Map<() => void, Node> = new Map();
+  /** The only cluster that gets calls. Null until a node that gets them has reported one. */
+  #cluster: string | null = null;
   readonly #given: number;
   #sharesOfGiven: number;
 
@@ -87,15 +93,14 @@ export class Nodes {
     return this.all.filter(({ isReady, region }) => isReady && region !== null && region === home);
   }
 
-  /** All nodes, starting with `first`. Those of its cluster precede a standby. Among equals, the list is followed from there. */
+  /** All nodes, starting with `first`. Among equals, the list is followed from there. */
   from(first: Node): readonly Node[] {
     const { all } = this;
     if (all.length === 1) return all;
     const at = all.indexOf(first);
     const now = this.platform.clock.mono();
     const others = [...all.slice(at + 1), ...all.slice(0, Math.max(0, at))].sort((a, b) =>
-      Number(a.avoidedUntil > now) - Number(b.avoidedUntil > now) ||
-      Number(isForeign(a, first)) - Number(isForeign(b, first)) || a.rank - b.rank
+      Number(a.avoidedUntil > now) - Number(b.avoidedUntil > now) || a.rank - b.rank
     );
     return [first, ...others];
   }
@@ -103,6 +108,26 @@ export class Nodes {
   /** Whether a write that cannot fail over may be sent there without a probe. */
   isTrusted(node: Node): boolean {
     return this.all.length === 1 || node.isResponsive;
+  }
+
+  /** Whether a call may be sent there without a probe of its cluster. */
+  isVerified(node: Node): boolean {
+    return this.#cluster === null || node.cluster !== undefined && !this.isForeign(node) &&
+        this.platform.clock.mono() - node.heardAt < (node.isResponsive ? silentMs.inUse : silentMs.unused);
+  }
+
+  isForeign({ cluster }: Pick<Node, "cluster">): boolean {
+    return this.#cluster !== null && !!cluster && cluster !== this.#cluster;
+  }
+
+  /** Records the cluster that a probe has found. If all URLs lead to the same new one, a restore has replaced the old. */
+  found(node: Node, cluster: Node["cluster"], getsCalls: boolean = node.isResponsive): void {
+    node.cluster = cluster;
+    if (cluster !== undefined) node.heardAt = this.platform.clock.mono();
+    if (!cluster) return;
+    if (getsCalls) this.#cluster ??= cluster;
+    if (this.all.every((other) => other.cluster === cluster)) this.#cluster = cluster;
+    if (this.isForeign(node)) this.leave(node);
   }
 
   responded(node: Node): void {
@@ -128,6 +153,7 @@ export class Nodes {
     node.avoidedUntil = this.platform.clock.mono() + avoidMs;
     node.failingSince = Infinity;
     node.isReady = node.isChosen = node.isResponsive = false;
+    if (!this.isForeign(node)) node.cluster = undefined;
     this.changes++;
     for (const [end, at] of this.waits) if (at === node) end();
     if (node !== this.current) return;
@@ -187,6 +213,7 @@ export class Nodes {
       weight: 0,
       name: null,
       region: null,
+      cluster: undefined,
       isReady: false,
       isChosen: false,
       isResponsive: false,
@@ -209,11 +236,6 @@ export function preferred(nodes: readonly Node[]): Node | undefined {
 
 export function isLocal({ hostname }: URL): boolean {
   return /^((.*\.)?localhost\.?|127(\.\d+){3}|0\.0\.0\.0|\[::1?\])$/.test(hostname);
-}
-
-/** Whether probes have found different clusters. That is also so for a while after the members have changed. */
-function isForeign({ region: one }: Identity, { region: other }: Identity): boolean {
-  return one !== null && other !== null && one.split(" ")[0] !== other.split(" ")[0];
 }
 
 function sharesOf(nodes: readonly Node[]): number {

@@ -51,7 +51,7 @@ export interface SchedulerOptions {
   readonly backsOff: boolean;
   readonly closing: Closing;
   /** Returns a `Send` that adds the token of this call. */
-  readonly sendFor: (settings: CallSettings) => Send;
+  readonly sendFor: (settings: CallSettings, node: Node) => Send;
   /** Sends a request, with retries. `attempts`: those that the call has had so far. */
   readonly request: (call: Call, attempts: Attempts) => Promise<FullAnswer>;
   /** See `Liveness.pingBefore`. */
@@ -263,7 +263,7 @@ export class Scheduler {
       if (!isDue || !calls.some((call, at) => joins(call, calls[at + 1], null, this.#resultSizes))) {
         return false;
       }
-      const checked = checkBatches(nodes, node, sendFor(calls[0]!.operation.settings), closing);
+      const checked = checkBatches(nodes, node, sendFor(calls[0]!.operation.settings, node), closing);
       if (node.hasBatches === false) {
         stopBatches(this.#clock, node, false);
         return false;
@@ -365,7 +365,7 @@ export class Scheduler {
       items: calls.map((call, index) => itemOf(call.operation, shares[index]!, timeoutMs)),
       timeoutMs,
       signal: controller.signal,
-      send: sendFor(calls[0]!.operation.settings),
+      send: sendFor(calls[0]!.operation.settings, node),
       onResponse(isDraining, verbs, answer): void {
         batch.verbs = verbs;
         batch.isDraining = isDraining;

@@ -251,7 +251,7 @@ export class Transport {
       routes: this.#routes,
       backsOff: this.#throttle.isEnabled,
       closing: this.#closing,
-      sendFor: (settings) => this.#sendFor(settings),
+      sendFor: (settings, node) => this.#liveness.verifying(node, this.#sendFor(settings)),
       request: (call, attempts) => this.#request(call, attempts),
       pingBefore: (node, timeoutMs) => this.#liveness.pingBefore(node, timeoutMs),
     });
@@ -423,7 +423,7 @@ export class Transport {
     for (let attempts = earlier ?? begin(), moves = 0;;) {
       const { node } = attempts;
       const before = this.#ended(deadline, node, attempts.mayHaveApplied);
-      if (before !== null) throw before;
+      if (before !== null) throw attempts.ended(before);
       const began = sentNow(this.clock, nodes.seen.position, attempts.resends !== null);
       let sent = false;
       const attempt: Attempt = {
@@ -433,8 +433,9 @@ export class Transport {
         mayMove: moves < nodes.all.length,
       };
       try {
-        if (isWrite && attempts.resends === null && !nodes.isTrusted(node)) {
-          await this.#liveness.probe(node, deadline);
+        const isFinal = isWrite && attempts.resends === null;
+        if (isFinal && !nodes.isTrusted(node) || !this.#liveness.mayUse(node)) {
+          await this.#liveness.probe(node, deadline, isFinal);
         }
         sent = isWrite;
         const result = await send(attempt);

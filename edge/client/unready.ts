@@ -46,15 +46,17 @@ export class UnreadyNodes {
   }
 
   /** Null if no node has responded. The stream itself notices a broken connection. */
-  async #isReady({ url }: Node): Promise<boolean | null> {
+  async #isReady(node: Node): Promise<boolean | null> {
     const deadline = new Deadline(this.#nodes.platform.clock, undefined, this.#closing, probeMs);
     try {
-      const answer = await this.#send(`${url}/readyz`, {
+      const answer = await this.#send(`${node.url}/readyz`, {
         method: "GET",
         headers: {},
         signal: deadline.signal,
       });
       await answer.bytes();
+      this.#nodes.found(node, answer.header("carillon-identity"));
+      if (this.#nodes.isForeign(node)) return false;
       return answer.header("carillon-position") === null ? null : answer.status === 200;
     } catch {
       return null;

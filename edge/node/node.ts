@@ -533,6 +533,7 @@ export class LocalNode implements LocalCarillon, Extensions {
         return topology.nodes;
       },
       fingerprint: () => this.#agent.fingerprint,
+      clusterId: () => this.#node.cluster.id,
       limits: this.#resolved.serviceLimits,
       admission: this.#admission,
       samples: this.#samples,

@@ -133,7 +133,12 @@ slow.test("a client starts at its first URL and moves to a nearer one; with one 
   for (const key of "ab") await single.kv.get(key);
   await using client = connect(["http://far", "http://near"], {}, pass);
   await client.kv.get("c");
-  expect(sent).toEqual(["http://far/v1/kv/a", "http://far/v1/kv/b", "http://far/v1/kv/c"]);
+  expect(sent).toEqual([
+    "http://far/v1/kv/a",
+    "http://far/v1/kv/b",
+    "http://far/livez",
+    "http://far/v1/kv/c",
+  ]);
   await until("it uses the near node", async () => {
     await client.kv.get("d");
     return sent.includes("http://near/v1/kv/d");
@@ -146,7 +151,7 @@ test("an error about data moves the client only from a node that keeps failing w
   for (const code of ["no-quorum", "unreachable", "timeout", "overloaded", "draining"] as const) {
     const sent: string[] = [];
     await using client = connect(["http://a", "http://b"], { nearest: false }, (url) => {
-      sent.push(new URL(url).host);
+      if (!url.endsWith("/livez")) sent.push(new URL(url).host);
       if (url !== "http://a/v1/kv/sin") return Promise.resolve(written());
       const reply = problemReply(new CarillonError(code, "Cannot", { retryable: true }), {
         "carillon-via": "a",

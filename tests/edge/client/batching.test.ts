@@ -351,7 +351,7 @@ test("after a lost response, reads and keyed writes fail over together, and othe
     ]),
   )
     .toMatchObject([{ value: 1, replayed: true }, null, "unreachable unknown"]);
-  expect(sent).toEqual(["a/check", "a/v1/batch", "b/check", "b/v1/batch"]);
+  expect(sent).toEqual(["a/livez", "a/check", "a/v1/batch", "b/livez", "b/check", "b/v1/batch"]);
   expect((await kv.get("m"))!.text()).toBe("1");
 });
 
@@ -431,7 +431,15 @@ test("a gateway fails over where errors do not tell whether a request was sent, 
     ]);
     expect((await client.fetch(request(method))).ok).toBeTrue();
   }
-  expect(sent.splice(0)).toEqual(["a/livez", "b/livez", "b/v1/kv/k", "a/v1/kv/k", "b/v1/kv/k"]);
+  expect(sent.splice(0)).toEqual([
+    "a/livez",
+    "b/livez",
+    "b/v1/kv/k",
+    "a/livez",
+    "a/v1/kv/k",
+    "b/livez",
+    "b/v1/kv/k",
+  ]);
   await using client = clientOf(
     (url, outgoing) => outgoing.method === "PUT" ? lost() : serve(url, outgoing),
     ["a", "b"],

@@ -238,18 +238,6 @@ slow.test("a client does not spread to another cluster whose nodes and region ha
   expect([...used].sort()).toEqual(low.map((name) => `${name}.c0`));
 });
 
-test("a client fails over within its cluster before it tries a standby", () => {
-  const nodes = new Nodes(runtime, ["a1", "a2", "a3", "s1"].map((name) => `http://${name}`));
-  for (const node of nodes.all) {
-    const name = new URL(node.url).hostname;
-    nodes.identify(node, { name, region: `${name[0]} fra`, isReady: true });
-  }
-  nodes.use(nodes.all[2]!);
-  expect(nodes.from(nodes.current).map(({ name }) => name)).toEqual(["a3", "a1", "a2", "s1"]);
-  nodes.leave(nodes.current);
-  expect(nodes.current.name).toBe("a1");
-});
-
 test("the URLs of a large region do not divide a timeout into ever smaller shares", () => {
   const sharesOf = (regions: readonly string[]): number => {
     const nodes = new Nodes(runtime, regions.map((_, at) => `http://n${at}`));

@@ -94,8 +94,8 @@ test("a node that hangs costs a part of the time, once: the next is asked, and a
     taken = 0;
     await using client = await open([hangs.url, node.url!]);
     await call(client);
-    // The request and a ping, or only the probe before a write that cannot fail over.
-    const requests = call === calls[1] ? 1 : 2;
+    // A probe, the request and a ping, or only the probe before a write that cannot fail over.
+    const requests = call === calls[1] ? 1 : 3;
     expect(taken).toBe(requests);
     for (const again of calls) await again(client);
     expect(taken).toBe(requests);

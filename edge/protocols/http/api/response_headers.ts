@@ -57,6 +57,7 @@ export const responseHeaders = {
   "Carillon-Cluster": text(
     "A hash of the cluster's members, unless there is only one. It changes with them.",
   ),
+  "Carillon-Identity": text("A hash of the cluster's id, once the node knows it."),
   "Carillon-Region": text("The region of the node, unless it is the only node of its cluster."),
   "Idempotent-Replayed": text("`true` if the write was already applied under the same `Idempotency-Key`."),
   "Preference-Applied": text("`return=representation` if `Prefer` asked for the current entry."),

@@ -21,12 +21,12 @@ export const healthRoutes: Routes = {
     details: "Checks only this process, so that a network partition does not get healthy nodes killed.",
     query: { verbose: parameter.flag("List the checks.") },
     answers: {
-      200: { description: "The process is live.", body: { json: "Live" } },
+      200: { description: "The process is live.", headers: ["Carillon-Identity"], body: { json: "Live" } },
     },
     errors: [...unguarded, [503, "internal"]],
     curl: "curl localhost:4100/livez",
     serve: ({ server, given }) =>
-      checked("live", server.access.liveness(), given.verbose ? {} : null, "internal"),
+      checked(server.access, "live", server.access.liveness(), given.verbose ? {} : null, "internal"),
   }),
   "GET /readyz": route({
     id: "isReady",
@@ -51,7 +51,7 @@ export const healthRoutes: Routes = {
     answers: {
       200: {
         description: "The node is ready for requests.",
-        headers: ["Carillon-Cluster", "Carillon-Region"],
+        headers: ["Carillon-Cluster", "Carillon-Identity", "Carillon-Region"],
         body: { json: "Ready" },
       },
     },
@@ -123,6 +123,7 @@ async function readiness(
     ? await podChecks(access, readiness)
     : readiness.checks.filter(({ name }) => !excluded.includes(name));
   const reply = checked(
+    access,
     "ready",
     checks,
     given.verbose ? readiness.details() : null,
@@ -146,19 +147,21 @@ async function podChecks(access: Access, readiness: Readiness): Promise<readonly
 
 /** `facts`: additional fields for `verbose`; null without it. */
 function checked(
+  { identity }: Access,
   what: "live" | "ready",
   checks: readonly Check[],
   facts: Record<string, unknown> | null,
   code: ErrorCode,
 ): Reply {
   const failed = checks.filter(({ ok }) => !ok);
+  const headers = identity === undefined ? {} : { "carillon-identity": identity };
   if (failed.length === 0) {
-    return envelope("json", 200, facts === null ? { status: what } : { status: what, checks, ...facts });
+    return envelope("json", 200, { status: what, ...facts && { checks, ...facts } }, headers);
   }
   const reasons = failed.map(({ name, reason }) => `${name}: ${reason}`).join("; ");
   const error = new CarillonError(code, `Cannot report this node as ${what}: ${reasons}`, {
     retryable: true,
     facts: { checks, ...facts },
   });
-  return problemReply(error, {}, { status: 503, title: `Not ${what}` });
+  return problemReply(error, headers, { status: 503, title: `Not ${what}` });
 }
