@@ -52,7 +52,7 @@ export class Log {
   #trimmedEnd: Pick<Summary, "stamp" | "slots"> = { stamp: 0, slots: 0 };
   /**
    * One instance in `#indexEvery` is indexed, and so is the first one after `#indexBytes` of all
-   * groups together.
+   * groups together. So is the first untrimmed one, from which a restart learns `#trimmedEnd`.
    */
   readonly #indexEvery: number;
   readonly #indexBytes: number;
@@ -187,7 +187,7 @@ export class Log {
    * much of the journal would be kept until the next index entry.
    */
   #isIndexed(instance: Instance): boolean {
-    return instance % this.#indexEvery === 1 ||
+    return instance % this.#indexEvery === 1 || instance === this.#trimmed + 1 ||
       this.#volume.bytes - (this.#sparseIndex.at(-1)?.volume ?? 0) >= this.#indexBytes;
   }
 
@@ -354,6 +354,12 @@ export class Log {
     this.#trimmed = trimmed;
     this.#trimmedEnd = isExact ? this.#evicted : { stamp: kept!.stamp - 1, slots: kept!.slotBase };
     this.#trimIndex();
+    const next = this.get(trimmed + 1);
+    if (next !== undefined && this.#sparseIndex[0]?.instance !== next.instance) {
+      const { instance, stamp, slotBase } = next;
+      const bytes = this.#bytesEver - this.#bytes;
+      this.#sparseIndex.unshift({ instance, stamp, slotBase, bytes, volume: kept?.volume ?? 0 });
+    }
     return true;
   }
 

@@ -148,3 +148,24 @@ test("entries after the end of an epoch get no vote, and are dropped with its ba
   log.endBallot();
   expect([log.votable, log.last]).toEqual([2, 2]);
 });
+
+test.each([4, 5])(
+  "a restart keeps the first position of a log that was trimmed to %d of 5 entries",
+  (upTo) => {
+    const restarted = (log: Log): Log => {
+      const next = new Log(256, 10_000);
+      next.resetTo({ instance: log.last, ...log.summary(log.last)!, started: [], seen: [] }, log.sparseIndex);
+      next.restoreTrimmed(log.trimmed);
+      return next;
+    };
+    const volume = { bytes: 0 };
+    const first = new Log(256, 10_000, volume);
+    first.learn(0, run(1, 5, 1));
+    volume.bytes += 40_000;
+    first.trim(upTo, 5, { retainBytes: 10_000, retainEntries: 8_000 });
+    const second = restarted(first);
+    second.learn(5, run(6, 8, 1));
+    // A reader that resumes after a later position would otherwise be told that it has missed entries.
+    expect(restarted(second).trimmedEnd).toEqual({ stamp: (upTo + 1) * 10 - 1, slots: upTo });
+  },
+);
