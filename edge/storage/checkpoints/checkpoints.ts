@@ -182,9 +182,10 @@ export class Checkpoints {
       limits: this.#limits,
       isDiverged: (name) => this.#quarantine.has(name),
       findItem: (sum, size) => this.#maintenance.findItem(sum, size),
-      onNewerNeeded: (name) => {
-        for (const tracked of this.#tracked) {
-          if (tracked.replica.name === name) tracked.wanted = tracked.isStale = true;
+      onNewerNeeded: (name, isToResume) => {
+        for (const tracked of this.#tracked.filter(({ replica }) => replica.name === name)) {
+          tracked.wanted = true;
+          tracked.isStale ||= isToResume || holdsBack(tracked);
         }
       },
     });

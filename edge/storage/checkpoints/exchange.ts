@@ -20,6 +20,7 @@ import {
   formatSuffix,
   peekSuffix,
   pieceBytes,
+  trimSuffix,
 } from "./provider.ts";
 import { type Files, PartialFile } from "../data/partial_file.ts";
 import { type Found, Puller, type PullerOptions } from "./puller.ts";
@@ -111,9 +112,9 @@ export class Exchange {
     return best !== null || enough ? { best } : null;
   }
 
-  /** A member that is asked repeatedly without a transfer writes a newer checkpoint. */
+  /** Asks the members for the checkpoints that let this node trim its log. */
   askForNewer(replica: string, members: readonly NodeId[]): void {
-    void this.#offers(members, (node) => this.#puller.seek(node, replica + formatSuffix));
+    void this.#offers(members, (node) => this.#puller.seek(node, replica + trimSuffix));
   }
 
   /** Records that the fetched file was damaged. It is fetched from these nodes again only if no other is offered. */

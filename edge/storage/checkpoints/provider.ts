@@ -18,6 +18,8 @@ export const formatSuffix = "@2";
  */
 export const peekSuffix = "@peek";
 export const doneSuffix = "@done";
+/** Appended to a replica's name by a peer that needs to trim its log. Releases up to 0.5.0 ignore the request. */
+export const trimSuffix = "@trim";
 /** Data files have no position, but an offer must specify one after the start. */
 export const anyPosition: Position = { major: 1, group: 0, minor: 0 };
 const dataPattern = /^data-([0-9a-f]{32})$/;
@@ -60,8 +62,8 @@ export interface FileProviderOptions {
   readonly clock: Clock;
   readonly log: (message: string) => void;
   readonly findItem?: (sum: number, size: number) => { readonly id: string; readonly offset: number } | null;
-  /** A peer needs a newer checkpoint of this replica than this node has. */
-  readonly onNewerNeeded: (replica: string) => void;
+  /** A peer needs a newer checkpoint of this replica than this node has, to resume from it or only to trim its log. */
+  readonly onNewerNeeded: (replica: string, isToResume: boolean) => void;
   /** Whether this replica has diverged from the majority. Data files are content-addressed, and stay available. */
   readonly isDiverged?: (replica: string) => boolean;
 }
@@ -100,7 +102,10 @@ export class FileProvider {
       const asker = `${from} ${replica}`;
       const seeks = (this.#seeks.get(asker) ?? 0) + 1;
       this.#seeks.set(asker, seeks % seeksMax);
-      if (seeks === seeksMax) this.#options.onNewerNeeded(replica.slice(0, -formatSuffix.length));
+      if (seeks === seeksMax) this.#options.onNewerNeeded(replica.slice(0, -formatSuffix.length), true);
+    }
+    if (replica.endsWith(trimSuffix)) {
+      this.#options.onNewerNeeded(replica.slice(0, -trimSuffix.length), false);
     }
     this.#options.node.send(from, {
       kind: "offer",

@@ -134,3 +134,14 @@ slow.test("a node at its journal's limit gets idle peers to write their checkpoi
   expect(refusals(cluster)).not.toEqual([]);
   expect((await cluster.node("n1").kv.get("busy"))?.text()).toBe("399");
 });
+
+slow.test("a node that stays at its journal's limit does not keep idle peers writing checkpoints", async () => {
+  // No journal is this short.
+  await using cluster = await start({ nodes: [{ name: "n1" }, { name: "n2" }, { name: "n3" }] }, () => -100);
+  const made = async (): Promise<number> => {
+    await cluster.sleep(60_000);
+    return cluster.node("n2").components.checkpoints.stats().made;
+  };
+  const settled = await made();
+  expect([settled > 0, await made()]).toEqual([true, settled]);
+});
