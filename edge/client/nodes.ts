@@ -120,13 +120,13 @@ export class Nodes {
     return this.#cluster !== null && !!cluster && cluster !== this.#cluster;
   }
 
-  /** Records the cluster that a probe has found. If all URLs lead to the same new one, a restore has replaced the old. */
+  /** Records the cluster that a probe has found. If all given URLs lead to a new one, a restore has replaced the old. */
   found(node: Node, cluster: Node["cluster"], getsCalls: boolean = node.isResponsive): void {
     node.cluster = cluster;
     if (cluster !== undefined) node.heardAt = this.platform.clock.mono();
     if (!cluster) return;
     if (getsCalls) this.#cluster ??= cluster;
-    if (this.all.every((other) => other.cluster === cluster)) this.#cluster = cluster;
+    if (this.all.every((other) => other.isDiscovered || other.cluster === cluster)) this.#cluster = cluster;
     if (this.isForeign(node)) this.leave(node);
   }
 

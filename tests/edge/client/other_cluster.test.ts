@@ -1,7 +1,9 @@
 /** A client stays with its cluster when one of its URLs leads to another. */
 import { expect, test } from "bun:test";
+import { runtime } from "#runtime";
 import { parseTopology } from "../../../core/topology.ts";
 import { type ClientOptions, connect } from "../../../edge/client.ts";
+import { Nodes } from "../../../edge/client/nodes.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { notSent } from "../../../edge/requests/failure.ts";
 import type { Carillon } from "../../../mod.ts";
@@ -171,4 +173,12 @@ test("a client with one URL follows it, and a node that reports no id is accepte
   world.hidesId = true;
   await several.kv.put("l", "v");
   expect(world.strays).toEqual(["/v1/kv/k", "/v1/kv/l"]);
+});
+
+test("a discovered node that is gone does not keep a client from the restored cluster", () => {
+  const nodes = new Nodes(runtime, ["http://a", "http://b"]);
+  nodes.found(nodes.current, "old", true);
+  nodes.addDiscovered("http://c", { name: "c", region: "fra" });
+  for (const node of nodes.all.slice(0, 2)) nodes.found(node, "restored");
+  expect(nodes.isForeign({ cluster: "restored" })).toBe(false);
 });
