@@ -28,7 +28,7 @@ const watching: Known<api.RenewalWatchOptions> = {
 const conditional: Known<api.WriteOptions> = {
   ...idempotent,
   ifVersion: defined(
-    "ifVersion: undefined, flag, so the write is unconditional; to require that the key is as you read it, " +
+    "ifVersion: undefined, so the write is unconditional; to require that the key is as you read it, " +
       "pass { ifEntry: entry }, which also accepts null",
   ),
   ifEntry: true,

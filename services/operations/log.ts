@@ -22,7 +22,7 @@ const append: Known<api.AppendOptions> = {
   dueAt: true,
   id: true,
   expect: defined(
-    "expect: undefined, flag, so the append is unconditional; pass an offset, or leave the option out",
+    "expect: undefined, so the append is unconditional; pass an offset, or leave the option out",
   ),
 };
 const leasing = { leaseMs: true, maxTries: true, failures: true } as const;

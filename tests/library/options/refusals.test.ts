@@ -24,7 +24,10 @@ type Call = (c: any) => unknown;
 
 /** These return a promise, so they must reject rather than throw. */
 const rejected: readonly (readonly [Call, string])[] = [
-  [(c) => c.kv.put("k", "v", { ifVersion: undefined }), "pass { ifEntry: entry }"],
+  [
+    (c) => c.kv.put("k", "v", { ifVersion: undefined }),
+    "undefined, so the write is unconditional; to require that the key is as you read it, pass { ifEntry: entry }",
+  ],
   [(c) => c.kv.put("k", "v", { ttl: 60 }), 'did you mean "ttlMs" (in milliseconds)?'],
   [(c) => c.kv.put("k", "v", { ttl: undefined }), 'did you mean "ttlMs"'],
   [(c) => c.kv.put("k", "v", { version: null }), 'did you mean "ifVersion"?'],
@@ -47,7 +50,7 @@ const rejected: readonly (readonly [Call, string])[] = [
   [(c) => c.transact((tx: typeof c) => tx.put("k", "v", { ttl: 60 })), 'did you mean "ttlMs"'],
   [(c) => c.transact((tx: typeof c) => tx.scan({ prefx: "k" })), 'did you mean "prefix"'],
   [(c) => c.log("a").create({ retension: {} }), 'did you mean "retention"?'],
-  [(c) => c.log("a").append("x", { expect: undefined }), "expect: undefined"],
+  [(c) => c.log("a").append("x", { expect: undefined }), "expect: undefined, so the append"],
   [(c) => c.log("a").append("x", { generation: undefined }), "generation: undefined"],
   [(c) => c.log("a").trim(0, { generation: undefined }), "generation: undefined"],
   [(c) => c.log("a").trim(0, { insist: "false" }), "only true or false"],
