@@ -51,7 +51,7 @@ import {
 } from "../machines/kv/command.ts";
 import { requiredVersion } from "./condition.ts";
 import { KvEntry } from "./entry.ts";
-import { deadlineOf, keepingPut, lacksTtl } from "./kept_ttl.ts";
+import { deadlineOf, keepingPut, lacksTtl, wasTriedElsewhere } from "./kept_ttl.ts";
 import type { TxnResult } from "../machines/txn/machine.ts";
 import type { Content } from "../memory/content.ts";
 import { OverwrittenEntry } from "./overwritten.ts";
@@ -241,17 +241,24 @@ export class KvStore implements OnOneKey {
     const attempt = (isPlain: boolean): Promise<Reply<KvResult | TxnResult>> =>
       isPlain
         ? this.#orderIn(group, key, verb, encodePut(key, content.type, content.bytes, wanted), options)
-        : order<TxnResult>(context, { ...keepingPut(group, key, content, wanted), what, options });
+        : order<TxnResult>(context, { ...keepingPut(group, key, content, wanted, options), what });
     const isPossible = group !== metaId && orderer.topology.order.merge === "ts" &&
       (upgraded.reached(4) || await upgraded.supports(4, options));
     const isPlain = !isPossible || lacksTtl(machine, key, wanted);
-    const reply = await attempt(isPlain).catch((error: unknown) => {
-      // An earlier attempt with this idempotency key may have had the other form.
-      if (isPossible && error instanceof CarillonError && error.code === "key-reused") {
-        return attempt(!isPlain);
-      }
-      throw error;
-    });
+    // An earlier attempt with this idempotency key may have had the other form.
+    const isOtherForm = (error: unknown): boolean =>
+      isPossible && error instanceof CarillonError && error.code === "key-reused";
+    let reply = await attempt(isPlain).catch((error) =>
+      isOtherForm(error) ? attempt(!isPlain) : Promise.reject(error)
+    );
+    // After a move, its record causes no `key-reused`, and the repeat fails because of that attempt's own write.
+    if (
+      isPossible && wanted !== "present" &&
+      (reply.result.kind === "refused" || reply.result.kind === "lost") &&
+      wasTriedElsewhere(machine, reply.position, options)
+    ) {
+      reply = await attempt(!isPlain).catch((error) => isOtherForm(error) ? reply : Promise.reject(error));
+    }
     const { result, position } = reply;
     if (result.kind === "moved") {
       await remapped(context, this.#partitions, { key, group, what, options });

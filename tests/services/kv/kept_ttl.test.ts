@@ -1,6 +1,7 @@
 /** Updates and compare-and-sets keep a TTL, and calls that destroy refuse a prefix that ends inside a name. */
 import { expect, test } from "bun:test";
 import type { PurgingKv } from "../../../services/api.ts";
+import { defaultServiceLimits } from "../../../services/limits.ts";
 import type { Cluster } from "../../harness/cluster.ts";
 import { started } from "../revert/kit.ts";
 import { failure } from "../../harness/failure.ts";
@@ -62,4 +63,49 @@ test.each(["embedded", "client"])("%s: a prefix that ends inside a name needs in
   expect(await kv.revert(range, position, { insist: true, dryRun: true })).toMatchObject({ deleted: 1 });
   expect(await kv.deleteRange(range, { insist: true })).toMatchObject({ deleted: 1 });
   await kv.purge(range, { insist: true });
+});
+
+test("an update that keeps a TTL takes the largest key and value, and is one change to a watch", async () => {
+  await using cluster = await started(1);
+  const { kv } = cluster.node(1);
+  const { keyBytesMax, valueBytesMax } = defaultServiceLimits;
+  const key = "k".repeat(keyBytesMax);
+  const first = await kv.put(key, "1", { ttlMs: 60_000 });
+  if (!first.ok) throw new Error("the put was refused");
+  const result = await kv.update(key, new Uint8Array(valueBytesMax), { idempotencyKey: "once" });
+  expect(result).toMatchObject({ ok: true, expiresAtMs: first.expiresAtMs });
+  for await (const change of kv.watch({ key }, { after: first.version })) {
+    expect(change).toMatchObject({ kind: "put", entry: { expiresAtMs: first.expiresAtMs } });
+    break;
+  }
+  await kv.delete(key);
+  expect(await kv.update(key, "2")).toMatchObject({ ok: false, current: null });
+});
+
+test("updates keep the TTL while their key moves, and a repeat is recognized afterwards", async () => {
+  const groups = [{ name: "a", keys: [{ from: "", to: "m" }] }, { name: "b", keys: [{ from: "m" }] }];
+  await using cluster = await started(1, {}, { groups });
+  const { kv, admin } = cluster.node(1);
+  const ttl = { ttlMs: 600_000 };
+  await Promise.all([kv.put("a/k", "1", ttl), kv.put("a/expires", "1", ttl), kv.put("a/stays", "1")]);
+  const [entry, expires, stays] = await kv.getMany(["a/k", "a/expires", "a/stays"]);
+  const writes = async (): Promise<object[]> => [
+    await kv.update("a/k", "2", { idempotencyKey: "1" }),
+    await kv.put("a/expires", "2", { ifEntry: expires!, idempotencyKey: "2" }),
+    await kv.put("a/stays", "2", { ifEntry: stays!, idempotencyKey: "3" }),
+  ];
+  const replayed = (await writes()).map((first) => ({ ...first, replayed: true }));
+  await admin.moveKeys("b", { prefix: "a/" });
+  for (let isMoving = true; isMoving; isMoving = (await admin.config()).moves!.length > 0) {
+    expect(await kv.update("a/k", "3")).toMatchObject({ ok: true, expiresAtMs: entry!.expiresAtMs });
+  }
+  expect([await writes(), await writes()]).toEqual([replayed, replayed]);
+  expect((await kv.get("a/k"))!.text()).toBe("3");
+});
+
+test("an update works with the merge rr, which has neither TTLs nor transactions", async () => {
+  await using cluster = await started(1, {}, { order: { merge: "rr" } });
+  const { kv } = cluster.node(1);
+  await kv.put("k", "1");
+  expect(await kv.update("k", "2")).toMatchObject({ ok: true });
 });
