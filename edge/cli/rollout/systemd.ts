@@ -28,6 +28,7 @@ import {
   redirectScript,
   requireScript,
 } from "./node_files.ts";
+import { plaintextVariable } from "../deploy/image.ts";
 import { dropInsIn } from "../deploy/own_files.ts";
 import { bytesOf, textOf } from "./versions.ts";
 import { commandMs, logIn, outputOf, quote, slowMs, type Workspace } from "./workspace.ts";
@@ -150,6 +151,12 @@ echo "own:$(cat ${startedPath}/${node.name}.own 2>/dev/null):"`,
         `[ -s $key ] || key=${key}; [ ! -f ${invitation} ] || join=${invitation}`,
         `[ -f $key ] || [ -f $join ] ||
   { echo "its private key is missing; copy node.key from its data directory to ${key}" >&2; exit 1; }`,
+        // The unit may allow plain HTTP, and the check does not run in it.
+        `if grep -q '^Environment=.*${plaintextVariable}=on' ${
+          [unitFile, ...dropIns].map(quote).join(" ")
+        }; then
+  export ${plaintextVariable}=on
+fi`,
         `./carillon config check --config ${configFile} --node.name ${name} --node.data $data --node.key $key --node.join $join --listen.token file:${secretPaths.token}`,
       ]);
     }));

@@ -23,7 +23,7 @@ case $1 in
     install -d -o "$user" -g "$user" -m "$(setting StateDirectoryMode)" "/var/lib/$(setting StateDirectory)"
     ulimit -n "$(setting LimitNOFILE)" 2>/dev/null || true
     cd /
-    for variable in $(sed -n 's/^Environment=//p' "/etc/systemd/system/$last.service.d/10-machine.conf" 2>/dev/null); do
+    for variable in $(sed -n 's/^Environment=//p' "$unit" "/etc/systemd/system/$last.service.d/10-machine.conf" 2>/dev/null); do
       export "${variable?}"
     done
     # shellcheck disable=SC2046

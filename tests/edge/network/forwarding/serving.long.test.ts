@@ -53,7 +53,7 @@ test("a node with a token refuses the requests that a node without one passes on
     ["/v1/logs/jobs/records"],
     ["/v1/txn", { method: "POST", body: JSON.stringify({ ops: [{ get: secrets.key }] }) }],
     [`${path}-other`, { method: "PUT", body: "x" }],
-    ["/v1/kv?prefix=none", { method: "DELETE" }],
+    ["/v1/kv?prefix=none/", { method: "DELETE" }],
   ];
   const statuses = async (authorization: string): Promise<number[]> => {
     const found = [];
