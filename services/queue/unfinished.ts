@@ -9,7 +9,7 @@ import { awaitsConsumer } from "../log/consumers.ts";
 import { type Homed, plainName } from "../machines/log/command.ts";
 import { restoreConsumer } from "../machines/log/names.ts";
 import { countCancelled } from "../machines/queue/cancelled.ts";
-import { tableOf } from "../machines/queue/tables.ts";
+import { offsetOf, tableOf } from "../machines/queue/tables.ts";
 import { orderedKey } from "../memory/packed_map.ts";
 import { deadLetterCount } from "./dead_letters.ts";
 
@@ -53,7 +53,15 @@ export function checkSeek(
   const staying = spared.filter((offset) =>
     offset < to && !jobs.isGone(offset) && (consumer.open.has(offset) || jobs.waiting(name, consumer, offset))
   );
-  refuse(log, what, reachedBefore(context, log, name, to) - staying.length, 0);
+  let dropped = reachedBefore(context, log, name, to) - staying.length;
+  // Behind a backlog, the consumer has not yet reached a delayed job.
+  const [listed, now] = [new Set(spared), Math.floor(context.now())];
+  for (const { key } of queues.rows.byDueFrom(tableOf(log.name, "delays"), false, now + 1)) {
+    const offset = offsetOf(key);
+    const isSkipped = offset >= Math.max(consumer.next, first) && offset < to && !listed.has(offset);
+    if (isSkipped && jobs.exceptionFor(name, offset) === undefined) dropped++;
+  }
+  refuse(log, what, dropped, 0);
 }
 
 /** The unfinished jobs before `to` that the consumer has reached. */

@@ -86,6 +86,22 @@ describe.each([["embedded", "eu1"], ["embedded", "us1"], ["client", "us1"]] as c
       expect((await log.delete()).existed).toBe(true);
     });
 
+    test("a seek past a backlog is refused only for the jobs in it that are still delayed", async () => {
+      await using queue = await startQueue(front, node);
+      const { log, consumer } = queue;
+      await log.append("waiting");
+      await log.append("due", { delayMs: 100 });
+      await log.append("delayed", { delayMs: hourMs });
+      await log.append("cancelled", { delayMs: hourMs, id: "c" });
+      await log.append("hastened", { delayMs: hourMs, id: "h" });
+      await log.cancel("c");
+      await log.runJob((await log.jobs({ id: "h" })).jobs[0]!.key);
+      await until("one is due", async () => (await consumer.info()).delayed === 1);
+      expect(await failure(consumer.seek("tail-0"))).toMatchObject(refusal(1));
+      await consumer.seek("tail-0", { unfinished: [2] });
+      expect(await consumer.info()).toMatchObject({ waiting: 1, needed: 2 });
+    });
+
     test("a refused deletion counts dead jobs, and leaves its idempotency key unused", async () => {
       await using queue = await startQueue(front, node);
       const { log, consumer, take } = queue;
