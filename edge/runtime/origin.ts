@@ -20,7 +20,7 @@ export function ownOrigin(): Origin {
 }
 
 /** Package managers start a program through a symbolic link. An executable's script is not on disk. */
-function realPathOf(path: string): string {
+export function realPathOf(path: string): string {
   try {
     return realpathSync(path);
   } catch {

@@ -7,11 +7,13 @@ import { type Config, type ConfigSources, loadConfig, loadOwn } from "../../conf
 import { refuse } from "../../config/read.ts";
 import { invitationVariable } from "../../config/settings.ts";
 import { identifierOf, namesIn } from "../../runtime/directories.ts";
+import { realPathOf } from "../../runtime/origin.ts";
 import { isReadOnce } from "../../runtime/pipes.ts";
 import {
   absolutePath,
   besideFile,
   isDirectory,
+  isThere,
   readTextIfThere,
   replacePrivateText,
 } from "../../runtime/system.ts";
@@ -67,7 +69,9 @@ export async function checkFirstStart(
     refuse(`${file.path}: it is empty; restore it, or start without it`);
   }
   const [record, path] = [`${file.path}.started`, absolutePath(data)];
-  const earlier = (await readTextIfThere(record).catch(() => null))?.trim();
+  // The file may be a symbolic link to the one from which the node has run.
+  const found = await isThere(record) ? record : `${realPathOf(file.path)}.started`;
+  const earlier = (await readTextIfThere(found).catch(() => null))?.trim();
   if (isEmpty && isStandalone && earlier) {
     refuse(
       `node.data: "${path}" has no data, but this node has run before${
@@ -75,7 +79,7 @@ export async function checkFirstStart(
           ? "; check that its volume is mounted"
           : ` in "${earlier}"; set node.data to that path`
       }. If its disk is lost and it has peers, list them as "carillon config export" prints them. ` +
-        `Only to begin an empty store, delete "${record}"`,
+        `Only to begin an empty store, delete "${found}"`,
     );
   }
   if (isEmpty && chosen !== undefined && !await isDirectory(data)) {

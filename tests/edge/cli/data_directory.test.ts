@@ -1,6 +1,15 @@
 /** `start` finds the data directory that its file names, or refuses. It never begins an empty store in its place. */
 import { afterAll, expect } from "bun:test";
-import { existsSync, mkdirSync, mkdtempSync, realpathSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  realpathSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { open } from "../../../mod.ts";
@@ -63,6 +72,18 @@ slow.test("data in the working directory stays in use, and is remembered", async
   for (const cwd of ["etc", "other"]) {
     expect(await refusal(cwd)).toContain(`has run before in "${at("old/data")}"`);
   }
+});
+
+slow.test("a symbolic link to the file begins no store beside the link", async () => {
+  const { at, fill, served } = scene();
+  await fill("etc/data");
+  await served("etc");
+  for (const name of ["c.toml", "token"]) symlinkSync(at(`etc/${name}`), at(`other/${name}`));
+  const { code, stderr } = await runProgram(["start", "-c", "c.toml"], {
+    cwd: at("other"),
+    command: fromSource,
+  });
+  expect([code, stderr]).toEqual([2, expect.stringContaining(`has run before in "${at("etc/data")}"`)]);
 });
 
 slow.test("two directories are ambiguous only if both are this node's", async () => {
