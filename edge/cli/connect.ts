@@ -162,7 +162,7 @@ export function timeoutOf(call: Call): { readonly timeoutMs?: number } {
 /** For a command that `--timeout` would not end. */
 export function refuseTimeout(call: Call, instead: string): void {
   if (call.text("timeout") !== undefined) {
-    call.fail(`--timeout would not end it; leave it out, or use ${instead}`);
+    call.fail(`--timeout would not end it; leave it out. To end it, use ${instead}`);
   }
 }
 

@@ -1,5 +1,5 @@
 /** The settings of the store: the largest value, and the length of the history. */
-import { readDuration } from "../../services/call/arguments/duration.ts";
+import { monthsTrouble, readDuration } from "../../services/call/arguments/duration.ts";
 import { defaultServiceLimits, type ServiceLimits, valueBytesCeiling } from "../../services/limits.ts";
 import { refined, reject } from "../util/schema.ts";
 import { between, name, read } from "./read.ts";
@@ -20,7 +20,9 @@ export const historyMb = between(1, 4_096);
 /** A number without a unit would be seconds here, but megabytes in the setting beside it. */
 export const history = refined(name, (value) => {
   const ms = /[a-z]/i.test(value) ? readDuration(value, { minMs: 1_000 }) : null;
-  return typeof ms === "number" ? value : reject('must be a duration such as "30m", "24h" or "7d"');
+  return typeof ms === "number"
+    ? value
+    : reject(monthsTrouble(value) ?? 'must be a duration such as "30m", "24h" or "7d"');
 });
 
 /** `store.history` in milliseconds; null if it is not set. Throws `config`. */

@@ -68,7 +68,9 @@ const checkpoints = Object.fromEntries(
 
 const known: Known<NodeOptions> = {
   data: (value, call, { durability }: NodeOptions) =>
-    durability === "memory" || typeof value === "string" && value.trim() !== ""
+    value instanceof URL || /^https?:\/\//.test(String(value))
+      ? `${call} got a URL as data. Pass the path of a directory as text, or call open(url) to connect to a running node`
+      : durability === "memory" || typeof value === "string" && value.trim() !== ""
       ? null
       : `${call} got data: ${
         shown(value)

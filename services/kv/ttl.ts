@@ -8,6 +8,6 @@ export function checkTtl(ttlMs: number): Micros {
   if (typeof ttlMs === "number" && ttlMs > 0 && ttlMs <= durationMsMax) return Math.ceil(ttlMs * 1_000);
   throw new CarillonError(
     "bad-request",
-    `Cannot use ${ttlMs} ms as a time to live: it must be above 0 and at most 100 years`,
+    `Cannot use ${ttlMs} ms as a time to live: it must be a number above 0 and at most 100 years`,
   );
 }

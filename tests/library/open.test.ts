@@ -26,6 +26,8 @@ test.each<[unknown[], string]>([
   [[{ path: "./kept" }], 'did you mean "data"?'],
   [[{ data: undefined }], 'or durability: "memory"'],
   [[{ data: "" }], 'got data: ""'],
+  [[{ data: "http://localhost:4100" }], "call open(url)"],
+  [[{ data: new URL("file:///kept") }], "the path of a directory as text"],
   [[{ durability: undefined }], "got durability: undefined"],
   [[{}, { token: "t" }], "the second argument"],
   [[{ token: undefined }], "got token: undefined"],
