@@ -29,7 +29,7 @@ import type { Admin, CarillonWithAdmin } from "../admin/api.ts";
 import { checkOptions } from "../util/check_options.ts";
 import { copyOfData, copyOfOptions, copyOfValue } from "./copies.ts";
 import { settingExitCode } from "./exit_code.ts";
-import { currentScope, refusalInside } from "./transact_misuse.ts";
+import { currentScope, refusalInside, type Scope } from "./transact_misuse.ts";
 import type { CarillonHandle } from "./handle.ts";
 
 /** The methods that return a handle, and take no options. */
@@ -141,14 +141,13 @@ class Checker implements Invoker {
         ? null
         : refusalInside(operation.label);
       if (refusal !== null) throw refusal;
-      const scope = currentScope();
-      if (scope !== undefined && this.#runs?.has(scope)) {
-        for (const key of currentKeysOf(operation, args)) scope.bypass(key);
-      }
       if (refusesKey && optionsIn<api.IdempotentOptions>(operation, args)?.idempotencyKey !== undefined) {
         throw unusableKey(...refusesKey);
       }
-      return checkedCall<Result>(this.#target, operation, args);
+      const [result, scope] = [checkedCall<Result>(this.#target, operation, args), currentScope()];
+      return scope !== undefined && this.#runs?.has(scope)
+        ? bypassing(scope, operation, args, result) as Result
+        : result;
     } catch (error) {
       if (operation.isStream) throw error;
       return Promise.reject(error) as Result;
@@ -156,10 +155,24 @@ class Checker implements Invoker {
   }
 }
 
-/** The keys whose current values a call of `Kv` reads. */
-function currentKeysOf({ method }: Signature, [keys, options]: unknown[]): api.Key[] {
-  const isCurrent = /^(get|getMany|read)$/.test(method) && Object(options).at === undefined;
-  return isCurrent ? [keys].flat() as api.Key[] : [];
+/** Tells a run of `transact` the keys whose current values a call of `Kv` reads, and passes on the result. */
+function bypassing(scope: Scope, { method }: Signature, args: unknown[], result: unknown): unknown {
+  const isRange = method === "scan" || method === "list";
+  const { at, keysOnly } = Object(args[isRange ? 0 : 1]);
+  if (at !== undefined || keysOnly) return result;
+  if (/^(get|getMany|read)$/.test(method)) {
+    for (const key of [args[0]].flat()) {
+      scope.bypass(key as api.Key);
+    }
+  }
+  if (!isRange) return result;
+  const note = (entry: api.Entry) => (scope.bypass(entry.keyBytes), entry);
+  if (method === "scan") {
+    return (result as Promise<api.Page>).then((page) => (page.entries.forEach(note), page));
+  }
+  return (async function* () {
+    for await (const entry of result as AsyncIterable<api.Entry>) yield note(entry);
+  })();
 }
 
 class CheckedLog extends InvokedLog {

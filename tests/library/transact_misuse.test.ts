@@ -103,7 +103,16 @@ describe.each(["embedded", "HTTP"])("%s", (kind) => {
       async (tx) => tx.put("ada", plus(await kv.get("ada"))),
       async (tx) => tx.put("bob", plus((await kv.getMany(names))[1])),
       async (tx) => (await kit.carillon.session().kv.read("ada")).entry && tx.delete("ada"),
+      async (tx) => tx.put("ada", plus((await kv.scan({ prefix: "ada" })).entries[0])),
+      async (tx) => {
+        for await (const entry of kv.list({ prefix: "ada" })) tx.put(entry.key, plus(entry));
+      },
     ]);
+    await kit.carillon.transact(async (tx) => {
+      for await (const { key } of kv.list({ prefix: "eve" })) tx.put(key, plus(await tx.get(key)));
+      for await (const { key } of kv.list({ prefix: "bob", keysOnly: true })) tx.put(key, { json: 0 });
+      throw new RangeError("not refused");
+    }).catch((error) => expect(error).toBeInstanceOf(RangeError));
     const [{ position: at }, other] = [await kv.read("ada"), await kit.cluster.client(1)];
     await kit.carillon.transact(async (tx) => {
       tx.put("ada", plus(await kv.get("ada", { at })));
