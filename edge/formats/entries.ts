@@ -19,6 +19,8 @@ export interface NewEntry {
   readonly bytes: Uint8Array;
   /** Absent if the entry does not expire. */
   readonly expiresAtMs?: number;
+  /** The version that an export has recorded. The import gives the entry a new one. */
+  readonly exported?: string;
 }
 
 /** The entry's remaining TTL; null if it has expired. */
@@ -69,7 +71,7 @@ function naming<T>(what: string, check: () => T): T {
 }
 
 const utf8 = new TextEncoder();
-/** `version` and `position` refer to the source cluster, and are ignored. */
+/** `version` and `position` refer to the source cluster, and are not stored. */
 const entryFields = ["key", "key64", "version", "type", "text", "base64", "expiresAtMs"];
 const recordFields = ["offset", "position", "appendedAtMs", "type", "text", "base64"];
 
@@ -87,8 +89,12 @@ export function entryOfLine(line: Uint8Array, what: string): NewEntry {
   if (exact.byteLength === 0) throw badRequest(`Cannot read ${what}: it has no key`);
   const part = object.part("expiresAtMs");
   const ending = part === undefined ? undefined : utf8OrNull(line.subarray(part.from, part.to));
+  const version = object.part("version");
+  const exported = version &&
+    utf8OrNull(line.subarray(version.from, version.to))?.match(/^"([0-9a-f]{20})"$/)?.[1];
   return {
     key: exact,
+    ...exported && { exported },
     ...valueIn(object, what, "a list of keys without values cannot be imported"),
     ...expiryIn(ending === undefined ? undefined : Number(ending), what),
   };

@@ -52,7 +52,7 @@ export const problems: Readonly<Record<ErrorCode, Problem>> = {
   "exists-differently": problem(
     409,
     "Exists with other settings",
-    "The log exists with other settings. Creating a log again is possible only with the same ones. For a placement, its move was cancelled, or a later one has followed it.",
+    "The log exists with other settings. Creating a log again is possible only with the same ones. For a placement, its move was cancelled, or a later one has followed it. For an import, a key has a newer value.",
   ),
   "in-progress": problem(
     409,

@@ -1,7 +1,7 @@
 /** POST /v1/kv imports entries in the format that a streaming scan returns. */
 import { CarillonError } from "../../../../core/errors.ts";
 import { formatPosition, start } from "../../../../core/position.ts";
-import { extended } from "../../../../core/reasons.ts";
+import { errorFrom, extended } from "../../../../core/reasons.ts";
 import type { Kv, WriteResult } from "../../../../services/api.ts";
 import { counterKey, keysPrefix } from "../../../../services/machines/kv/etcd_layout.ts";
 import { binaryString } from "../../../../services/memory/bytes.ts";
@@ -34,11 +34,16 @@ export const importRoutes: Routes = {
     id: "putEntries",
     summary: "Import entries",
     runs: kvOperations.put,
-    details: "The body has the format of a streamed scan. Versions are ignored, " +
+    details: "The body has the format of a streamed scan. Entries get new versions, " +
       "and entries whose `expiresAtMs` has passed are skipped. " +
       "The import is not atomic: after a failure, `written` in the error is the number of entries written. " +
       "If a key occurs more than once, the last entry wins." +
       " If a line is invalid, nothing is written. `If-None-Match: *` skips existing keys.",
+    query: {
+      insist: parameter.flag(
+        "Overwrites newer values too. Without it, the import is refused if a key has another value, with a later version than its line.",
+      ),
+    },
     headers: parameter.createHeaders,
     refuses: {
       "if-match":
@@ -62,14 +67,14 @@ export const importRoutes: Routes = {
         body: { json: "WrittenEntries" },
       },
     },
-    errors: ["no-partition"],
+    errors: ["no-partition", "exists-differently"],
     curl:
       `curl localhost:4100/v1/kv -H 'Content-Type: application/x-ndjson' -d '{"key":"user/ada","type":"","text":"hello"}'`,
-    serve: writeEntries,
+    serve: (call) => writeEntries(call, call.given.insist),
   }),
 };
 
-async function writeEntries(call: RouteCall): Promise<Reply> {
+async function writeEntries(call: RouteCall, insist?: boolean): Promise<Reply> {
   const { server: { access }, limits, request, service: { kv } } = call;
   const condition = writeCondition(request.headers);
   const body = await readBody(request, limits.batchBodyBytesMax);
@@ -78,6 +83,7 @@ async function writeEntries(call: RouteCall): Promise<Reply> {
   for (const { key } of entries) call.authorize(key);
   // Where an import or a restore enters says nothing about where its keys belong, but `doctor` would advise a move.
   sessionOf(request)!.stopSampling();
+  if (condition.kind !== "absent" && !insist) await refuseNewer(call, entries);
   const left = call.remaining();
   const nowMs = unixMillis(access.time().time);
   const write = (entry: NewEntry) => {
@@ -90,6 +96,32 @@ async function writeEntries(call: RouteCall): Promise<Reply> {
   };
   const hasEtcd = entries.some(({ key }) => hasPrefix(key, keysPrefix));
   return call.answer(await written(entries, hasEtcd ? await afterCounter(call, entries, write) : write));
+}
+
+/** Bounds the values in memory. */
+const comparedMax = 100;
+
+/** An export may be edited and imported again, but must not undo later writes. The check precedes the writes. */
+async function refuseNewer(call: RouteCall, entries: readonly Listed[]): Promise<void> {
+  const dated = entries.filter(({ exported }) => exported !== undefined);
+  for (let from = 0; from < dated.length; from += comparedMax) {
+    const some = dated.slice(from, from + comparedMax);
+    const found = await call.service.kv.getMany(some.map(({ key }) => key), {
+      ...call.remaining(),
+      live: true,
+    });
+    const older = some.find(({ exported, bytes }, index) => {
+      const entry = found[index];
+      return entry && entry.version > exported! && binaryString(entry.bytes()) !== binaryString(bytes);
+    });
+    if (older === undefined) continue;
+    throw errorFrom("exists-differently", {
+      action: `import ${older.line}`,
+      text: "its key has a newer value",
+      remark:
+        ". Nothing was written. To keep existing keys, send If-None-Match: *. To overwrite them, add ?insist=1",
+    });
+  }
 }
 
 /** Null for an entry that has expired. */

@@ -342,6 +342,12 @@ test("a prefix that is too long, or whose move is cancelled", async () => {
   await askAll(cancelling.node, called("place"));
 });
 
+test("an import of an older value", async () => {
+  await using cluster = await start();
+  const body = JSON.stringify({ key: "user/ada", version: "0".repeat(20), text: "old" });
+  await askAll(cluster.node, called("putEntries"), { body });
+});
+
 test("a recovery that leaves damage", async () => {
   const control = {
     recovery: {
