@@ -22,7 +22,7 @@ async function newToken(name: string, prefix: string): Promise<string> {
     prefix,
     rights: ["consume"],
   }] as const;
-  return (await node.admin.createToken(name, { grants, insist: true })).token!;
+  return (await node.admin.createToken(name, { grants }, { insist: true })).token!;
 }
 
 const token = (): string | undefined => tokens[user.getStore()!];
