@@ -168,10 +168,7 @@ export class CredentialStore {
   }
 
   /** Applies `make` with compare-and-set, and calls it again after a conflict. Returns whether anything changed. */
-  async change(
-    make: CredentialChange,
-    { signal, effects, dryRun }: StoreCallOptions,
-  ): Promise<boolean> {
+  async change(make: CredentialChange, { signal, effects, dryRun }: StoreCallOptions): Promise<boolean> {
     const call = signal === undefined ? {} : { signal };
     const failed = (error: unknown): never => explain(error, "change the credentials");
     for (let tries = 0; tries < triesMax; tries++) {
@@ -180,9 +177,11 @@ export class CredentialStore {
       const credentials = make(stored);
       if (credentials === stored) return false;
       const createdAt = Object.fromEntries(credentials.map((one) => [one.name, this.createdAt(one)]));
-      const next: Stored = { format: formatOf(credentials), credentials, createdAt };
-      const bytes = new TextEncoder().encode(JSON.stringify(next));
       const { valueBytesMax } = defaultServiceLimits;
+      const bare: Stored = { format: formatOf(credentials), credentials };
+      // The positions must not block a revocation. Without them, credentials only reach less history.
+      const next = encode({ ...bare, createdAt }).length > valueBytesMax ? bare : { ...bare, createdAt };
+      const bytes = encode(next);
       if (bytes.length > valueBytesMax) {
         throw full("bytes of credentials and revoked subjects", valueBytesMax);
       }
@@ -317,6 +316,10 @@ function reusing<T extends Credential>(before: readonly T[], next: readonly T[])
 /** A release that knows only format 1 would ignore `requires`, and accept the JWTs that it excludes. */
 export function formatOf(credentials: readonly Credential[]): 1 | 2 {
   return credentials.some(({ issuer }) => issuer?.requires !== undefined) ? 2 : 1;
+}
+
+function encode(stored: Stored): Uint8Array {
+  return new TextEncoder().encode(JSON.stringify(stored));
 }
 
 /** Null for a format that this release cannot read. */

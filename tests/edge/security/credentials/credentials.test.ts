@@ -59,6 +59,16 @@ test("a closed node that cannot verify a token does not blame the quorum", async
   });
 });
 
+test("a token can be revoked in a full value without creation positions, as 0.5.0 stores it", async () => {
+  const credentials = Array.from({ length: 20 }, (_, n) => ({ name: `t${n}`, hash: `${n}`, grants: [] }));
+  const stored = (padding: string) =>
+    JSON.stringify({ format: 1, credentials: [{ ...credentials[0], padding }, ...credentials.slice(1)] });
+  await node.kv.put(credentialsKey, stored("x".repeat(2 ** 20 - stored("").length)));
+  const store = new CredentialStore(runtime.clock, { kv: node.kv });
+  expect(await store.change((all) => all.slice(0, -1), {})).toBe(true);
+  expect((await node.kv.get(credentialsKey))!.json<{ credentials: [] }>().credentials).toHaveLength(19);
+});
+
 describe("administration", () => {
   test("a token is shown once, tells its caller what it is, and works until it is revoked", async () => {
     await using admin = clientOf(await tokenFor(node, "ops", ["cluster admin"]));
