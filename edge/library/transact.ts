@@ -83,7 +83,7 @@ export async function transact<T>(
   for (let tries = 1;; tries++) {
     deadline.checkSignal();
     const beganAt = clock.mono();
-    const run = new Run(store, clock, deadline, keys, snapshot);
+    const run: Run = new Run(store, clock, deadline, keys, snapshot);
     let result: { readonly value: T } | { readonly thrown: unknown };
     try {
       result = { value: await run.execute(body) };

@@ -154,7 +154,7 @@ function checked(
   code: ErrorCode,
 ): Reply {
   const failed = checks.filter(({ ok }) => !ok);
-  const headers = identity === undefined ? {} : { "carillon-identity": identity };
+  const headers: Record<string, string> = identity === undefined ? {} : { "carillon-identity": identity };
   if (failed.length === 0) {
     return envelope("json", 200, { status: what, ...facts && { checks, ...facts } }, headers);
   }
