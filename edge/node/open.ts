@@ -33,6 +33,9 @@ import { distances, linkAddress, resolveOptions } from "./resolve.ts";
 import type { ServedCertificate } from "./ports/served_certificate.ts";
 import { type RunningNode, startNode, type StartNodeOptions } from "./start_node.ts";
 import { Traces } from "./monitoring/traces.ts";
+import { sleep } from "../util/timer.ts";
+
+const trimWaitMs = 10_000;
 
 /** What is no option for programs: an invitation, and what a simulator sets or observes. */
 export interface Internals extends Pick<StartNodeOptions, "limits" | "segmentBytes"> {
@@ -206,6 +209,15 @@ export async function openNode(
     const { readyWithinMs = null } = options;
     if (readyWithinMs === null && topology.nodes.length === 1) await untilReadyAlone();
     else if (readyWithinMs !== null && readyWithinMs > 0) await local.ready(readyWithinMs);
+    // A full journal is trimmed soon after the start. A program that exits at its first error would never get that far.
+    const waits = readyWithinMs !== 0 && topology.nodes.length === 1;
+    for (
+      let ms = 0;
+      waits && ms < trimWaitMs && node.orderer.throttled !== null && !node.orderer.full;
+      ms += 50
+    ) {
+      await sleep(runtime.clock, 50);
+    }
     if (reasonOf(crashed.error)?.kind === "edited-file") throw crashed.error;
     isOpen = true;
     return local;

@@ -13,7 +13,11 @@ const busyAndQuiet = {
   groups: [{ name: "busy", keys: [{ from: "", to: "q" }] }, { name: "quiet", keys: [{ from: "q" }] }],
 };
 
-function start(topology: TopologyInput = busyAndQuiet, slackSegments = () => 12): Promise<Cluster> {
+function start(
+  topology: TopologyInput = busyAndQuiet,
+  slackSegments = () => 12,
+  more = {},
+): Promise<Cluster> {
   return Cluster.start(withMeta(parseTopology(topology)), {
     durability: "sync",
     hasPageCache: true,
@@ -22,7 +26,10 @@ function start(topology: TopologyInput = busyAndQuiet, slackSegments = () => 12)
     // Peers keep the default sizes, or the sectors that an idle node writes would make their checkpoints due.
     options: (name) =>
       name === "n1"
-        ? { checkpoints: { everyBytes: segmentBytes, slackBytes: slackSegments() * segmentBytes, restMs: 0 } }
+        ? {
+          checkpoints: { everyBytes: segmentBytes, slackBytes: slackSegments() * segmentBytes, restMs: 0 },
+          ...more,
+        }
         : {},
   });
 }
@@ -101,6 +108,16 @@ slow.test("a journal that is beyond its limit at the start shrinks without any w
   await write(cluster, 600, 1);
   expect(refusals(cluster)).toHaveLength(1);
   expect((await cluster.node("n1").kv.get("busy"))?.text()).toBe("599");
+});
+
+slow.test("a standalone node with a full journal accepts the first write after it has opened", async () => {
+  let slackSegments = 1_000;
+  await using cluster = await start(busyAndQuiet, () => slackSegments, { readyWithinMs: undefined });
+  while (cluster.running("n1").checkpointing.journalStats().segments < 30) await runBriefly(cluster, 1, 10);
+  slackSegments = 12;
+  await cluster.restart(["n1"]);
+  await write(cluster, 1, 1);
+  expect(refusals(cluster)).toHaveLength(1);
 });
 
 slow.test("the last entries of many quiet groups do not pin a segment each", async () => {
