@@ -62,7 +62,7 @@ export class Horizons {
     if (!this.#positions.has(caller)) {
       const { credential, claims } = caller;
       const created = credentials.createdAt(credential) ??
-        positionAgo(context, credentials.loadedMsAgo(credential));
+        positionAgo(context, credentials.firstLoads.msAgo(credential.hash));
       const since = (ms: number): Version => {
         const issued = positionAgo(context, Math.max(0, nowMs() - ms));
         return issued > created ? issued : created;
@@ -75,6 +75,14 @@ export class Horizons {
       );
     }
     return this.#positions.get(caller)![isLaterPage ? 1 : 0];
+  }
+
+  /** Moves a horizon from `of` back, if a token of the configuration file has existed before this process. */
+  async settle({ credential }: Caller, horizon: Version): Promise<Version> {
+    if (horizon === present) return horizon;
+    const { credentials } = this.#options;
+    const recorded = await credentials.firstLoads.recorded(credential?.hash, () => credentials.catchUp());
+    return recorded !== undefined && recorded < horizon ? recorded : horizon;
   }
 
   positionAt(moment: Moment): Version {
@@ -115,7 +123,7 @@ export class KvWithinHorizon extends InvokedKv {
   override read(key: api.Key, options?: api.KvReadOptions): ReturnType<api.Kv["read"]> {
     const reading = this.#kv.read(key, options);
     return options?.at === undefined ? reading : reading.then(async (read) => {
-      const horizon = read.entry && this.#after(read.position, kvOperations.read, key);
+      const horizon = read.entry && await this.#after(read.position, kvOperations.read, key);
       if (horizon !== null && await this.#isGone(read.entry!, horizon, options)) throw this.#refusal(horizon);
       return read;
     });
@@ -128,7 +136,7 @@ export class KvWithinHorizon extends InvokedKv {
     const isCurrent = options.at === undefined && options.cursor === undefined;
     const horizon = isCurrent
       ? null
-      : this.#after(position, kvOperations.scan, options, options.at === undefined);
+      : await this.#after(position, kvOperations.scan, options, options.at === undefined);
     if (
       horizon !== null && !this.#horizons.expects(this.#caller, nextPage(options, position, options.cursor))
     ) {
@@ -146,7 +154,7 @@ export class KvWithinHorizon extends InvokedKv {
     const counted = await this.#kv.count(options);
     const horizon = options.at === undefined
       ? null
-      : this.#after(counted.position, kvOperations.count, options);
+      : await this.#after(counted.position, kvOperations.count, options);
     if (horizon === null) return counted;
     const later = await this.#kv.count({ ...boundsOf(options), ...stateAt(horizon, options) });
     if (later.count < counted.count) throw this.#refusal(horizon);
@@ -162,7 +170,7 @@ export class KvWithinHorizon extends InvokedKv {
     ];
     const bounds = { start: binaryBytes(need.from), ...need.to !== null && { end: binaryBytes(need.to) } };
     for (const at of positions) {
-      const horizon = this.#after(at, kvOperations.revert, range);
+      const horizon = await this.#after(at, kvOperations.revert, range);
       const step = JSON.stringify([at, need.from, need.to]);
       if (horizon === null || given && this.#horizons.expects(this.#caller, step)) continue;
       const scan = { ...bounds, ...limitsOf(options), at, keysOnly: true };
@@ -188,13 +196,14 @@ export class KvWithinHorizon extends InvokedKv {
   override watch(range: api.WatchRange, options?: api.WatchOptions): api.Watch {
     if (options?.after === undefined) return this.#kv.watch(range, options);
     const after = this.#horizons.positionAt(options.after);
-    const position = this.#after(after, kvOperations.watch, range);
-    if (position === null) return this.#kv.watch(range, { ...options, after });
+    const position = this.#horizons.of(this.#caller, needsOf(kvOperations.watch as Operation, [range]));
+    if (position === null || position <= after) return this.#kv.watch(range, { ...options, after });
     // A reader with a position wants to become current. One with a time asks for the history itself.
     const resumes = isPosition(options.after);
     const withholds = async (entry: Entry): Promise<boolean> => {
-      const isGone = await this.#isGone(entry, position, options);
-      if (isGone && !resumes) throw this.#refusal(position);
+      const settled = await this.#horizons.settle(this.#caller, position);
+      const isGone = entry.version <= settled && await this.#isGone(entry, settled, options);
+      if (isGone && !resumes) throw this.#refusal(settled);
       return isGone;
     };
     const horizon: Horizon = { position, withholds };
@@ -202,9 +211,16 @@ export class KvWithinHorizon extends InvokedKv {
   }
 
   /** The horizon for the keys of a call, if it is after the position. */
-  #after(position: Version, operation: Operation<never>, keys: unknown, isLaterPage = false): Version | null {
+  async #after(
+    position: Version,
+    operation: Operation<never>,
+    keys: unknown,
+    isLaterPage: boolean = false,
+  ): Promise<Version | null> {
     const horizon = this.#horizons.of(this.#caller, needsOf(operation as Operation, [keys]), isLaterPage);
-    return horizon !== null && position < horizon ? horizon : null;
+    if (horizon === null || horizon <= position) return null;
+    const settled = await this.#horizons.settle(this.#caller, horizon);
+    return position < settled ? settled : null;
   }
 
   async #isGone({ keyBytes, version }: Entry, horizon: Version, options: api.CallOptions): Promise<boolean> {

@@ -150,6 +150,11 @@ export class Session {
     return this.#stages.horizons.of(this.#caller, needs);
   }
 
+  /** See `Horizons.settle`. */
+  settle(horizon: Version): Promise<Version> {
+    return this.#stages.horizons.settle(this.#caller, horizon);
+  }
+
   /**
    * Calls `revoked` once the token is no longer valid or has lost a right that the request needs, possibly immediately.
    * `needs`: those of the watches of a stream. Returns a function that unsubscribes.

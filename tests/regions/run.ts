@@ -521,9 +521,17 @@ class Run implements Stage {
     const explained = new Set(
       this.calls.filter((call) => !call.isRead && call.outcome !== "refused").map(({ position }) => position),
     );
+    // A compare-and-set keeps the deadline of the entry that it replaces.
+    const keeping = new Set<string | null>(
+      this.calls.filter(({ steps }) => steps.map(({ kind }) => kind).join() === "check,put").map(({ id }) =>
+        id
+      ),
+    );
     return changes.filter(({ value, position }) => value === null && !explained.has(position)).map(
       ({ key, position }): Call => {
-        const written = changes.findLast((change) => change.key === key && change.position < position)!;
+        const written = changes.findLast((change) =>
+          change.key === key && change.position < position && !keeping.has(change.value)
+        )!;
         const ageMicros = parsePosition(position)!.major - parsePosition(written.position)!.major;
         demand(
           ageMicros >= 100_000,

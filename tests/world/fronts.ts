@@ -49,7 +49,8 @@ export class Fronts {
   #credentials: readonly TokenCredential[] = scopedTokens.map((token, at) => ({
     name: `data${at || ""}`,
     hash: hashOf(token),
-    grants: dataGrants,
+    // Without `history`, a watch may skip values until the cluster has recorded the token's first load.
+    grants: [...dataGrants, { kind: "keys", prefix: "", rights: ["read", "history"] }],
   }));
 
   constructor(world: World, prng: Prng, buggify: Buggify, onArrival: (node: NodeId, bytes: number) => void) {

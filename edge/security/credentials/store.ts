@@ -12,6 +12,7 @@ import { failureLog } from "../../util/failure_log.ts";
 import type { Timers } from "../../util/timer.ts";
 import { type CredentialChange, full, isSame } from "./changes.ts";
 import type { Credential, IssuerCredential, TokenCredential } from "./record.ts";
+import { FirstLoads } from "./first_loads.ts";
 import { grantWarnings } from "./grant_warnings.ts";
 
 /** In the configuration group, whose keys no data route can name. */
@@ -50,15 +51,15 @@ export interface StoreCallOptions {
 }
 
 export class CredentialStore {
+  readonly firstLoads: FirstLoads;
   readonly #clock: Timers;
   readonly #options: CredentialStoreOptions;
   readonly #closing = new AbortController();
   readonly #listeners = new Set<() => void>();
   #configured: readonly TokenCredential[] = [];
   #stored: readonly Credential[] = [];
-  /** By `identityOf`: the position of each stored credential, and the monotonic time at which each configured one was loaded. */
+  /** By `identityOf`: the position of each stored credential. */
   #createdAt = new Map<string, Version>();
-  #loadedAt = new Map<string, number>();
   #byName = new Map<string, Credential>();
   #byHash = new Map<string, TokenCredential>();
   #issuers: readonly IssuerCredential[] = [];
@@ -75,6 +76,7 @@ export class CredentialStore {
   constructor(clock: Timers, options: CredentialStoreOptions = { kv: null }) {
     this.#clock = clock;
     this.#options = options;
+    this.firstLoads = new FirstLoads(clock, options.kv);
   }
 
   /** Those of the configuration file. */
@@ -105,12 +107,6 @@ export class CredentialStore {
     return this.#createdAt.get(identityOf(credential));
   }
 
-  /** How long ago this node loaded a credential of its configuration file; 0 for any other. */
-  loadedMsAgo(credential: Credential): number {
-    const now = this.#clock.mono();
-    return now - (this.#loadedAt.get(identityOf(credential)) ?? now);
-  }
-
   onChange(listener: () => void): void {
     this.#listeners.add(listener);
   }
@@ -119,12 +115,11 @@ export class CredentialStore {
   configure(credentials: readonly TokenCredential[]): { readonly added: number; readonly gone: number } {
     const before = this.#configured;
     this.#configured = reusing(before, credentials);
-    this.#loadedAt = new Map(
-      credentials.map(identityOf).map((id) => [id, this.#loadedAt.get(id) ?? this.#clock.mono()]),
-    );
+    this.firstLoads.configure(credentials.map(({ hash }) => hash));
     const added = this.#configured.filter((one) => !before.includes(one)).length;
     const gone = before.length - (credentials.length - added);
     if (added + gone > 0) this.#index();
+    if (added > 0 && this.#isFollowing) void this.#recordLoads();
     return { added, gone };
   }
 
@@ -133,6 +128,7 @@ export class CredentialStore {
     if (this.#isFollowing || this.#options.kv === null) return;
     this.#isFollowing = true;
     void this.#follow(this.#options.kv);
+    void this.#recordLoads();
   }
 
   close(): void {
@@ -269,6 +265,18 @@ export class CredentialStore {
         await sleep(this.#clock.after, retryMs, signal);
       } finally {
         begun.abort();
+      }
+    }
+  }
+
+  async #recordLoads(): Promise<void> {
+    const { signal } = this.#closing;
+    while (!signal.aborted) {
+      try {
+        return await this.firstLoads.record(signal);
+      } catch (error) {
+        if (error instanceof CarillonError && error.code === "closed") return;
+        await sleep(this.#clock.after, retryMs, signal);
       }
     }
   }

@@ -2,6 +2,8 @@
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { credentialsKey } from "../../../edge/security/credentials/store.ts";
+import type { TokenCredential } from "../../../edge/security/credentials/record.ts";
+import { hashOf } from "../../../edge/security/credentials/secret.ts";
 import { type Kv, open } from "../../../mod.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
@@ -31,6 +33,30 @@ async function deleted(kv: Kv, key: string): Promise<string> {
 function readAt(kv: Kv, key: string, at: string): Promise<unknown> {
   return kv.get(key, { at }).then((entry) => entry?.text(), ({ code }) => code);
 }
+
+test("a token of the configuration file keeps its history across a restart, and gains none", async () => {
+  const credentials: TokenCredential[] = [];
+  const topology = withMeta(parseTopology({ nodes: [{ name: "n1" }] }));
+  const options = () => ({ token: root, credentials });
+  await using cluster = await Cluster.start(topology, { durability: "sync", options });
+  await cluster.settled();
+  const before = await deleted(cluster.node("n1").kv, "before");
+  const token = "a-token-of-the-configuration-file";
+  credentials.push({ name: "app", hash: hashOf(token), grants: grants("keys *=read") });
+  cluster.node("n1").changeTokens([root], credentials);
+  await cluster.sleep(1_000);
+  const after = await deleted(cluster.node("n1").kv, "after");
+  await cluster.restart(["n1"]);
+  await cluster.ready();
+  const { kv } = await cluster.client("n1", token);
+  const seen = [];
+  for await (const change of kv.watch({ prefix: "" }, { after: before })) {
+    if (change.kind === "caught-up") break;
+    seen.push(change.kind === "put" ? change.entry.key : `-${change.key}`);
+  }
+  expect([seen, await readAt(kv, "before", before), await readAt(kv, "after", after)])
+    .toEqual([["-before", "after", "-after"], "compacted", "secret"]);
+});
 
 test("a token that 0.5.0 stored keeps its history across a restart and later changes", async () => {
   await using cluster = await start();
@@ -75,6 +101,8 @@ for (const [event, cause] of Object.entries(events)) {
       await cluster.ready();
       const node = cluster.node("n1");
       const before = await deleted(node.kv, "before");
+      // A JWT's horizon counts whole milliseconds.
+      await cluster.sleep(5);
       const token = kind === "jwt" ? await signer.sign() : await tokenFor(node, "new", ["keys *=read"]);
       const { kv } = await cluster.client("n1", token);
       expect(await readAt(kv, "before", before)).toBe("compacted");

@@ -146,11 +146,11 @@ export class WatchStream {
       Array.from(wanted, async (start) => [start, await before(start)] as const),
     );
     // Events are read with the node's own rights.
-    const limit = this.#session.horizon([needOf(storedKeys)]) ?? "";
-    const isEarly = starts.some(([, mark]) =>
-      typeof mark !== "number" && mark !== now && mark.position < limit
-    );
-    const horizon = !isEarly
+    const startsBefore = (position: string): boolean =>
+      starts.some(([, mark]) => typeof mark !== "number" && mark !== now && mark.position < position);
+    const bound = this.#session.horizon([needOf(storedKeys)]) ?? "";
+    const limit = startsBefore(bound) ? await this.#session.settle(bound) : "";
+    const horizon = !startsBefore(limit)
       ? 0
       : limit < now.position
       ? await this.#facade.revisions.atOrAfter(limit)

@@ -220,7 +220,7 @@ slow.test("responses do not depend on unreadable entries, and unwritable entries
           keys.map((key) => node.kv.put(bytesOf(key), may(held, "read", key) ? "1" : "secret")),
         );
         await node.admin.revokeCredential("tested");
-        tokens.push((await node.admin.createToken("tested", { grants })).token!);
+        tokens.push((await node.admin.createToken("tested", { grants }, { insist: true })).token!);
       }
       const isProtected = (key: string): boolean => !may(held, "write", key);
       const before = await entriesOf(full, isProtected);
