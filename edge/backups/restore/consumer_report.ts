@@ -21,20 +21,21 @@ export interface RestoredConsumer {
 const linesMax = 20;
 
 /** One line for each, for standard error. */
-export function describeConsumers(all: readonly RestoredConsumer[]): readonly string[] {
+export function describeConsumers(all: readonly RestoredConsumer[], isDry = false): readonly string[] {
+  const [was, has, had] = isDry ? ["would be", "would have", "has"] : ["was", "has", "had"];
   const lines = all.slice(0, linesMax).map(({ log, consumer, action, before, saved, jobs }) => {
     const name = `consumer "${consumer}" of log "${log}"`;
     const now = count(jobs, "unfinished job");
-    if (action === "kept") return `${name} keeps its progress: it has ${now}, and the backup has ${saved}`;
-    const done = action === "placed" ? "was placed as in the backup" : "was moved back to the backup";
+    if (action === "kept") return `${name} keeps its progress: it ${has} ${now}, and the backup has ${saved}`;
+    const done = action === "placed" ? "placed as in the backup" : "moved back to the backup";
     // With `keep`, cancellations stay in force, so the difference is not the number of later jobs.
     const later = jobs === saved
       ? ""
       : jobs > saved && action === "replaced"
       ? `, ${jobs - saved} of them appended after the backup`
       : `, and the backup has ${saved}`;
-    return `${name} ${done}: it has ${now}${later}; ${
-      before === undefined ? "it did not exist" : `it had ${before}`
+    return `${name} ${was} ${done}: it ${has} ${now}${later}; ${
+      before === undefined ? "it did not exist" : `it ${had} ${before}`
     }`;
   });
   if (all.length > linesMax) {

@@ -1,11 +1,12 @@
 /** Writes the parts of a backup into a running cluster of any topology, and verifies the counts. */
 import { CarillonError } from "../../../core/errors.ts";
 import { parsePosition } from "../../../core/position.ts";
-import type { Carillon } from "../../../services/api.ts";
+import type { Carillon, Queue } from "../../../services/api.ts";
 import type { Missing } from "../../../services/backup/missing.ts";
 import type { BackupSection, SavedEntry, SavedLog, SavedRecord } from "../file/content.ts";
 import { refusePartial } from "../file/missing.ts";
 import type { RestoredConsumer } from "./consumer_report.ts";
+import { dryLog } from "./dry_run.ts";
 import { EtcdOrder } from "./etcd_order.ts";
 import { LogRestore } from "./restore_log.ts";
 import { type Retry, withRetries } from "./retry.ts";
@@ -47,6 +48,8 @@ export interface RestoreOptions {
   readonly only?: Selection | undefined;
   /** Accept a backup that is partial. */
   readonly partial?: boolean;
+  /** Changes no log. `writeEntries` must then write nothing either. */
+  readonly dryRun?: boolean;
   readonly timeoutMs?: number;
   /** Default: retries on the system's clock. */
   readonly withRetries?: Retry;
@@ -173,10 +176,12 @@ export class Restore {
   }
 
   async #openLog(saved: SavedLog): Promise<void> {
-    const { keep, timeoutMs, only, shardOf } = this.#options;
+    const { keep, timeoutMs, only, shardOf, dryRun = false } = this.#options;
     if (only?.hasLog(saved) === false) return;
-    const log = new LogRestore(this.#target.log(saved.name), saved, {
+    const target = this.#target.log(saved.name);
+    const log = new LogRestore(dryRun ? dryLog(target as Queue) : target, saved, {
       keep,
+      dryRun,
       savedAt: this.#savedAt,
       counts: this.counts,
       call: timeoutMs === undefined ? {} : { timeoutMs },

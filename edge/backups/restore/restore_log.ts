@@ -33,10 +33,15 @@ import { checkReaches, LogWriter } from "./write_log.ts";
 /** A backup has these if it was taken during a restore. */
 const temporary: readonly string[] = [restoreConsumer, witness];
 
+interface LogRestoreOptions extends QueueRestoreOptions {
+  /** The log is a `dryLog`. */
+  readonly dryRun: boolean;
+}
+
 export class LogRestore {
   readonly #log: Queue;
   readonly #saved: SavedLog;
-  readonly #options: QueueRestoreOptions;
+  readonly #options: LogRestoreOptions;
   readonly #jobs: SavedJobs;
   /** The saved retention, without the limits that this cluster cannot apply. */
   #retention: Retention | undefined;
@@ -55,13 +60,13 @@ export class LogRestore {
   #uncompared = 0;
   #areConsumersPlaced = false;
   #missingJobs = 0;
-  readonly #consumers: { readonly saved: SavedConsumer; readonly isPlaced: boolean }[] = [];
+  readonly #consumers: { readonly saved: SavedConsumer; isPlaced: boolean }[] = [];
   /** What could not be restored, although the rest of the log was. */
   readonly problems: string[] = [];
   /** Valid after `finish`. */
   readonly report: RestoredConsumer[] = [];
 
-  constructor(log: Log, saved: SavedLog, options: QueueRestoreOptions) {
+  constructor(log: Log, saved: SavedLog, options: LogRestoreOptions) {
     this.#log = log as Queue;
     this.#saved = saved;
     this.#options = options;
@@ -127,7 +132,9 @@ export class LogRestore {
     const log = this.#log;
     await this.#afterConsumers();
     await this.#queue?.finish(this.#jobs);
-    const consumers = this.#consumers.length === 0 ? [] : await withRetries(() => log.consumers(call));
+    const consumers = this.#consumers.length === 0
+      ? []
+      : await withRetries(() => this.#options.dryRun ? this.#foresee() : log.consumers(call));
     const info = await withRetries(() => log.info(call));
     if (info.generation !== this.#generation) {
       this.problems.push(`Cannot restore log "${this.name}": it was deleted meanwhile`);
@@ -170,6 +177,41 @@ export class LogRestore {
       "exists-differently",
       `Cannot restore log "${this.name}": it has other jobs, such as record ${other.offset}, which is newer than the backup`,
     );
+  }
+
+  /** For a dry run: what `placeConsumer` would decide, and the jobs that each consumer would then have. */
+  async #foresee(): Promise<readonly ConsumerInfo[]> {
+    const { keep, call } = this.#options;
+    const { first, next } = await this.#log.info(call);
+    const [end, known] = [this.#saved.next, this.#known];
+    const all = known - first - this.#jobs.cancelled(first, known);
+    const foreseen: ConsumerInfo[] = [];
+    for (const one of this.#consumers) {
+      const { name } = one.saved;
+      const was = this.#was(name);
+      const isKept = keep && was !== undefined &&
+        (hasWorked(was) || was.retried + was.leased > 0 || was.waiting < all ||
+          one.saved.next < first && known >= end);
+      one.isPlaced = !isKept;
+      let waiting = this.#jobs.count(name);
+      if (isKept) waiting += was.waiting + was.leased - this.#jobs.count(name, known);
+      else if (was === undefined) waiting += next - Math.max(first, end);
+      else if (known > end) waiting += await this.#countLater(name);
+      foreseen.push({ ...was!, name, waiting, leased: 0 });
+    }
+    return foreseen;
+  }
+
+  /** The consumer's unfinished jobs that were appended after the backup. */
+  async #countLater(consumer: string): Promise<number> {
+    let later = 0;
+    let cursor: string | undefined;
+    do {
+      const page = await this.#log.jobs({ ...this.#options.call, consumer, limit: 1_000, cursor });
+      later += page.jobs.filter(({ offset, state }) => offset >= this.#saved.next && state !== "dead").length;
+      cursor = page.cursor;
+    } while (cursor !== undefined);
+    return later;
   }
 
   async #hold(): Promise<void> {
@@ -375,7 +417,7 @@ function ifOlder(error: unknown): null {
   return ifAbsent(error);
 }
 
-function ifAbsent(error: unknown): null {
+export function ifAbsent(error: unknown): null {
   if (error instanceof CarillonError && error.code === "not-found") return null;
   throw error;
 }

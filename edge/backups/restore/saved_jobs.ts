@@ -89,6 +89,12 @@ export class SavedJobs {
     return count;
   }
 
+  /** The number of cancelled records in this range. */
+  cancelled(from: number, end: number): number {
+    return [...this.#dues.values()].filter(([at, dueMs]) => dueMs === Infinity && at >= from && at < end)
+      .length;
+  }
+
   /** A row of cancellations also has the bits of trimmed records, which mean nothing. */
   #traitsOfReached(offset: number, traits: number): number {
     const isCancelled = offset >= this.#log.first && this.#dues.get(offset)?.[1] === Infinity;

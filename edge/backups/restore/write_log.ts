@@ -77,13 +77,6 @@ export class LogWriter {
     for (const batch of batchesOf(records)) await this.#options.withRetries(() => this.#append(batch));
   }
 
-  /** Throws the `exists-differently` of `write`, and writes nothing. */
-  async check(records: readonly NumberedRecord[]): Promise<void> {
-    for (const batch of batchesOf(records.filter(({ offset }) => offset < this.#next))) {
-      await this.#options.withRetries(() => this.#compare(batch));
-    }
-  }
-
   async #append(records: readonly NumberedRecord[]): Promise<void> {
     const { offset } = records[0]!;
     if (offset > this.#next) {

@@ -9,14 +9,14 @@ import type { CarillonWithAdmin, Credential } from "../../admin/api.ts";
 import type { Head } from "../../backups/file/content.ts";
 import { refusePartial } from "../../backups/file/missing.ts";
 import { describeConsumers } from "../../backups/restore/consumer_report.ts";
+import { dryKv } from "../../backups/restore/dry_run.ts";
 import { advancingCounter } from "../../backups/restore/etcd_counter.ts";
 import type { Joined } from "../../backups/restore/parts.ts";
 import { some } from "../../backups/restore/plan.ts";
 import { Restore, type RestoreOptions } from "../../backups/restore/restore.ts";
 import { retriesOn } from "../../backups/restore/retry.ts";
 import { shardsOfLogs } from "../../backups/restore/shards.ts";
-import { writeEntries, type Written } from "../../backups/restore/write_entries.ts";
-import { checkReaches, LogWriter, noRecords } from "../../backups/restore/write_log.ts";
+import { writeEntries, writeSingly, type Written } from "../../backups/restore/write_entries.ts";
 import { otherCluster } from "../../backups/stored/choice.ts";
 import { parseName } from "../../backups/stored/layout.ts";
 import { rangeText } from "../../cluster/changes/keys.ts";
@@ -211,8 +211,11 @@ async function restoreInto(
   });
   const isEmpty = existing === undefined ||
     awaited !== undefined && only === undefined && await found() === null;
-  if (!call.on("dry-run")) await announceRestore(call, carillon, head, isEmpty && prefix === undefined);
-  const restoring = call.on("dry-run") ? null : await restoreData(call, carillon, backup, {
+  const isDry = call.on("dry-run");
+  if (!isDry) await announceRestore(call, carillon, head, isEmpty && prefix === undefined);
+  // `rollout restore` sends only the head, to learn what a group needs, and then restores what it can.
+  const isHeadOnly = isDry && head.joined !== undefined && group !== undefined;
+  const restoring = isHeadOnly ? null : await restoreData(call, carillon, backup, {
     keep: existing !== "replace",
     isEmpty,
     only,
@@ -222,11 +225,7 @@ async function restoreInto(
         ? shardsOfLogs(await carillon.admin.config(timeoutOf(call)))
         : undefined,
   });
-  // `rollout restore` sends only the head, to learn what a group needs, and then restores what it can.
-  const isHeadOnly = head.joined !== undefined && group !== undefined;
-  const problems = restoring?.problems ??
-    (isHeadOnly ? new Map() : await conflictingLogs(call, carillon, backup, only, isEmpty));
-  for (const [name, problem] of only?.problems ?? []) problems.set(name, problem);
+  for (const [name, problem] of only?.problems ?? []) restoring?.problems.set(name, problem);
   if (isSomething === undefined && restoring?.problems.size === 0) {
     const { keys, logs, existing, ended } = restoring.counts;
     if (keys + logs + existing + ended === 0) await onNothing();
@@ -243,18 +242,11 @@ async function restoreInto(
     ...credentials && { credentials },
     ...quotas && { quotas },
   };
-  if (restoring?.problems.size === 0) {
+  if (!isDry && restoring?.problems.size === 0) {
     await checkCluster(call, carillon.admin, (group) => isTarget(call, carillon, group));
     await finishRestore(call, carillon, target, head);
   }
   if (restoring !== null) return await report(call, restoring, { ...missing && { missing }, ...settings });
-  if (problems.size > 0 && !isHeadOnly) {
-    throw errorFrom("exists-differently", {
-      action: "restore every log",
-      text: [...problems.values()].join("; "),
-      remark: ". Everything else would be restored; nothing was changed (dry run)",
-    }, { facts: { logs: [...problems.keys()] } });
-  }
   const needed = head.joined && only && neededOf(only, backup);
   if (call.output.format !== "text") await call.output.json({ dryRun: true, ...settings, needed });
   else await call.output.note("Nothing was changed (dry run)");
@@ -308,6 +300,9 @@ async function omissionsOf(
   }];
 }
 
+/** `overwrites`: how many of the keys exist. Only a dry run reads them. */
+type Restored = Restore & { readonly overwrites: number };
+
 async function restoreData(
   call: Call,
   carillon: Carillon,
@@ -315,12 +310,19 @@ async function restoreData(
   { keep, isEmpty, only, homes, shardOf }: Pick<RestoreOptions, "keep" | "only" | "homes" | "shardOf"> & {
     readonly isEmpty: boolean;
   },
-): Promise<Restore> {
-  const options = timeoutOf(call);
+): Promise<Restored> {
+  const [options, dryRun, withRetries] = [timeoutOf(call), call.on("dry-run"), retriesOn(call.runtime)];
   const { groups } = await carillon.status(options);
   const progress = new Progress(call, backup.head.bytes);
+  let overwrites = 0;
+  const kv = dryKv(
+    async (key) => !isEmpty && await withRetries(() => carillon.kv.get(key, options)) !== null,
+    () => overwrites++,
+  );
   const write = (entries: readonly NewEntry[], keep: boolean): Promise<Written> =>
-    writeEntries(carillon, entries, { keep, platform: call.runtime, ...options });
+    dryRun
+      ? writeSingly({ kv }, entries, { keep }, call.clock.unixMs)
+      : writeEntries(carillon, entries, { keep, platform: call.runtime, ...options });
   const restoring: Restore = new Restore(carillon, {
     keep,
     partial: true,
@@ -332,7 +334,8 @@ async function restoreData(
     writeEntries: isEmpty && (only?.hasKey(binaryBytes(counterKey)) ?? true)
       ? advancingCounter(carillon, write)
       : (entries) => write(entries, keep),
-    withRetries: retriesOn(call.runtime),
+    withRetries,
+    dryRun,
     ...options,
     onProgress() {
       const { keys, records, bytes } = restoring.counts;
@@ -342,11 +345,11 @@ async function restoreData(
   try {
     await interruptible(call, "the restore", () => restoring.run(backup.sections()));
   } catch (error) {
-    throw stopped(error, restoring, keep);
+    throw dryRun ? error : stopped(error, restoring, keep);
   } finally {
     await progress.clear();
   }
-  return restoring;
+  return Object.assign(restoring, { overwrites });
 }
 
 async function isTarget(call: Call, carillon: CarillonWithAdmin, group: string): Promise<boolean> {
@@ -372,40 +375,6 @@ async function noteGivenUp({ output }: Call, { layout }: Head): Promise<void> {
         `with --group ${name} --existing keep`,
     );
   }
-}
-
-/** For a dry run: reads the backup as the restore would, and compares the records of the logs that exist. */
-async function conflictingLogs(
-  call: Call,
-  carillon: Carillon,
-  backup: Joined,
-  only: RestoreOptions["only"],
-  isEmpty: boolean,
-): Promise<Map<string, string>> {
-  const problems = new Map<string, string>();
-  if (isEmpty && !backup.isReadOnce) return problems;
-  const options = { counts: noRecords(), call: timeoutOf(call), withRetries: retriesOn(call.runtime) };
-  let name = "";
-  let writer = null as LogWriter | null;
-  for await (const { kind, content } of backup.sections()) {
-    try {
-      if (kind === "records") await writer?.check(content);
-      if (kind !== "log") continue;
-      [name, writer] = [content.name, null];
-      if (isEmpty || only?.hasLog(content) === false) continue;
-      const log = carillon.log(name);
-      const info = await options.withRetries(() => log.info(options.call));
-      checkReaches(info, content);
-      writer = new LogWriter(log, info, options);
-    } catch (error) {
-      if (!(error instanceof CarillonError) || !["not-found", "exists-differently"].includes(error.code)) {
-        throw error;
-      }
-      if (error.code !== "not-found") problems.set(name, error.message);
-      writer = null;
-    }
-  }
-  return problems;
 }
 
 async function noteStale({ output }: Call, { staleKeys }: Joined): Promise<void> {
@@ -458,24 +427,32 @@ function stopped(error: unknown, { counts: { keys, records } }: Restore, keep: b
 }
 
 async function report(
-  { output }: Call,
-  { counts, problems, consumers }: Restore,
+  call: Call,
+  { counts, problems, consumers, overwrites }: Restored,
   settings: object,
 ): Promise<number> {
+  const [{ output }, isDry] = [call, call.on("dry-run")];
+  const [restored, skipped] = isDry ? ["would restore", "would skip"] : ["restored", "skipped"];
   const { keys, records, logs, existing, ended, trimmed, undated } = counts;
   const written = `${count(keys, "key")}, and ${count(records, "record")}`;
-  for (const line of describeConsumers(consumers)) await output.note(line);
+  for (const line of describeConsumers(consumers, isDry)) await output.note(line);
   const changed = consumers.length > 0 && { consumers };
   if (problems.size > 0) {
-    throw new CarillonError(
-      "exists-differently",
-      `${[...problems.values()].join("; ")}. Everything else was restored: ${written}`,
-      { outcome: "applied", facts: { logs: [...problems.keys()], keys, records, existing, ...changed } },
-    );
+    const text = [...problems.values()].join("; ");
+    const facts = { logs: [...problems.keys()], keys, records, existing, ...changed };
+    if (isDry) {
+      const remark = `. Everything else would be restored: ${written}; nothing was changed (dry run)`;
+      throw errorFrom("exists-differently", { action: "restore every log", text, remark }, { facts });
+    }
+    throw new CarillonError("exists-differently", `${text}. Everything else was restored: ${written}`, {
+      outcome: "applied",
+      facts,
+    });
   }
   if (output.format !== "text") {
-    const others = Object.entries({ ended, trimmed, undated }).filter(([, number]) => number > 0);
+    const others = Object.entries({ overwrites, ended, trimmed, undated }).filter(([, number]) => number > 0);
     await output.json({
+      ...isDry && { dryRun: true },
       keys,
       logs,
       records,
@@ -487,13 +464,15 @@ async function report(
     return exits.fine;
   }
   await output.note([
-    `restored ${written} in ${count(logs, "log")}`,
+    `${restored} ${written} in ${count(logs, "log")}`,
+    overwrites === 0 ? "" : `; would overwrite ${count(overwrites, "existing key")}`,
     existing === 0
       ? ""
       : `; ${existing === 1 ? "1 key or record" : `${existing} keys and records`} already existed`,
-    ended === 0 ? "" : `; skipped ${count(ended, "expired key")}`,
-    trimmed === 0 ? "" : `; skipped ${count(trimmed, "record")} that retention has deleted`,
+    ended === 0 ? "" : `; ${skipped} ${count(ended, "expired key")}`,
+    trimmed === 0 ? "" : `; ${skipped} ${count(trimmed, "record")} that retention has deleted`,
     undatedNote(undated),
   ].join(""));
+  if (isDry) await output.note("Nothing was changed (dry run)");
   return exits.fine;
 }

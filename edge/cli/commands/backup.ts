@@ -122,8 +122,7 @@ export const backupCommands: readonly Command[] = [
       },
       {
         name: "dry-run",
-        help:
-          "only verify the backup, compare its logs, and show the changes of the layout, quotas and credentials",
+        help: "report what the restore would do, without changing anything",
       },
     ],
     client: true,
