@@ -211,7 +211,13 @@ export async function removeGroup(call: Call): Promise<number> {
   const done = names.includes(name)
     ? `Removed group ${name}`
     : `The cluster has no group ${name}; it has ${names.join(", ")}`;
-  return await change(call, (admin, options) => admin.removeGroup(name, options), groupRemoved(name, done));
+  return await change(
+    call,
+    (admin, options) => admin.removeGroup(name, options),
+    groupRemoved(name, done), // The group stays in the configuration until the nodes have acknowledged its removal.
+    (call, config) =>
+      showRoles(call, { ...config, groups: config.groups.filter((one) => one.name !== name) }),
+  );
 }
 
 export type Submit = (admin: Admin, options: ChangeOptions) => Promise<ClusterConfig>;

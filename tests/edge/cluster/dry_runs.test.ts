@@ -38,6 +38,8 @@ const commands = `
   log move extra absent
   log move extra jobs
   log move us jobs
+  log cancel us
+  log cancel nobody
   keys move eu --prefix x/
   groups remove extra
   groups remove nobody
@@ -46,6 +48,10 @@ const commands = `
   global remove g/ --to us
   place t/1/ us
   place t/1/ nowhere
+  kv del --prefix t/1
+  kv del --prefix t/1/
+  erase t/
+  erase t/1/ --unplace
   quota set t/*/ --keys 1
   quota set t/*/ --logs 1
   quota rm t/*/
@@ -70,4 +76,11 @@ slow.test("each change of the cluster ends as its dry run does", async () => {
     expect((await admin.config()).groups).toEqual(groups);
     expect(await end()).toEqual(dry);
   }
+});
+
+slow.test("the dry run of a group's removal shows the cluster without it", async () => {
+  await using cluster = await startRegional({ regions: { eu: 1 } });
+  expect((await cluster.carillon(1, ["groups", "add", "extra", "--acceptors", "eu1"])).code).toBe(0);
+  const { code, stdout } = await cluster.carillon(1, ["groups", "remove", "extra", "--dry-run"]);
+  expect([code, stdout]).toEqual([0, expect.not.stringContaining("extra")]);
 });
