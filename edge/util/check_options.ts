@@ -50,12 +50,23 @@ export function checkOptions(call: string, options: unknown, known: Names): void
   }
   for (const name in options) {
     const rule = known[name];
-    if (rule === true) continue;
+    if (rule === true) {
+      if (name === "ttlMs" || name === "delayMs") refuseTimestamp(call, name, (options as never)[name]);
+      continue;
+    }
     const problem = Object.hasOwn(known, name)
       ? rule!((options as Record<string, unknown>)[name], call, options)
       : `${call} has no such option (${advice(call, name, known)})`;
     if (problem !== null) throw refusal(call, name, problem);
   }
+}
+
+/** Only a program's own calls are checked: a restore must write the remaining TTL of a key, whatever it is. */
+function refuseTimestamp(call: string, name: string, ms: number): void {
+  // The years 2025 to 2039, or a duration of 55 to 70 years. This layer has no clock.
+  if (!(ms > 1.74e12 && ms < 2.2e12)) return;
+  const edit = name === "delayMs" ? "pass a time as dueAt" : "subtract Date.now() from it";
+  throw refusal(call, name, `${call} takes a duration, and ${ms} looks like a Unix time; ${edit}`);
 }
 
 function refusal(call: string, name: string, text: string): CarillonError {
