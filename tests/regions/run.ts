@@ -250,7 +250,7 @@ class Run implements Stage {
       },
       encodeCbor,
       decodeCbor,
-      ...this.layout.isApart && { peers: new ModelTransport(this.regions, orderer) },
+      peers: new ModelTransport(this.regions, orderer),
       limits: {
         historyBytes: this.#isWitness(node) ? roomy : this.#prng.pick([this.#isRoomy ? roomy : 1_500, roomy]),
         commitsKept: this.#commitsKept,
