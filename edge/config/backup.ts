@@ -18,7 +18,7 @@ export interface BackupSettings {
   readonly every?: string;
   /** The number of complete backups to keep. Default 24. */
   readonly keep?: number;
-  /** Also keeps the first complete backup of each of this many days (UTC). Default 7. */
+  /** Also keeps the first complete backup of each of this many days (UTC). Default 7, or 0 if `keep` is set. */
   readonly keepDays?: number;
   /** Public keys of age. Required for S3, where `[]` stores the backups unencrypted. */
   readonly recipients?: readonly string[];

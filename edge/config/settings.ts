@@ -180,8 +180,8 @@ export const settingsByKey = {
   "backup.keep": setting(numeric(backupKeep), defaultBackup.keep, "complete backups to keep (default: 24)"),
   "backup.keepDays": setting(
     numeric(backupKeepDays),
-    defaultBackup.keepDays,
-    "days of which the first complete backup is kept too (default: 7)",
+    null,
+    "days of which the first complete backup is kept too (default: 7, or 0 if backup.keep is set)",
   ),
   "backup.recipients": setting(
     nameList,

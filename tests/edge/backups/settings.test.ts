@@ -31,6 +31,14 @@ test("the endpoint and the region of the signature can depend on the node's regi
   });
 });
 
+test("daily backups are kept too, unless the number of backups is chosen", () => {
+  const settings = ["", "keep = 3", "keep = 3\nkeepDays = 2"].map((text) =>
+    load(`[backup]\nto = "/mnt"\n${text}`).backup!
+  );
+  expect([...settings, { to: "/mnt" }, { to: "/mnt", keep: 3 }].map((one) => backupPlanOf(one).keepDays))
+    .toEqual([7, 0, 2, 7, 0]);
+});
+
 test("each region gets its own destination", () => {
   const { locationOf } = backupPlanOf(
     load(
