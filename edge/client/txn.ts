@@ -8,7 +8,15 @@ import { isOnJob, isOnLog } from "../../services/machines/txn/kinds.ts";
 import { binaryString } from "../../services/memory/bytes.ts";
 import type { Content } from "../../services/memory/content.ts";
 import { carillonOperations } from "../../services/operations/carillon.ts";
-import { isCheck, rangeOf, reads, type Step, Steps, writes } from "../../services/txn/steps.ts";
+import {
+  isCheck,
+  rangeOf,
+  reads,
+  refuseUnclearRanges,
+  type Step,
+  Steps,
+  writes,
+} from "../../services/txn/steps.ts";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
 import { boundsData, keyed } from "../formats/bounds.ts";
 import { batchItem } from "./batch_item.ts";
@@ -39,6 +47,7 @@ export class RemoteTransaction extends Steps {
   }
 
   protected run(steps: readonly Step[], options: IdempotentOptions = {}): Promise<TxnResult> {
+    refuseUnclearRanges(steps);
     const operations = steps.filter((step) => !isCheck(step));
     const bodyOf = (contentData: ContentData): Document => ({
       checks: steps.filter(isCheck).map((step) => stepData(step, contentData)),

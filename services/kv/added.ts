@@ -81,20 +81,30 @@ export function earlierAttempt(
   const copied = new Set(arrivals.filter(({ at }) => keyAt(at) >= bounds.from).map(({ source }) => source));
   const parts = partitions.within(from, bounds.from, false).filter(({ group }) => !copied.has(group));
   if (parts.length === 0) return null;
+  return attemptsIn(context, parts, options, now).then((positions) =>
+    positions.find((one) => one !== null && keyAt(one) >= from) ?? undefined
+  );
+}
+
+/** For each part, the position at which its group has applied a command with the call's idempotency key. */
+export function attemptsIn(
+  context: Context,
+  parts: readonly (KeyRange & { readonly group: GroupId })[],
+  options: IdempotentOptions | undefined,
+  upTo: Position = predicted(context),
+): Promise<(Position | null)[]> {
+  if (options?.idempotencyKey === undefined) return Promise.resolve([]);
   const key = parseScopedKey(options.idempotencyKey);
   const { signal, timeoutMs } = options;
   const limits = { ...signal && { signal }, ...timeoutMs !== undefined && { timeoutMs } };
-  const attempts = parts.map(({ group, ...range }) =>
+  return Promise.all(parts.map(({ group, ...range }) =>
     withSince(
       context,
       { group, options },
       key,
-      (since) => context.anywhere.addAttempt({ group, range, key, upTo: now, since }, limits),
+      (since) => context.anywhere.addAttempt({ group, range, key, upTo, since }, limits),
     )
-  );
-  return Promise.all(attempts).then((positions) =>
-    positions.find((one) => one !== null && keyAt(one) >= from) ?? undefined
-  );
+  ));
 }
 
 /** Runs at a replica of the group. Once that has passed `upTo`, it refuses an attempt that is still on its way. */

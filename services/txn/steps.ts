@@ -61,7 +61,8 @@ export type Step =
     | { readonly kind: "put"; readonly micros: number; readonly content: Content; readonly keepTtl?: true }
     | { readonly kind: "unchanged"; readonly to: string | null; readonly since: Position } & Unrenewed
     | { readonly kind: "add"; readonly micros: number; readonly content: Content; readonly suffix: string }
-    | { readonly kind: "erase"; readonly to: string | null }
+    /** `prefix`: as the caller gave it, for `refuseUnclearRanges`. */
+    | { readonly kind: "erase"; readonly to: string | null; readonly prefix?: Key | undefined }
     | { readonly kind: "delete" | "get" }
     | { readonly kind: "number"; readonly how: How; readonly value: number; readonly micros: number }
     | { readonly kind: "update"; readonly rule: RuleName; readonly micros: number; readonly content: Content }
@@ -165,13 +166,7 @@ export abstract class Steps implements Txn<never> {
 
   deleteRange(range: DeletedRange): this {
     const { from, to } = parseErased(range, this.#limits);
-    refuseNeighbours(
-      "delete these keys",
-      range,
-      undefined,
-      "give the range by start and end, or delete it outside a transaction",
-    );
-    return this.#add({ kind: "erase", key: from, to });
+    return this.#add({ kind: "erase", key: from, to, prefix: (range as KeyBounds).prefix });
   }
 
   add(prefix: Key, value: Value, options?: { readonly ttlMs?: number; readonly suffix?: Key }): this {
@@ -395,5 +390,13 @@ function refuseDependent(steps: readonly Step[]): void {
       ? `may write the key that operation ${step.number} adds`
       : `uses keys that operation ${step.number} deletes; read them before the deletion, and put them after it`;
     throw new CarillonError("bad-request", `Cannot ${what()}: operation ${other.number} ${why}`);
+  }
+}
+
+/** Throws `bad-request` if a deletion may take the neighbours of its prefix. */
+export function refuseUnclearRanges(steps: readonly Step[]): void {
+  const advice = "give the range by start and end, or delete it outside a transaction";
+  for (const step of steps) {
+    if (step.kind === "erase") refuseNeighbours("delete these keys", step, undefined, advice);
   }
 }

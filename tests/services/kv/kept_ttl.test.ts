@@ -65,6 +65,29 @@ test.each(["embedded", "client"])("%s: a prefix that ends inside a name needs in
   await kv.purge(range, { insist: true });
 });
 
+test("a transaction with such a prefix is refused, unless its idempotency key shows that it was applied", async () => {
+  await using cluster = await started(1);
+  const [node, client] = [cluster.node(1), await cluster.client(1)];
+  await node.kv.put("tenant/42/name", "Acme");
+  const options = { idempotencyKey: "once" };
+  const unclear = { prefix: "tenant/4" };
+  for (const handle of [node, client]) {
+    const calls = [
+      () => handle.txn().deleteRange(unclear).commit(),
+      () => handle.txn().deleteRange(unclear).commit(options),
+      () => handle.transact((tx) => tx.deleteRange(unclear)),
+    ];
+    for (const call of calls) {
+      expect(await failure(call()))
+        .toMatchObject({ outcome: "none", facts: { because: { kind: "covers-neighbour" } } });
+    }
+  }
+  // The same steps, as 0.5.0 has applied them.
+  const first = await node.txn().deleteRange({ start: "tenant/4", end: "tenant/5" }).commit(options);
+  expect(first).toMatchObject({ results: [{ deleted: 1 }] });
+  expect(await node.txn().deleteRange(unclear).commit(options)).toEqual({ ...first, replayed: true });
+});
+
 test("an update that keeps a TTL takes the largest key and value, and is one change to a watch", async () => {
   await using cluster = await started(1);
   const { kv } = cluster.node(1);
