@@ -204,14 +204,16 @@ export class KvStore implements OnOneKey {
         "Cannot use keepTtl true: an update or a compare-and-set keeps the TTL anyway, and other puts only in a transaction",
       );
     }
+    const group = this.#partitions.groupOf(binary);
     if (ttl === null && wanted !== "always" && wanted !== "absent" && options?.keepTtl !== false) {
-      return await this.#replace(verb, binary, { type, bytes }, wanted, options);
+      const isPlain = options?.idempotencyKey === undefined &&
+        lacksTtl(this.#context.replicas.kv(group).machine, binary, wanted);
+      if (!isPlain) return await this.#replace(verb, binary, { type, bytes }, wanted, options);
     }
     const command = ttl === null
       ? encodePut(binary, type, bytes, wanted)
       : encodePutFor(binary, type, bytes, wanted, ttl);
     // As in `#order`, whose promise a put can do without.
-    const group = this.#partitions.groupOf(binary);
     const first = await this.#orderIn(group, binary, verb, command, options);
     const reply = isOwned(first) ? first : await this.#order(binary, verb, command, options, group);
     const { result, position } = reply;
