@@ -395,8 +395,7 @@ function refuseDependent(steps: readonly Step[]): void {
 
 /** Throws `bad-request` if a deletion may take the neighbours of its prefix. */
 export function refuseUnclearRanges(steps: readonly Step[]): void {
-  const advice = "give the range by start and end, or delete it outside a transaction";
   for (const step of steps) {
-    if (step.kind === "erase") refuseNeighbours("delete these keys", step, undefined, advice);
+    if (step.kind === "erase") refuseNeighbours("delete these keys", step, undefined, "give start and end");
   }
 }
