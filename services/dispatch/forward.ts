@@ -21,6 +21,7 @@ import { parseJobOptions } from "../queue/times.ts";
 import { requireSupport } from "../txn/renewals.ts";
 import { reads, type Step, writes } from "../txn/steps.ts";
 import { Transaction } from "./txn/txn.ts";
+import { checkRanges } from "./txn/unclear_ranges.ts";
 import { type Call, describe, localObject, type Subject } from "./subject.ts";
 import { appendToLogs } from "./logs/append.ts";
 
@@ -63,7 +64,9 @@ export function forward(context: Context, call: Call, groups: readonly GroupId[]
     case "steps": {
       const steps = args[0] as Step[];
       const commit = (): Promise<unknown> => send(txnCall, { args: { steps, action: what() }, passed });
-      return requireSupport(context, steps, options)?.then(commit) ?? commit();
+      const run = (): Promise<unknown> => requireSupport(context, steps, options)?.then(commit) ?? commit();
+      // A replica of 0.5.0 does not check the ranges.
+      return checkRanges(context, steps, options)?.then(run) ?? run();
     }
     default: {
       const method = operation.scope === "catalog" ? listMethod : operation.method;

@@ -9,7 +9,7 @@ import type { Context } from "../../call/context.ts";
 import { generatedPrefix, isFunctionKey } from "../../call/idempotency/function_keys.ts";
 import { replayed } from "../../call/idempotency/idempotency.ts";
 import { KvEntry } from "../../kv/entry.ts";
-import { attemptsIn, earlierAttempt, routeAdd } from "../../kv/added.ts";
+import { earlierAttempt, routeAdd } from "../../kv/added.ts";
 import type { Stored } from "../../machines/kv/outcome.ts";
 import { find, withoutConsistency } from "../../log/find.ts";
 import type { Homed } from "../../machines/log/command.ts";
@@ -39,19 +39,10 @@ import {
 } from "../../txn/errors.ts";
 import type { Done, TxnResult as Applied } from "../../machines/txn/machine.ts";
 import { isSafe, numberText, parseExact } from "../../machines/txn/numbers.ts";
+import { checkRanges } from "./unclear_ranges.ts";
 import { isSameType, needsLookup, placeEtcd, splitEtcd } from "./etcd.ts";
 import { headOf, type KnownHead, rules } from "../../machines/txn/updates.ts";
-import {
-  isCheck,
-  isComputed,
-  rangeOf,
-  reads,
-  refuseUnclearRanges,
-  type Step,
-  Steps,
-  what,
-  writes,
-} from "../../txn/steps.ts";
+import { isCheck, isComputed, rangeOf, reads, type Step, Steps, what, writes } from "../../txn/steps.ts";
 import type { Reply } from "../../machines/machine.ts";
 import type { Failed } from "../../machines/txn/decision.ts";
 import { checkTimed, unixMs } from "../../call/time.ts";
@@ -104,15 +95,8 @@ export class Transaction extends Steps {
     const context = this.#context;
     if (steps.some((step) => "micros" in step && step.micros !== 0)) checkTimed(context, "set a TTL");
     if (steps.some(isOnJob)) checkTimed(context, "use jobs in a transaction");
-    try {
-      refuseUnclearRanges(steps);
-    } catch (refusal) {
-      // The stored result of an earlier attempt takes precedence, or the error would deny a write that was applied.
-      // Only the group of a failed check stores that failure.
-      const parts = steps.filter((step) => step.kind === "erase" || isCheck(step) && !isOnLog(step))
-        .flatMap((step) => partsOf(this.#partitions, rangeOf(step)));
-      if (!(await attemptsIn(context, parts, options)).some(Boolean)) throw refusal;
-    }
+    const unclear = checkRanges(context, steps, options);
+    if (unclear !== undefined) await unclear;
     const upgrading = requireSupport(context, steps, options);
     if (upgrading !== undefined) await upgrading;
     const numbersParts = options?.idempotencyKey !== undefined &&
