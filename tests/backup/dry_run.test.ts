@@ -94,3 +94,13 @@ test.each(["", "--json", "--prefix t/"])("into an empty cluster, with the flags 
   await using target = await twoSites();
   expect(await compare(target, await backUp(source), flags)).toMatch(/would restore \d keys|"keys": ?5/);
 });
+
+test("it says that it would open a closed cluster, and leaves it closed", async () => {
+  await using cluster = await twoSites();
+  await (await cluster.client(fra)).kv.put("a", "1");
+  const file = await saved(cluster);
+  expect((await cluster.carillon(fra, ["backup", "close", file])).code).toBe(0);
+  const words = ["backup", "restore", file, "--existing", "keep"];
+  expect((await cluster.carillon(fra, [...words, "--dry-run"])).stderr).toContain("would open the cluster");
+  expect((await cluster.carillon(fra, words)).stderr).toContain("opened the cluster");
+});

@@ -242,8 +242,8 @@ async function restoreInto(
     ...credentials && { credentials },
     ...quotas && { quotas },
   };
-  if (!isDry && restoring?.problems.size === 0) {
-    await checkCluster(call, carillon.admin, (group) => isTarget(call, carillon, group));
+  if (restoring?.problems.size === 0) {
+    if (!isDry) await checkCluster(call, carillon.admin, (group) => isTarget(call, carillon, group));
     await finishRestore(call, carillon, target, head);
   }
   if (restoring !== null) return await report(call, restoring, { ...missing && { missing }, ...settings });

@@ -156,11 +156,11 @@ export async function finishRestore(
     );
   }
   if (!isWhole && groups.length === 0) return;
-  const opened = groups.filter(isClosed);
+  const [opened, isDry] = [groups.filter(isClosed), call.on("dry-run")];
+  const finish = (): Promise<unknown> =>
+    admin.finishRestore({ ...timeoutOf(call), ...!isWhole && { groups } });
   try {
-    await retriesOn(call.runtime)(() =>
-      admin.finishRestore({ ...timeoutOf(call), ...!isWhole && { groups } })
-    );
+    if (!isDry) await retriesOn(call.runtime)(finish);
   } catch (error) {
     if (!(error instanceof CarillonError)) throw error;
     const command = `carillon backup open${isWhole ? "" : ` --group ${quoted(groups.join())}`}`;
@@ -174,7 +174,7 @@ export async function finishRestore(
     });
   }
   for (const what of isWhole ? ["the cluster"] : opened.map((name) => `group ${name}`)) {
-    await call.output.note(`opened ${what} to applications`);
+    await call.output.note(`${isDry ? "would open" : "opened"} ${what} to applications`);
   }
 }
 

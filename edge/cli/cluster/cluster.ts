@@ -211,13 +211,11 @@ export async function removeGroup(call: Call): Promise<number> {
   const done = names.includes(name)
     ? `Removed group ${name}`
     : `The cluster has no group ${name}; it has ${names.join(", ")}`;
-  return await change(
-    call,
-    (admin, options) => admin.removeGroup(name, options),
-    groupRemoved(name, done), // The group stays in the configuration until the nodes have acknowledged its removal.
-    (call, config) =>
-      showRoles(call, { ...config, groups: config.groups.filter((one) => one.name !== name) }),
-  );
+  return await change(call, async (admin, options) => {
+    const config = await admin.removeGroup(name, options);
+    // The group stays in the configuration until the nodes have acknowledged its removal.
+    return options.dryRun ? { ...config, groups: config.groups.filter((one) => one.name !== name) } : config;
+  }, groupRemoved(name, done));
 }
 
 export type Submit = (admin: Admin, options: ChangeOptions) => Promise<ClusterConfig>;

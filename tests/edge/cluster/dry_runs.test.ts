@@ -81,6 +81,9 @@ slow.test("each change of the cluster ends as its dry run does", async () => {
 slow.test("the dry run of a group's removal shows the cluster without it", async () => {
   await using cluster = await startRegional({ regions: { eu: 1 } });
   expect((await cluster.carillon(1, ["groups", "add", "extra", "--acceptors", "eu1"])).code).toBe(0);
-  const { code, stdout } = await cluster.carillon(1, ["groups", "remove", "extra", "--dry-run"]);
+  const words = ["groups", "remove", "extra", "--dry-run"];
+  const { code, stdout } = await cluster.carillon(1, words);
   expect([code, stdout]).toEqual([0, expect.not.stringContaining("extra")]);
+  const { groups } = JSON.parse((await cluster.carillon(1, [...words, "--json"])).stdout);
+  expect(groups.map(({ name }) => name)).toEqual(["eu"]);
 });
