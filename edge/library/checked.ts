@@ -26,7 +26,7 @@ import { call, idempotent, type Known } from "../../services/operations/options.
 import { stepSignatures as steps } from "../../services/operations/steps.ts";
 import { tenantOperations } from "../../services/operations/tenants.ts";
 import type { Admin, CarillonWithAdmin } from "../admin/api.ts";
-import { checkOptions } from "../util/check_options.ts";
+import { checkOptions, refuseTimestamp } from "../util/check_options.ts";
 import { copyOfData, copyOfOptions, copyOfValue } from "./copies.ts";
 import { settingExitCode } from "./exit_code.ts";
 import { currentScope, refusalInside, type Scope } from "./transact_misuse.ts";
@@ -297,6 +297,7 @@ function checkedCall<Result>(target: object, signature: Signature, args: unknown
     const names = parameters[at] ?? options;
     const given = args[at];
     if (typeof names !== "string") checkOptions(label, args[at] = copyOfOptions(given, names), names);
+    else if (names === "ttlMs") refuseTimestamp(label, names, given as number);
     else if (names === "value") args[at] = copyOfValue(given);
     else args[at] = names === "values" && Array.isArray(given) ? given.map(copyOfValue) : copyOfData(given);
   }

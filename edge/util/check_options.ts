@@ -62,7 +62,7 @@ export function checkOptions(call: string, options: unknown, known: Names): void
 }
 
 /** Only a program's own calls are checked: a restore must write the remaining TTL of a key, whatever it is. */
-function refuseTimestamp(call: string, name: string, ms: number): void {
+export function refuseTimestamp(call: string, name: string, ms: number): void {
   // The years 2025 to 2039, or a duration of 55 to 70 years. This layer has no clock.
   if (!(ms > 1.74e12 && ms < 2.2e12)) return;
   const edit = name === "delayMs" ? "pass a time as dueAt" : "subtract Date.now() from it";
