@@ -70,10 +70,13 @@ export function httpResponses(runtime: Runtime): void {
     withServer(async (_, url, next) => {
       const carillon = await open([url, `${url}/other`]);
       const builtIn = AbortController;
-      globalThis.AbortController = undefined as never;
+      let created = 0;
+      globalThis.AbortController = new Proxy(builtIn, { construct: () => (created++, new builtIn()) });
+      const respond = () => next().then(({ socket }) => socket.write(`${head(1)}1`));
       try {
-        const responded = next().then(({ socket }) => socket.write(`${head(1)}1`));
-        equal((await Promise.all([carillon.kv.get("a"), responded]))[0]?.text(), "1");
+        equal((await Promise.all([carillon.kv.get("a"), respond().then(respond)]))[0]?.text(), "1");
+        // Beside its first call, a client asks the node once which cluster it belongs to.
+        equal(created, 1);
       } finally {
         globalThis.AbortController = builtIn;
         await carillon.close();
