@@ -59,6 +59,8 @@ async function useLog(db: CarillonWithAdmin, name: string, group: string): Promi
   expect((await consumer.settle({ done: jobs.map(({ id }) => id) })).lost).toEqual([]);
   expect(await log.consumers()).toMatchObject([{ name: "worker", done: 2, waiting: 1 }]);
   expect((await consumer.seek(1)).next).toBe(1);
+  // Forgetting the last consumer must not drop unfinished jobs.
+  await consumer.settle({ done: (await consumer.take({ limit: 2 })).jobs.map(({ id }) => id) });
   expect((await consumer.forget()).existed).toBe(true);
   expect((await log.retain({ records: 100 })).retention).toEqual({ records: 100 });
   expect(await log.trim(1)).toMatchObject({ first: 1, next: 3 });

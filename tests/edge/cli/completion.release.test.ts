@@ -248,6 +248,7 @@ describe("the table of commands specifies", () => {
       "--count",
       "--url",
       "--token",
+      "--allow-http",
       "--ca",
       "--timeout",
       "--help",
@@ -256,7 +257,7 @@ describe("the table of commands specifies", () => {
       "--color",
     ]);
     expect(after("log tail -n 5 --json --c")).toEqual(["--ca", "--color"]);
-    expect(after("log append audit --also a --al")).toEqual(["--also"]);
+    expect(after("log append audit --also a --als")).toEqual(["--also"]);
     expect(after("kv get -- --")).toEqual({ kind: "keys", prefix: "--", before: "" });
   });
 
