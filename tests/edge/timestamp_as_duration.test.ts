@@ -11,7 +11,8 @@ test("a TTL or delay near the current time is refused, and its advice works", as
   expect((await failure(log.append("x", { delayMs: at }))).message).toContain("dueAt");
   expect(() => node.txn().put("a", "1", { ttlMs: at })).toThrow("Unix time");
   expect([await kv.get("a"), (await log.info()).next]).toEqual([null, 0]);
-  const { version } = await kv.put("a", "1", { ttlMs: at - Date.now() });
+  await kv.put("a", "1", { ttlMs: at - Date.now() });
+  const { version } = (await kv.get("a"))!;
   expect((await failure(kv.renew("a", version, at))).message).toContain("subtract Date.now()");
   await log.append("x", { dueAt: at });
   await kv.put("b", "1", { ttlMs: 99 * 365 * 86_400_000 });

@@ -85,5 +85,5 @@ slow.test("the dry run of a group's removal shows the cluster without it", async
   const { code, stdout } = await cluster.carillon(1, words);
   expect([code, stdout]).toEqual([0, expect.not.stringContaining("extra")]);
   const { groups } = JSON.parse((await cluster.carillon(1, [...words, "--json"])).stdout);
-  expect(groups.map(({ name }) => name)).toEqual(["eu"]);
+  expect(groups).toMatchObject([{ name: "eu" }]);
 });
