@@ -12,7 +12,17 @@ export type Ending = "whole" | "reset" | "unknown";
 
 interface Core {
   readSync(resource: number, buffer: Uint8Array): number;
+  resources(): Readonly<Record<number, string>>;
 }
+
+/** What an arriving body is read from. `autoClose`: reading its end closes it, as on Deno 2.9.10 but not on 2.9.5. */
+interface Resource {
+  readonly rid: number;
+  readonly autoClose: boolean;
+}
+
+/** A resource has a name only while it is open. Null for any other stream. */
+const resources = new WeakMap<ReadableStream, Resource | null>();
 
 /** For each body: resolves to whether the request's signal by now shows a reset that preceded the first look at the body. */
 const watches = new WeakMap<ReadableStream, Promise<boolean>>();
@@ -30,7 +40,7 @@ export function watchForReset(request: Request, isDispatch: boolean = false): vo
   const { body } = request;
   if (body === null || watches.has(body)) return;
   // Deno creates the signal on first use, and it misses an earlier reset.
-  if (resourceOf(body) !== undefined) return void request.signal;
+  if (resourceOf(body) !== null) return void request.signal;
   watches.set(body, isDispatch ? watchInDispatch(request) : watchLater(request));
 }
 
@@ -63,14 +73,17 @@ export async function endingOf(request: Request): Promise<Ending> {
   if (body === null) return "whole";
   const resource = resourceOf(body);
   // If the body was arriving, a reset has also woken Deno's task for the stream, which runs before two new messages arrive.
-  const isSure = await (watches.get(body) ?? keepsOrder().then(() => true));
-  if (request.signal.aborted || resource !== undefined && isClosed(resource)) return "reset";
+  // That task closes the resource. If the end has closed it already, only the signal can show the reset.
+  const showsReset = resource?.autoClose === false;
+  const isSure =
+    await (showsReset ? keepsOrder().then(() => true) : watches.get(body) ?? watchLater(request));
+  if (request.signal.aborted || showsReset && isClosed(resource.rid)) return "reset";
   return isSure ? "whole" : "unknown";
 }
 
 /** Whether `Deno.serve` had to wait for the end of the body. This also shows in a framework's copy of the request. */
 export function wasArriving({ body }: Request): boolean {
-  return body !== null && resourceOf(body) !== undefined;
+  return body !== null && resourceOf(body) !== null;
 }
 
 /** Whether the request has been built from a stream, as a framework's copy is, and not from bytes or text. */
@@ -83,20 +96,30 @@ export function followsSignal({ signal }: Request): boolean {
   return slotOf(signal, "[[dependent]]") === true;
 }
 
-function resourceOf(body: ReadableStream): number | undefined {
-  const backing = slotOf(body, "[[resourceBacking]]") as { rid: number; autoClose: boolean } | undefined;
-  return backing?.autoClose === false ? backing.rid : undefined;
+function resourceOf(body: ReadableStream): Resource | null {
+  const backing = slotOf(body, "[[resourceBacking]]") as Resource | undefined;
+  if (!backing) return null;
+  if (!resources.has(body)) {
+    // A file or a response has a resource too. Listing them takes time, and those always close by themselves.
+    const isUpload = !backing.autoClose || core().resources()[backing.rid] === "requestBody";
+    resources.set(body, isUpload ? backing : null);
+  }
+  return resources.get(body)!;
 }
 
 /** Deno closes the resource of a body as soon as it sees the reset, and otherwise only with the response. */
 function isClosed(resource: number): boolean {
-  const deno: object = Reflect.get(globalThis, "Deno");
   try {
-    (Reflect.get(deno, Reflect.get(deno, "internal")).core as Core).readSync(resource, new Uint8Array(0));
+    core().readSync(resource, new Uint8Array(0));
   } catch (error) {
     return (error as Error).name === "BadResource";
   }
   return false;
+}
+
+function core(): Core {
+  const deno: object = Reflect.get(globalThis, "Deno");
+  return Reflect.get(deno, Reflect.get(deno, "internal")).core;
 }
 
 function slotOf(object: object, name: string): unknown {
