@@ -134,6 +134,6 @@ async function quiet(requests: () => number, withinMs: number): Promise<void> {
 /** Resolves when `done` does, or after `ms`. */
 export async function within(ms: number, done: Promise<unknown>): Promise<void> {
   let timer: ReturnType<typeof setTimeout> | undefined;
-  await Promise.race([done, new Promise((resolve) => timer = setTimeout(resolve, ms))]);
+  await Promise.race([done, new Promise((resolve) => timer = setTimeout(resolve, Math.max(0, ms)))]);
   clearTimeout(timer);
 }
