@@ -58,7 +58,7 @@ $platform = switch ($processor) {
   "ARM64" { "windows-arm64" }
   default {
     Stop-Install "Cannot install carillon here: there is no executable for Windows on $processor" `
-      "run it from its source, with Node 20.15 or later: npm ci; npx bun edge/main.ts dev"
+      "run it from its source, with Node 26 or later: npm ci; npx bun edge/main.ts dev"
   }
 }
 $archive = "carillon-$platform.zip"
@@ -98,7 +98,7 @@ try {
   try { $version = & $program --version } catch { $version = $null }
   if (-not $version -or $LASTEXITCODE -ne 0) {
     Stop-Install "Cannot start carillon on this machine, so it was not installed" `
-      "run it from its source, with Node 20.15 or later: npm ci; npx bun edge/main.ts dev"
+      "run it from its source, with Node 26 or later: npm ci; npx bun edge/main.ts dev"
   }
   try {
     Move-Item -Force -LiteralPath $program -Destination $installed

@@ -125,7 +125,7 @@ platform() {
 
 unknown_machine() {
   fail "Cannot install carillon here: there is no executable for $(uname -s) on $(uname -m)" \
-    "run it from its source, with Node 20.15 or later: npm ci && npx bun edge/main.ts dev"
+    "run it from its source, with Node 26 or later: npm ci && npx bun edge/main.ts dev"
 }
 
 # Puts a file of the release into $work.
@@ -174,7 +174,7 @@ checksum() {
 cannot_start() {
   case $platform in
     *-musl) next="apk add libstdc++   (which carillon needs; then run this script again)" ;;
-    *) next="run it from its source, with Node 20.15 or later: npm ci && npx bun edge/main.ts dev" ;;
+    *) next="run it from its source, with Node 26 or later: npm ci && npx bun edge/main.ts dev" ;;
   esac
   fail "Cannot start carillon on this machine, so it was not installed: $(head -n 1 "$work/why")" "$next"
 }

@@ -15,8 +15,8 @@ export function isAheadOfTime({ target = "bun-linux-x64", jit = false }: Wanted 
     Bun.semver.satisfies(Bun.version, ">=1.5");
 }
 
-/** For `Bun.build`, whose types lack this option. Releases drop the marks (core/mark.ts); compiled simulators keep them. */
-export const withoutMarks = { dropLabels: ["MARK"] } as const;
+/** For `Bun.build`. Releases drop the marks (core/mark.ts); compiled simulators keep them. */
+export const withoutMarks: { readonly dropLabels: string[] } = { dropLabels: ["MARK"] };
 export const withoutMarksFlag = `--drop-labels=${withoutMarks.dropLabels}`;
 
 /** The functions that a node runs, from `npm run code-order`. A list from older code still applies to most. */

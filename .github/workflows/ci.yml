@@ -28,7 +28,7 @@ jobs:
           - serial deno node binary gate
     container:
       # .ci/install.sh needs root, and Debian's packages.
-      image: node:20-bookworm
+      image: node:26-bookworm
       # The tests create namespaces and mounts, and need an init that reaps orphans. They put the upper layers of
       # overlays in /tmp, which therefore cannot be on the container's own overlay.
       options: --privileged --init --volume /tmp --shm-size 2g
@@ -46,6 +46,5 @@ jobs:
           post-cleanup: none
       # Git refuses a repository that belongs to another user.
       - run: chown -R root:root .
-      - run: npm install --global npm@11
       # With this variable, Bun adds annotations to the output that the scripts read.
       - run: env -u GITHUB_ACTIONS .ci/run ${{ matrix.parts }}

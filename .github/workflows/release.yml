@@ -28,7 +28,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v6
         with:
-          node-version: 24
+          node-version: 26
       - run: npm ci
       - run: npm run findings
       - run: npm run release:stage
@@ -68,7 +68,7 @@ jobs:
         uses: actions/setup-node@v6
         with:
           # The oldest that the package supports.
-          node-version: "20.15"
+          node-version: "26.0"
       - uses: actions/download-artifact@v8
         with:
           name: staged
@@ -101,7 +101,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v6
         with:
-          node-version: 24
+          node-version: 26
       - uses: actions/download-artifact@v8
         with:
           name: staged

@@ -1,6 +1,6 @@
 /**
- * Receives a response from undici's `dispatch`. Its `request` would add a stream, and decode every header, which together
- * cost as much as the rest of a small request (docs/design/calls.md).
+ * Receives a response from undici's `dispatch`. Its `request` would add a stream, which is a large part of the cost of a
+ * small request (docs/design/calls.md).
  *
  * An HTTP client of our own on a socket would be faster still. But it would have to parse whatever proxies send, and tracing
  * libraries, which observe undici, would not see its requests. The entry point `/client` uses `fetch` instead: it imports no
@@ -17,21 +17,21 @@ export interface Received extends Answer {
   headers(): [name: string, value: string][];
 }
 
-/** Names and values alternate. */
-type RawHeaders = readonly { readonly length: number; toString(encoding: "latin1"): string }[];
+type Controller = Dispatcher.DispatchController;
+/** By their names in lower case. */
+type Fields = Readonly<Record<string, string | string[] | undefined>>;
 
 export class Dispatched implements Dispatcher.DispatchHandler {
   readonly #signal: AbortSignal;
   readonly #resolve: (answer: Received) => void;
   readonly #reject: (error: unknown) => void;
   /** Null until the request has a connection. None of it has been sent before. */
-  #abort: ((error: Error) => void) | null = null;
-  #resume: (() => void) | null = null;
+  #controller: Controller | null = null;
   #wake: (() => void) | null = null;
   readonly #unread: Uint8Array[] = [];
   /** Infinity if the reader wants the whole body. */
   #roomBytes = unreadBytesMax;
-  #raw: RawHeaders = [];
+  #contentLength = NaN;
   #receivedBytes = 0;
   #isComplete = false;
   #failure: { readonly error: Error } | null = null;
@@ -44,43 +44,40 @@ export class Dispatched implements Dispatcher.DispatchHandler {
     else signal.addEventListener("abort", this.#onAbort);
   }
 
-  onConnect(abort: (error: Error) => void): void {
+  onRequestStart(controller: Controller): void {
     // The caller has been told that nothing was sent.
-    if (this.#failure !== null) abort(this.#failure.error);
-    else this.#abort = abort;
+    if (this.#failure !== null) controller.abort(this.#failure.error);
+    else this.#controller = controller;
   }
 
-  onHeaders(status: number, raw: RawHeaders, resume: () => void): boolean {
-    if (status < 200) return true;
-    this.#resume = resume;
-    this.#raw = raw;
+  onResponseStart(_: Controller, status: number, fields: Fields): void {
+    if (status < 200) return;
+    this.#contentLength = Number(fields["content-length"]);
     this.#resolve({
       status,
-      header: (name) => headerIn(raw, name),
-      headers: () => pairsOf(raw),
+      header: (name) => headerIn(fields, name),
+      headers: () => pairsOf(fields),
       bytes: () => this.#bytes(),
       chunks: () => this.#chunks(),
       discard: () => Promise.resolve(this.#discard()),
     });
-    return true;
   }
 
-  /** Returns false to pause the connection. */
-  onData(chunk: Uint8Array): boolean {
+  onResponseData(controller: Controller, chunk: Uint8Array): void {
     if (chunk.byteLength > 0) this.#unread.push(chunk);
     this.#wake?.();
     this.#receivedBytes += chunk.byteLength;
-    if ((this.#roomBytes -= chunk.byteLength) > 0) return true;
+    if ((this.#roomBytes -= chunk.byteLength) > 0) return;
     // Paused on the last byte, undici would not complete the response, and would fail it when the server closes the connection.
-    return this.#receivedBytes === Number(headerIn(this.#raw, "content-length"));
+    if (this.#receivedBytes !== this.#contentLength) controller.pause();
   }
 
-  onComplete(): void {
+  onResponseEnd(): void {
     this.#isComplete = true;
     this.#end();
   }
 
-  onError(error: Error): void {
+  onResponseError(_: Controller | null, error: Error): void {
     this.#failure ??= { error };
     this.#reject(error);
     this.#end();
@@ -92,9 +89,10 @@ export class Dispatched implements Dispatcher.DispatchHandler {
   }
 
   readonly #onAbort = (): void => {
-    if (this.#abort !== null) return this.#abort(this.#signal.reason);
+    if (this.#controller !== null) return this.#controller.abort(this.#signal.reason);
     // A connection may never come. `neverSent` recognizes the code.
-    this.onError(
+    this.onResponseError(
+      null,
       Object.assign(new Error("it was aborted before a connection was established"), { code: "NOT_SENT" }),
     );
   };
@@ -122,29 +120,22 @@ export class Dispatched implements Dispatcher.DispatchHandler {
     return new Promise((resolve) => {
       this.#wake = resolve;
       this.#roomBytes = roomBytes;
-      this.#resume!();
+      this.#controller!.resume();
     });
   }
 
   #discard(): void {
-    if (!this.#isComplete) this.#abort!(new Error("its response was discarded"));
+    if (!this.#isComplete) this.#controller!.abort(new Error("its response was discarded"));
   }
 }
 
-function headerIn(raw: RawHeaders, name: string): string | null {
-  let found: string | null = null;
-  for (let at = 0; at < raw.length; at += 2) {
-    if (raw[at]!.length !== name.length) continue;
-    if (raw[at]!.toString("latin1").toLowerCase() !== name.toLowerCase()) continue;
-    const value = raw[at + 1]!.toString("latin1");
-    found = found === null ? value : `${found}, ${value}`;
-  }
-  return found;
+function headerIn(fields: Fields, name: string): string | null {
+  const value = fields[name.toLowerCase()];
+  return Array.isArray(value) ? value.join(", ") : value ?? null;
 }
 
-function pairsOf(raw: RawHeaders): [string, string][] {
-  return Array.from(
-    { length: raw.length / 2 },
-    (_, at) => [raw[2 * at]!.toString("latin1"), raw[2 * at + 1]!.toString("latin1")],
+function pairsOf(fields: Fields): [string, string][] {
+  return Object.entries(fields).flatMap(([name, values = []]) =>
+    [values].flat().map((value): [string, string] => [name, value])
   );
 }

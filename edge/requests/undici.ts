@@ -33,8 +33,8 @@ export function newUndiciClient(ca?: string): HttpClient {
 /** `connections`: at most this many to each node. */
 function newAgent(connections: number | null, ca: string | undefined): Agent {
   const connect = { timeout: 5_000, ...ca && { ca } };
-  // Callers have their own timeouts, and a stream may be idle for long.
-  return new Agent({ bodyTimeout: 0, headersTimeout: 0, connections, connect });
+  // Callers have their own timeouts, and a stream may be idle for long. The client tries HTTP/2 by itself (http2.ts).
+  return new Agent({ allowH2: false, bodyTimeout: 0, headersTimeout: 0, connections, connect });
 }
 
 function dispatch(agent: Agent, url: string, { method, headers, body, signal }: Outgoing): Promise<Received> {

@@ -4,9 +4,9 @@
  */
 import { createHash, randomUUID } from "node:crypto";
 import { type Carillon, CarillonError } from "@carillon/carillon";
+import { getConnInfo } from "@hono/bun";
 import { type Context, Hono } from "hono";
 import { bodyLimit } from "hono/body-limit";
-import { getConnInfo } from "hono/bun";
 import { createMiddleware } from "hono/factory";
 import { HTTPException } from "hono/http-exception";
 import type { Mail } from "./mailer.ts";
@@ -113,7 +113,7 @@ function sessionKey(token: string): string {
 }
 
 async function credentialsOf(c: Context): Promise<{ name: string; password: string }> {
-  const { name, password } = await c.req.json().catch(() => null) ?? {};
+  const { name, password } = await c.req.json<Record<string, unknown> | null>().catch(() => null) ?? {};
   const isValid = typeof name === "string" && /^\w{1,32}$/.test(name) && typeof password === "string" &&
     password.length >= 8;
   if (isValid) return { name: name.toLowerCase(), password };

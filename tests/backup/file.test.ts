@@ -1,6 +1,6 @@
 /** Backups as files: any truncation or corruption is detected. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { inChunks } from "../../edge/backups/file/blocks.ts";
 import { type BackupSection, readBackup, writeBackup } from "../../edge/backups/file/content.ts";
 import type { Backup } from "../../services/backup/backup.ts";
@@ -89,7 +89,7 @@ test("no end, no block and no byte can be missing or wrong", async () => {
     );
   }
   await fc.assert(
-    fc.asyncProperty(fc.nat(file.byteLength - 1), fc.integer({ min: 1, max: 255 }), async (at, flip) => {
+    fc.property(fc.nat(file.byteLength - 1), fc.integer({ min: 1, max: 255 }), async (at, flip) => {
       const changed = file.slice();
       changed[at]! ^= flip;
       expect([at, await refusal(changed)]).toEqual([at, expect.stringMatching(/^Cannot read "x": /)]);

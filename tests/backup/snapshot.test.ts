@@ -1,6 +1,6 @@
 /** A view of the data files is unaffected by later writes. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Position } from "../../core/position.ts";
 import { Prng } from "../../core/prng.ts";
 import { encodeDelete, encodePut } from "../../services/machines/kv/command.ts";
@@ -18,7 +18,7 @@ const at = (major: number): Position => ({ major, group: 1, minor: 0 });
 
 test("entries that are overwritten and deleted meanwhile", async () => {
   await fc.assert(
-    fc.asyncProperty(fc.integer(), async (seed) => {
+    fc.property(fc.integer(), async (seed) => {
       const random = new Prng(seed);
       const kv = new Holder(kvService, (files) => new KvMachine({ historyBytes: 1_000 }, files));
       const model = new Map<string, string>();
@@ -56,7 +56,7 @@ test("entries that are overwritten and deleted meanwhile", async () => {
 
 slow.test("logs that are appended to and trimmed meanwhile", async () => {
   await fc.assert(
-    fc.asyncProperty(fc.integer(), async (seed) => {
+    fc.property(fc.integer(), async (seed) => {
       const random = new Prng(seed);
       const logs = new Holder(logService, (files) => new LogMachine(1, files), undefined, 150_000);
       const a = { name: "a", home: 1 };

@@ -3,7 +3,7 @@
  * is refused, not over-read.
  */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { eachCommand, packCommands } from "../../core/entry.ts";
 
 function unpack(bytes: Uint8Array): Uint8Array[] {
@@ -15,9 +15,11 @@ function unpack(bytes: Uint8Array): Uint8Array[] {
   return commands;
 }
 
-test("what was packed is unpacked", () => {
+test("what was packed is unpacked", async () => {
   const payloads = fc.array(fc.uint8Array({ maxLength: 40 }), { maxLength: 20 });
-  fc.assert(fc.property(payloads, (commands) => expect(unpack(packCommands(commands))).toEqual(commands)));
+  await fc.assert(
+    fc.property(payloads, (commands) => expect(unpack(packCommands(commands))).toEqual(commands)),
+  );
 });
 
 test("commands are views into the body, not copies", () => {
@@ -47,8 +49,8 @@ test("a length of four gigabytes is refused, also where a signed number would be
   }
 });
 
-test("random bytes are read within their bounds or refused with a RangeError", () => {
-  fc.assert(fc.property(fc.uint8Array({ maxLength: 64 }), (bytes) => {
+test("random bytes are read within their bounds or refused with a RangeError", async () => {
+  await fc.assert(fc.property(fc.uint8Array({ maxLength: 64 }), (bytes) => {
     try {
       const total = unpack(bytes).reduce((sum, payload) => sum + 4 + payload.byteLength, 0);
       expect(total).toBe(bytes.byteLength);

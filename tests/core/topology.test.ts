@@ -3,7 +3,7 @@
  * means: tests/contract/core.ts.
  */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { CarillonError } from "../../core/errors.ts";
 import {
   groupById,
@@ -80,10 +80,10 @@ test("the quorum left out is the smallest that meets the one given", () => {
   ], [1, 5]]);
 });
 
-test("any quorums that parse do meet", () => {
+test("any quorums that parse do meet", async () => {
   const size = fc.integer({ min: 1, max: 9 });
   const quorum = fc.option(fc.integer({ min: -1, max: 10 }), { nil: undefined });
-  fc.assert(fc.property(size, quorum, quorum, (count, q1, q2) => {
+  await fc.assert(fc.property(size, quorum, quorum, (count, q1, q2) => {
     const many = Array.from({ length: count }, (_, index) => ({ name: `n${index}` }));
     const group = { name: "g", ...(q1 === undefined ? {} : { q1 }), ...(q2 === undefined ? {} : { q2 }) };
     try {

@@ -1,5 +1,5 @@
 /** tools/test.ts loads this before the tests, so that fast-check follows TEST_SEED too. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { testSeed } from "./seed.ts";
 
 fc.configureGlobal({ seed: testSeed });

@@ -1,6 +1,6 @@
 /** Which JWTs are accepted, with which keys, and with which grants. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { base64url, exportPKCS8, exportSPKI, SignJWT, UnsecuredJWT } from "jose";
 import { narrow } from "../../edge/access/jwt/allow.ts";
 import { jwksBytesMax } from "../../edge/access/jwt/jwks.ts";
@@ -179,7 +179,7 @@ test("the claim allow narrows the grants, and an invalid one is refused", async 
   }
 });
 
-test("narrowed grants allow exactly what both lists allow", () => {
+test("narrowed grants allow exactly what both lists allow", async () => {
   const name = fc.string({ unit: fc.constantFrom("a", "b"), maxLength: 2 });
   const grant = fc.constantFrom(...Object.entries(rightsByKind)).chain(([kind, all]) =>
     fc.tuple(fc.subarray<string>([...all], { minLength: 1 }), fc.constantFrom("name", "prefix"), name)
@@ -191,7 +191,7 @@ test("narrowed grants allow exactly what both lists allow", () => {
     ...rightsByKind.groups.map((right) => ({ resource: "group", right, name } as const)),
   ]).concat(rightsByKind.cluster.map((right) => ({ resource: "cluster", right })));
   const grants = fc.array(grant, { maxLength: 5 });
-  fc.assert(
+  await fc.assert(
     fc.property(grants, grants, (granted, allowed) => {
       const [a, b, both] = [new Rights(granted), new Rights(allowed), new Rights(narrow(granted, allowed))];
       return needs.every((need) => both.allows(need) === (a.allows(need) && b.allows(need)));

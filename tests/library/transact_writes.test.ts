@@ -1,6 +1,6 @@
 /** A function of `transact` reads its own writes, and a put can keep its TTL. The keys before "c" are in another group. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { checked } from "../../edge/library/checked.ts";
 import type { Carillon, Entry, Transaction, Txn } from "../../mod.ts";
 import type { Cluster } from "../harness/cluster.ts";
@@ -92,7 +92,7 @@ slow.test.each([["embedded", 50], ["HTTP", 10]])("%s functions act like a map", 
   });
   const steps = fc.array(step, { maxLength: 14, size: "max" });
   await fc.assert(
-    fc.asyncProperty(stored, steps, fc.boolean(), async (stored, steps, awaitsEach) => {
+    fc.property(stored, steps, fc.boolean(), async (stored, steps, awaitsEach) => {
       const model: Model = new Map(stored.map(({ key, ...rest }) => [key, { ...rest, isOwn: false }]));
       const txn: Txn = carillon.txn().deleteRange({ everything: true });
       for (const { key, tenths, hours } of stored) {

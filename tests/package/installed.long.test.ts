@@ -30,7 +30,7 @@ beforeAll(async () => {
 afterAll(() => user[Symbol.dispose]());
 
 describe("the package", () => {
-  test("has what is needed to run, nothing else, and less than 6.8 MB", async () => {
+  test("has what is needed to run, nothing else, and less than 7.1 MB", async () => {
     const files = (await user.must("tar", "-tzf", tarball)).trim().split("\n");
     const strange = files.filter((file) =>
       !/^package\/(package\.json|README\.md|LICENSE|THIRD_PARTY_NOTICES\.md|dist\/package\/.+\.(js|d\.ts))$/
@@ -38,10 +38,10 @@ describe("the package", () => {
     );
     expect(strange).toEqual([]);
     const bytes = Number((await user.must("du", "-sb", "node_modules")).split("\t")[0]);
-    expect(bytes).toBeLessThan(6_800_000);
+    expect(bytes).toBeLessThan(7_100_000);
     // Every file and folder takes whole blocks.
     const kibibytes = Number((await user.must("du", "-sk", "node_modules")).split("\t")[0]);
-    expect(kibibytes * 1_024).toBeLessThan(7_800_000);
+    expect(kibibytes * 1_024).toBeLessThan(8_100_000);
     const { packages } = JSON.parse(readFileSync(join(user.path, "package-lock.json"), "utf8"));
     expect(Object.keys(packages)).toEqual(["", "node_modules/@carillon/carillon"]);
   });

@@ -11,9 +11,8 @@ import { Folder, root } from "./kit.ts";
 
 /** Installed for these tests alone. The first Node, Bun and Deno are the oldest that the manual names. */
 const tools = {
-  node20: `npm:node-${process.platform}-${process.arch}@20.15.0`,
-  node22: `npm:node-${process.platform}-${process.arch}@22`,
-  node24: `npm:node-${process.platform}-${process.arch}@24`,
+  oldNode: `npm:node-${process.platform}-${process.arch}@26.0.0`,
+  tooOldNode: `npm:node-${process.platform}-${process.arch}@24`,
   oldBun: `npm:@oven/bun-linux-${process.arch.replace("arm64", "aarch64")}@1.4.0`,
   oldDeno: `npm:@deno/linux-${process.arch}-glibc@2.8.0`,
   tooOldDeno: `npm:@deno/linux-${process.arch}-glibc@2.7.7`,
@@ -36,9 +35,8 @@ const tool = (path: string): string => join(toolbox.path, "node_modules", path);
 const bun = process.execPath;
 const deno = join(root, "node_modules/.bin/deno");
 const runtimes: Readonly<Record<string, readonly string[]>> = {
-  "Node 20.15": [tool("node20/bin/node")],
-  "Node 22": [tool("node22/bin/node")],
-  "Node 24": [tool("node24/bin/node")],
+  "Node 26.0": [tool("oldNode/bin/node")],
+  Node: ["node"],
   "Bun 1.4": [tool("oldBun/bin/bun")],
   Bun: [bun],
   "Deno 2.8": [tool("oldDeno/deno"), "run", "-A"],
@@ -110,9 +108,17 @@ describe("the package", () => {
     expect(existsSync(join(folder.path, "data"))).toBe(false);
   });
 
+  test("names the Node that it needs, before it writes anything", async () => {
+    using folder = new Folder({ "package.json": module, "restarting.js": restarting });
+    await folder.must("npm", "install", tarball);
+    const { stderr } = await folder.run(tool("tooOldNode/bin/node"), "restarting.js");
+    expect(stderr).toContain("use Node 26 or later");
+    expect(existsSync(join(folder.path, "data"))).toBe(false);
+  });
+
   test("can be loaded by CommonJS", async () => {
     const names = await user.must(
-      tool("node22/bin/node"),
+      tool("oldNode/bin/node"),
       "--input-type=commonjs",
       "-p",
       'Object.keys(require("@carillon/carillon")).join()',

@@ -40,7 +40,7 @@ function run(parts: readonly string[], instead: Readonly<Record<string, string>>
     const { exitCode, stdout, stderr } = Bun.spawnSync(["bash", join(folder, ".ci/run"), ...parts]);
     const commands = readFileSync(join(folder, "commands"), "utf8").split("\n")
       .filter((line) => !/^$|^(node --version|git rev-parse|bun --print)/.test(line));
-    return { code: exitCode, output: `${stdout}${stderr}`, commands };
+    return { code: exitCode!, output: `${stdout}${stderr}`, commands };
   } finally {
     rmSync(folder, { recursive: true });
   }

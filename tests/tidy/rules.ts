@@ -122,6 +122,7 @@ const layers: readonly (readonly [from: string, to: readonly string[]])[] = [
 /** Each third party in one place, so that replacing it affects one folder. */
 const homes: readonly (readonly [name: string, homes: readonly string[]])[] = [
   ["hono", ["edge/protocols/http/", "examples/"]],
+  ["@hono/bun", ["examples/"]],
   ["@carillon/carillon", ["examples/"]],
   ["cbor-x", ["edge/codec/"]],
   ["croner", ["services/queue/schedule/cron.ts"]],

@@ -21,9 +21,9 @@ test("names, ids, heartbeats, several lines of data, and an event that was cut o
   ]);
 });
 
-test("chunks may end anywhere, also inside a character", () => {
+test("chunks may end anywhere, also inside a character", async () => {
   const line = fc.string({ unit: "grapheme" }).map((text) => text.replace(/[\r\n]/g, " "));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(line, { maxLength: 5 }), fc.array(fc.nat(200)), (lines, cuts) => {
       const bytes = utf8.encode(lines.map((text, index) => `id: ${index}\ndata: ${text}\n\n`).join(""));
       const places = [...new Set([0, ...cuts.map((cut) => Math.min(cut, bytes.length)), bytes.length])].sort((

@@ -1,6 +1,6 @@
 /** Local reads and global data: in the file, in changes of the stored configuration, and in running clusters. */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { readFileSync } from "node:fs";
 import type { Change } from "../../../edge/cluster/document/change.ts";
 import {
@@ -196,10 +196,10 @@ describe("global data", () => {
     expect(holders(apply(spread, removeNode("fra-1")))).toBe("iad-1 sin-1");
   });
 
-  slow.test("survives any region and is read locally in all, whichever nodes come and go", () => {
+  slow.test("survives any region and is read locally in all, whichever nodes come and go", async () => {
     const places = ["fra", "iad", "sin", "syd", "nowhere"];
     const steps = fc.array(fc.tuple(fc.nat(2), fc.nat(99)), { maxLength: 25 });
-    fc.assert(
+    await fc.assert(
       fc.property(steps, (all) => {
         let document = apply(founded({ fra: 1, iad: 1, sin: 1 }, { global: { prefixes: [""] } }));
         for (const [kind, pick] of all) {

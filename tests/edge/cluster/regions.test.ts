@@ -1,6 +1,6 @@
 /** The policies of regions: in the file, in changes of the stored configuration, and as nodes come and go. */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import type { NodeView } from "../../../core/view.ts";
@@ -316,7 +316,7 @@ describe("the group of a region", () => {
     expect(learners(first, "fra")).toBe("iad-1 iad-2 iad-3");
   });
 
-  slow.test("keeps to its policy after any changes, and then stays as it is, whichever nodes fail", () => {
+  slow.test("keeps to its policy after any changes, and then stays as it is, whichever nodes fail", async () => {
     const places = ["fra", "iad", "sin", "ams", "x"];
     const step = fc.record({
       kind: fc.nat(6),
@@ -324,7 +324,7 @@ describe("the group of a region", () => {
       other: fc.nat(50),
       down: fc.array(fc.nat(15), { maxLength: 3 }),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.boolean(), fc.array(step, { maxLength: 12, size: "max" }), (isLocal, steps) => {
         let document = isLocal ? local : spread;
         for (const { kind, node, other, down } of steps) {

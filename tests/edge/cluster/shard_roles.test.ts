@@ -1,6 +1,6 @@
 /** Which nodes get the roles of shards, as pure functions of the stored configuration. */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { NodeView } from "../../../core/view.ts";
 import type { Change } from "../../../edge/cluster/document/change.ts";
 import {
@@ -159,9 +159,9 @@ describe("shards", () => {
     expect(replicas(kept(zoned))).toEqual(["a1 c1 f1", "b1 d1 e1"]);
   });
 
-  slow.test("are as many as the hosts allow, in whichever order the nodes join", () => {
+  slow.test("are as many as the hosts allow, in whichever order the nodes join", async () => {
     const hosts = fc.array(fc.constantFrom(..."abcde"), { minLength: 1, maxLength: 12, size: "max" });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.oneof(hosts, fc.shuffledSubarray([..."aabbcc"], { minLength: 6 })), (hosts) => {
         const [first, ...later] = hosts.map((host, at) => `${host}${at}`);
         const document = later.reduce((next, name) => grown(joined(next, name)), sharded(first!));
@@ -239,7 +239,7 @@ describe("shards", () => {
     expect(regions.join(" ")).toBe("fra fra fra iad iad iad iad sin");
   });
 
-  slow.test("settle after any changes, even if their coordinators disagree on who is down", () => {
+  slow.test("settle after any changes, even if their coordinators disagree on who is down", async () => {
     const step = fc.record({
       kind: fc.nat(8),
       node: fc.nat(50),
@@ -247,7 +247,7 @@ describe("shards", () => {
       down: fc.array(fc.integer({ min: 1, max: 16 }), { maxLength: 3 }),
     });
     const start = sharded("a1@x b1@y c1@z a2@x b2@y c2@z iad-a1 iad-b1 sin-a1 sin-b1");
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 10, size: "max" }), (steps) => {
         let document = start;
         for (const { kind, node, other, down } of steps) {
@@ -366,9 +366,9 @@ describe("a repair", () => {
     expect(replicas(healed(joined(extended(start), "d1"), [3]))).toEqual(["a1 b1 d1"]);
   });
 
-  slow.test("ends with every shard in three zones again when a lost one returns", () => {
+  slow.test("ends with every shard in three zones again when a lost one returns", async () => {
     const nodes = ["a1@x", "b1@y", "c1@z", "d1@x", "e1@y", "f1@z", "g1@x", "h1@y", "i1@z"];
-    fc.assert(
+    await fc.assert(
       fc.property(fc.shuffledSubarray(nodes, { minLength: 9 }), (order) => {
         const start = sharded(order.join(" "));
         const document = kept(healed(start, idsOf(start, "c1 f1 i1")));

@@ -1,6 +1,6 @@
 /** CBOR values of users: what comes back, and what is refused before cbor-x sees it. */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { CarillonError } from "../../../core/errors.ts";
 import { DecodeError } from "../../../edge/codec/bytes.ts";
 import { cborItemsMax, decodeCbor, encodeCbor } from "../../../edge/codec/cbor.ts";
@@ -30,7 +30,7 @@ describe("values come back", () => {
     test(bytes, () => expect(decodeCbor(hex(bytes))).toEqual(value));
   }
 
-  slow.test("any JSON value, and bytes", () => {
+  slow.test("any JSON value, and bytes", async () => {
     const value = fc.letrec((tie) => ({
       value: fc.oneof(
         { depthSize: "small", maxDepth: 10 },
@@ -48,7 +48,7 @@ describe("values come back", () => {
         }),
       ),
     })).value;
-    fc.assert(fc.property(value, (value) => {
+    await fc.assert(fc.property(value, (value) => {
       expect(decodeCbor(encodeCbor(value))).toEqual(value);
     }));
   });
@@ -139,7 +139,7 @@ describe("refused", () => {
   });
 });
 
-test("the fast encoder writes the same bytes for responses", () => {
+test("the fast encoder writes the same bytes for responses", async () => {
   const { answer } = fc.letrec((tie) => ({
     answer: fc.oneof(
       { maxDepth: 4 },
@@ -155,7 +155,7 @@ test("the fast encoder writes the same bytes for responses", () => {
       }),
     ),
   }));
-  fc.assert(fc.property(answer, (value) => {
+  await fc.assert(fc.property(answer, (value) => {
     expect(Buffer.from(encodeResponse(value)).toString("hex")).toBe(
       Buffer.from(encodeCbor(value)).toString("hex"),
     );

@@ -1,6 +1,6 @@
 /** JSON as bytes: what is accepted, and where its parts are. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { checkJson, isArray, NotJson, spansOf, textAt, wholeOf } from "../../../edge/formats/json.ts";
 
 const utf8 = (text: string): Uint8Array => new TextEncoder().encode(text);
@@ -14,8 +14,8 @@ const accepted = (check: () => unknown): boolean => {
   }
 };
 
-test("the parts of any JSON are what it was made of", () => {
-  fc.assert(
+test("the parts of any JSON are what it was made of", async () => {
+  await fc.assert(
     fc.property(
       fc.array(fc.jsonValue()),
       fc.dictionary(fc.string(), fc.jsonValue()),
@@ -39,7 +39,7 @@ test("the parts of any JSON are what it was made of", () => {
   );
 });
 
-test("what JSON.parse accepts is accepted, and nothing else", () => {
+test("what JSON.parse accepts is accepted, and nothing else", async () => {
   const pieces = fc.constantFrom(
     ...'{}[],:"\\-+.eE0129tfn ux\n',
     "true",
@@ -63,10 +63,10 @@ test("what JSON.parse accepts is accepted, and nothing else", () => {
       expect([text, accepted(() => [...spansOf(json, whole)])]).toEqual([text, right]);
     }
   };
-  fc.assert(fc.property(fc.array(pieces, { maxLength: 8 }), (parts) => same(parts.join(""))), {
+  await fc.assert(fc.property(fc.array(pieces, { maxLength: 8 }), (parts) => same(parts.join(""))), {
     numRuns: 5_000,
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.jsonValue(), fc.nat(), pieces, (value, place, piece) => {
       const text = JSON.stringify(value);
       const at = place % (text.length + 1);

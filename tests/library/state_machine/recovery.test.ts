@@ -1,6 +1,6 @@
 /** Snapshots, trimming, and how a replica starts: from nothing, a snapshot or its own store, and after a kill at any step. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { chunkBytes, chunksOf, itemsOf } from "../../../edge/state_machine/items.ts";
 import fixture from "../../data/state_machine_1.json" with { type: "json" };
 import { sample } from "../../harness/exhaustive.ts";
@@ -16,7 +16,7 @@ onVirtualTime();
 
 slow.test("items survive chunks, wherever a chunk ends", async () => {
   const item = fc.oneof(fc.jsonValue().map((value) => JSON.parse(JSON.stringify(value))), fc.uint8Array());
-  const property = fc.asyncProperty(fc.integer({ min: 0, max: 40 }), fc.array(item), async (room, rest) => {
+  const property = fc.property(fc.integer({ min: 0, max: 40 }), fc.array(item), async (room, rest) => {
     const items = [new Uint8Array(chunkBytes - room), ...rest];
     const [first, ...others] = await Array.fromAsync(itemsOf(chunksOf(items, () => {})));
     expect([(first as Uint8Array).byteLength, others]).toEqual([chunkBytes - room, rest]);

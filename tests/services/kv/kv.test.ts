@@ -3,7 +3,7 @@
  * nodes that share one order.
  */
 import { afterEach, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Entry, ReadOptions, ScanOptions, WriteResult } from "../../../services/api.ts";
 import { failure } from "../../harness/failure.ts";
 import { settled } from "../../harness/sequencer.ts";
@@ -310,7 +310,7 @@ test("pages of any size, in either direction, across partitions, make the whole 
     reverse: fc.boolean(),
     keysOnly: fc.boolean(),
   });
-  await fc.assert(fc.asyncProperty(arbitrary, async (drawn) => {
+  await fc.assert(fc.property(arbitrary, async (drawn) => {
     const options = Object.fromEntries(
       Object.entries(drawn).filter(([, value]) => value !== undefined),
     ) as ScanOptions;

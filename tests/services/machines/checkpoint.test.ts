@@ -3,7 +3,7 @@
  * on waiting callers.
  */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { CarillonError } from "../../../core/errors.ts";
 import { comparePositions, formatPosition, type Position, start } from "../../../core/position.ts";
 import { Prng } from "../../../core/prng.ts";
@@ -529,7 +529,7 @@ test("damaged checkpoints, and those of other replicas and formats, are corrupt 
   const cut = services.replicas[0]!.restore(good[0]!.position);
   cut.add(eu!.subarray(0, -1));
   expect(() => cut.finish()).toThrow("Cannot restore a checkpoint: its end is missing");
-  fc.assert(
+  await fc.assert(
     fc.property(fc.integer(), fc.constantFrom(0, 1), (seed, which) => {
       attempt(which, good[which]!.position, mutate(new Random(seed), [eu!, logs!][which]!, us!));
     }),

@@ -1,6 +1,6 @@
 /** The encoding of commands, and iteration over a delivery. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Delivery } from "../../../core/effects.ts";
 import { packCommands } from "../../../core/entry.ts";
 import { Reader, readU53, Writer } from "../../../services/memory/bytes.ts";
@@ -9,11 +9,11 @@ import { eachDelivered, headerBytes, requestOf, stamp } from "../../../services/
 
 const reader = new Reader();
 
-test("messages come back, and no bytes make the parser throw", () => {
+test("messages come back, and no bytes make the parser throw", async () => {
   const message = { groups: [1, 65_535], type: "text/x", bytes: new Uint8Array([1, 2]) };
   expect(parseMessage(reader.reset(encodeMessage(message), headerBytes))).toEqual(message);
   expect(parseMessage(reader.reset(encodeMessage({ ...message, groups: [] }), headerBytes))).toBe(null);
-  fc.assert(fc.property(fc.uint8Array({ maxLength: 30 }), (bytes) => {
+  await fc.assert(fc.property(fc.uint8Array({ maxLength: 30 }), (bytes) => {
     const parsed = parseMessage(reader.reset(bytes));
     if (parsed !== null) expect(parsed.groups.length).toBe(bytes[0]!);
   }));

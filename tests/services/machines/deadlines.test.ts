@@ -1,6 +1,6 @@
 /** Deadlines against a plain map: what is due, and views that are read while the deadlines change. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { type Deadline, Deadlines, type DeadlinesView } from "../../../services/machines/kv/deadlines.ts";
 import { DataFiles } from "../../../services/machines/store/data_files.ts";
 import { KeyIndex } from "../../../services/machines/store/key_index.ts";
@@ -17,8 +17,8 @@ const step = fc.record({
   looks: fc.boolean(),
 });
 
-test("the earliest deadline is known, due keys come in order, and a view is unaffected by later changes", () => {
-  fc.assert(
+test("the earliest deadline is known, due keys come in order, and a view is unaffected by later changes", async () => {
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 150 }), fc.integer({ min: 1, max: 12 }), (steps, limit) => {
       const index = indexOf(steps.map(({ key }) => key));
       const deadlines = new Deadlines(index, new DataFiles());

@@ -3,7 +3,7 @@
  * an indication that they were evicted.
  */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { comparePositions, type Position, start } from "../../../core/position.ts";
 import { encodeDelete, encodePut } from "../../../services/machines/kv/command.ts";
 import type { Changed, Cursor, History } from "../../../services/machines/kv/history.ts";
@@ -47,9 +47,9 @@ const step = fc.record({
   gap: fc.integer({ min: 1, max: 3 }),
 });
 
-test("from every position a reader gets exactly the later changes, or learns that they were evicted", () => {
+test("from every position a reader gets exactly the later changes, or learns that they were evicted", async () => {
   const long = fc.array(step, { maxLength: 120 });
-  fc.assert(
+  await fc.assert(
     fc.property(long, bounds, fc.constantFrom(64, 700, 3_000, 1 << 20), (steps, [from, to], historyBytes) => {
       const machine = new KvMachine({ historyBytes });
       const model: Changed[] = [];
@@ -92,9 +92,9 @@ test("from every position a reader gets exactly the later changes, or learns tha
   );
 });
 
-test("a reader that seeks on each notification misses nothing, however small the history; a slow one is lost", () => {
+test("a reader that seeks on each notification misses nothing, however small the history; a slow one is lost", async () => {
   const sizes = fc.constantFrom(1, 640, 3_200);
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.array(step, { minLength: 1, maxLength: 80 }),
       bounds,

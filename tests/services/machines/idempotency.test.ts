@@ -1,7 +1,7 @@
 /** The idempotency table against a model, and the serialization of results. */
 import { expect, test } from "bun:test";
 import { createHash } from "node:crypto";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Position } from "../../../core/position.ts";
 import { encodePut } from "../../../services/machines/kv/command.ts";
 import { kvOutcomes, type KvResult } from "../../../services/machines/kv/outcome.ts";
@@ -38,9 +38,9 @@ function digest(subject: IdempotencyTable): string {
   return hash.digest();
 }
 
-test("a table keeps the newest keys within its count and age limits, like the model", () => {
+test("a table keeps the newest keys within its count and age limits, like the model", async () => {
   const command = fc.record({ key: fc.constantFrom(..."abcdefghij"), step: fc.integer({ min: 1, max: 25 }) });
-  fc.assert(fc.property(fc.array(command, { maxLength: 200 }), (commands) => {
+  await fc.assert(fc.property(fc.array(command, { maxLength: 200 }), (commands) => {
     const [subject, twin, model] = [new IdempotencyTable(limits), new IdempotencyTable(limits), new Model()];
     let major = 0;
     for (const { key, step } of commands) {

@@ -1,18 +1,20 @@
 /** Validation, order and prefixes of keys. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { parseBound, parseKey, prefixEnd } from "../../../services/machines/keys.ts";
 import { binaryBytes, binaryString } from "../../../services/memory/bytes.ts";
 import { binaryText, textBinary } from "../../../services/memory/text.ts";
 
-test("keys compare as their bytes do, and come back", () => {
-  fc.assert(fc.property(fc.uint8Array({ maxLength: 9_000 }), fc.uint8Array({ maxLength: 20 }), (a, b) => {
-    expect(binaryBytes(binaryString(a))).toEqual(a);
-    const bytewise = Buffer.compare(a, b);
-    const stringwise = binaryString(a) < binaryString(b) ? -1 : binaryString(a) > binaryString(b) ? 1 : 0;
-    expect(stringwise).toBe(bytewise);
-  }));
-  fc.assert(fc.property(fc.string({ unit: "binary" }), (text) => {
+test("keys compare as their bytes do, and come back", async () => {
+  await fc.assert(
+    fc.property(fc.uint8Array({ maxLength: 9_000 }), fc.uint8Array({ maxLength: 20 }), (a, b) => {
+      expect(binaryBytes(binaryString(a))).toEqual(a);
+      const bytewise = Buffer.compare(a, b);
+      const stringwise = binaryString(a) < binaryString(b) ? -1 : binaryString(a) > binaryString(b) ? 1 : 0;
+      expect(stringwise).toBe(bytewise);
+    }),
+  );
+  await fc.assert(fc.property(fc.string({ unit: "binary" }), (text) => {
     fc.pre(text.isWellFormed());
     expect(binaryText(textBinary(text))).toBe(text);
     expect(binaryBytes(textBinary(text))).toEqual(new TextEncoder().encode(text));
@@ -42,7 +44,7 @@ test("keys that cannot be are refused with what is wrong", () => {
   ]);
 });
 
-test("the end of a prefix is behind every key with it and before every other", () => {
+test("the end of a prefix is behind every key with it and before every other", async () => {
   expect([prefixEnd("a"), prefixEnd("a\xff"), prefixEnd("\xff\xff"), prefixEnd("")]).toEqual([
     "b",
     "b",
@@ -50,7 +52,7 @@ test("the end of a prefix is behind every key with it and before every other", (
     null,
   ]);
   const key = fc.uint8Array({ maxLength: 4 }).map((bytes) => binaryString(bytes));
-  fc.assert(fc.property(key, key, (prefix, key) => {
+  await fc.assert(fc.property(key, key, (prefix, key) => {
     const end = prefixEnd(prefix);
     expect(key.startsWith(prefix)).toBe(key >= prefix && (end === null || key < end));
   }));

@@ -1,6 +1,6 @@
 /** The KV machine: complete results, a comparison with a plain map under random commands, and malformed commands. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Position } from "../../../core/position.ts";
 import { type Condition, encodeDelete, encodePut } from "../../../services/machines/kv/command.ts";
 import { KvMachine, type KvPage, type KvRange } from "../../../services/machines/kv/machine.ts";
@@ -95,7 +95,7 @@ test("positions and types come back exactly, common types and rare ones, the lar
   });
 });
 
-test("the machine is a map with versions, under any commands, and equal machines have equal digests", () => {
+test("the machine is a map with versions, under any commands, and equal machines have equal digests", async () => {
   const key = fc.constantFrom("a", "b", "b\x00", "\xff", "long".repeat(50));
   const condition = fc.constantFrom(
     "always" as const,
@@ -105,7 +105,7 @@ test("the machine is a map with versions, under any commands, and equal machines
     "stale" as const,
   );
   const step = fc.record({ key, condition, value: fc.option(fc.uint8Array({ maxLength: 5_000 })) });
-  fc.assert(fc.property(fc.array(step, { maxLength: 200 }), (steps) => {
+  await fc.assert(fc.property(fc.array(step, { maxLength: 200 }), (steps) => {
     const kv = new KvMachine();
     const silent = new KvMachine();
     const model = new Map<string, { version: Position; bytes: Uint8Array }>();
@@ -260,7 +260,7 @@ test("keys of any encodable length are accepted or rejected without hanging the 
   expect(stdout.toString()).toBe("true\n");
 }, 120_000);
 
-test("no bytes make the machine throw", () => {
+test("no bytes make the machine throw", async () => {
   const kv = new KvMachine();
   const other = new KvMachine();
   const header = new Uint8Array(headerBytes);
@@ -270,7 +270,7 @@ test("no bytes make the machine throw", () => {
     return command;
   });
   const random = fc.uint8Array({ maxLength: 40 }).map((body) => new Uint8Array([...header, ...body]));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof(random, mutated), (command) => {
       expect(apply(kv, at(5), command)).toEqual(apply(other, at(5), command));
     }),

@@ -1,6 +1,6 @@
 /** The log machine: complete results, a comparison with plain arrays under random commands, and malformed commands. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Position } from "../../../core/position.ts";
 import { encodeAppend, encodeTrim, type Homed } from "../../../services/machines/log/command.ts";
 import { LogMachine } from "../../../services/machines/log/machine.ts";
@@ -97,7 +97,7 @@ test("a read is bounded by count and by bytes but returns one record if there is
   ]);
 });
 
-slow.test("a log is an array with an oldest kept index, across runs, whatever is appended and trimmed", () => {
+slow.test("a log is an array with an oldest kept index, across runs, whatever is appended and trimmed", async () => {
   const size = fc.oneof(fc.nat(50), fc.nat(3_000), fc.integer({ min: 300_000, max: 700_000 }));
   const step = fc.oneof(
     {
@@ -115,7 +115,7 @@ slow.test("a log is an array with an oldest kept index, across runs, whatever is
       }),
     },
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 40 }), (steps) => {
       const logs = new LogMachine(1);
       const twin = new LogMachine(1);
@@ -215,7 +215,7 @@ test("malformed commands change nothing at any of the groups they name", () => {
   expect([first.digest(), second.digest()]).toEqual(digests);
 });
 
-test("no bytes make the machine throw", () => {
+test("no bytes make the machine throw", async () => {
   const logs = new LogMachine(1);
   const twin = new LogMachine(1);
   const header = new Uint8Array(headerBytes);
@@ -228,7 +228,7 @@ test("no bytes make the machine throw", () => {
     },
   );
   const random = fc.uint8Array({ maxLength: 40 }).map((body) => new Uint8Array([...header, ...body]));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof(random, mutated), (command) => {
       expect(apply(logs, at(5), command)).toEqual(apply(twin, at(5), command));
     }),

@@ -1,6 +1,6 @@
 /** Historical reads: a KV machine returns what it held at a position, or reports that this has been compacted. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { CarillonError } from "../../../core/errors.ts";
 import { formatPosition, type Position } from "../../../core/position.ts";
 import {
@@ -131,7 +131,7 @@ test("a read at a position returns the state at that position, for as long as it
   });
   const seen = { reads: 0, forgotten: 0 };
   await fc.assert(
-    fc.asyncProperty(steps, sizes, ways, async (steps, sizes, range) => {
+    fc.property(steps, sizes, ways, async (steps, sizes, range) => {
       const shelf = new SweptShelf();
       const holder = new Holder(
         kvService,

@@ -1,6 +1,6 @@
 /** The consumers of a log, in the machine of its group: whole results, and a model under random commands. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Position } from "../../../core/position.ts";
 import { Prng } from "../../../core/prng.ts";
 import { encodeAppend, encodeDeleteLog, encodeTrim } from "../../../services/machines/log/command.ts";
@@ -196,8 +196,8 @@ test("a seek finishes all records before its offset, except the listed ones", ()
   ]);
 });
 
-test("no finished record is redelivered and no other is lost, across checkpoints", () => {
-  fc.assert(fc.property(fc.integer(), (seed) => {
+test("no finished record is redelivered and no other is lost, across checkpoints", async () => {
+  await fc.assert(fc.property(fc.integer(), (seed) => {
     const random = new Prng(seed);
     const group = new Group();
     let other = new QueueMachine(group.logs);

@@ -1,6 +1,6 @@
 /** The state of queues in checkpoints, the commands of c2bd5cb beside their successors, and the index of open records. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { encodeAppend } from "../../../services/machines/log/command.ts";
 import { LogMachine } from "../../../services/machines/log/machine.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
@@ -97,9 +97,9 @@ test("the commands of c2bd5cb keep their effect, and cause no item that it canno
   expect([0, 1].map(() => take(queue, 310, "c", opTakeV2))).toEqual([[0], [1]]);
 });
 
-test("the heap agrees with a map", () => {
+test("the heap agrees with a map", async () => {
   const step = fc.tuple(fc.nat(20), fc.option(fc.nat(50)));
-  fc.assert(fc.property(fc.array(step, { size: "medium" }), (steps) => {
+  await fc.assert(fc.property(fc.array(step, { size: "medium" }), (steps) => {
     const heap = new OffsetHeap();
     const model = new Map<number, number>();
     for (const [offset, key] of steps) {

@@ -1,6 +1,6 @@
 /** The ranges that contain a key, against a plain list of them. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { KeyRange } from "../../../services/machines/keys.ts";
 import { Ranges } from "../../../services/machines/kv/ranges.ts";
 
@@ -11,8 +11,8 @@ const step = fc.oneof(
   fc.record({ kind: fc.constant("remove" as const), every: fc.integer({ min: 1, max: 5 }) }),
 );
 
-test("finds exactly the ranges that contain a key, whatever was added and removed before", () => {
-  fc.assert(
+test("finds exactly the ranges that contain a key, whatever was added and removed before", async () => {
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 12 }), fc.array(key, { minLength: 1 }), (steps, keys) => {
       const ranges = new Ranges<KeyRange>();
       let plain: KeyRange[] = [];

@@ -1,6 +1,6 @@
 /** A command may change many keys at one position. A reader of the changes gets all of them, or an error. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { comparePositions, type Position, start } from "../../../core/position.ts";
 import type { Changed, Cursor, History } from "../../../services/machines/kv/history.ts";
 import { KvMachine, type KvRange } from "../../../services/machines/kv/machine.ts";
@@ -38,9 +38,9 @@ const change = fc.oneof(
   fc.record({ kind: fc.constant("range" as const), key, to: fc.option(key) }),
 );
 
-test("from every position a reader gets all changes of the commands after it, and never part of a command", () => {
+test("from every position a reader gets all changes of the commands after it, and never part of a command", async () => {
   const commands = fc.array(fc.array(change, { maxLength: 6 }), { maxLength: 30 });
-  fc.assert(
+  await fc.assert(
     fc.property(commands, fc.constantFrom(300, 2_000, 1 << 20), (commands, historyBytes) => {
       const machine = new KvMachine({ historyBytes });
       const { history } = machine;

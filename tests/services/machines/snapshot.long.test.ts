@@ -4,7 +4,7 @@
  * without side effects.
  */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { runtime } from "#runtime";
 import { CarillonError } from "../../../core/errors.ts";
 import { type Position, start } from "../../../core/position.ts";
@@ -230,7 +230,7 @@ test.each(Object.entries(kinds))(
   "a snapshot captures the whole state after one command, and a restored state continues identically (%s)",
   async (_, make) => {
     await fc.assert(
-      fc.asyncProperty(fc.integer(), async (seed) => {
+      fc.property(fc.integer(), async (seed) => {
         shelf.clear();
         const random = new Prng(seed);
         const commands = 40 + random.below(200);
@@ -439,7 +439,7 @@ test.each(Object.entries(kinds))(
     }
     expect(await attempt(joined([bytes, new Uint8Array(1)]), () => bytes.byteLength)).toBe(false);
     await fc.assert(
-      fc.asyncProperty(fc.integer(), async (seed) => {
+      fc.property(fc.integer(), async (seed) => {
         const random = new Random(seed);
         await attempt(mutate(random, bytes, random.bytes(50)), () => 1 + random.below(bytes.byteLength));
         await attempt(random.bytes(random.below(60)), () => 1 + random.below(10));

@@ -1,6 +1,6 @@
 /** Replicas compared with each other: equal state from equal commands, restarts, and routing of responses. */
 import { expect, spyOn, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { commandPosition } from "../../../core/position.ts";
 import { Prng } from "../../../core/prng.ts";
 import { decodeCbor, encodeCbor } from "../../../edge/codec/cbor.ts";
@@ -70,7 +70,7 @@ test("malformed commands are skipped identically at every node", async () => {
   await load(services, new Prng(5), 30);
   const before = services[0]!.digest();
   const services8 = [kvService, logService, multicastService, catalogService, 4, 255];
-  const bytes = fc.sample(fc.tuple(fc.constantFrom(...services8), fc.uint8Array({ maxLength: 12 })), {
+  const bytes = await fc.sample(fc.tuple(fc.constantFrom(...services8), fc.uint8Array({ maxLength: 12 })), {
     numRuns: 500,
     seed: 9,
   });

@@ -1,6 +1,6 @@
 /** The arithmetic of transactions, where the order of commands matters. */
 import { afterEach, expect, spyOn, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { combine } from "../../../services/machines/txn/numbers.ts";
 import * as command from "../../../services/machines/txn/command.ts";
 import { closedAfterEach } from "../../harness/services_cluster.ts";
@@ -9,20 +9,20 @@ const cluster = closedAfterEach(afterEach);
 const groups = [{ name: "eu", keys: [{ to: "m" }] }, { name: "us", keys: [{ from: "m" }] }];
 const largest = Number.MAX_SAFE_INTEGER;
 
-test("a sum of integers, or of amounts with two decimal places, is exact or refused", () => {
-  fc.assert(fc.property(fc.maxSafeInteger(), fc.maxSafeInteger(), (a, b) => {
+test("a sum of integers, or of amounts with two decimal places, is exact or refused", async () => {
+  await fc.assert(fc.property(fc.maxSafeInteger(), fc.maxSafeInteger(), (a, b) => {
     const exact = BigInt(a) + BigInt(b);
     expect(combine("sum", a, b)).toBe(exact > largest || exact < -largest ? null : Number(exact));
   }));
   const cents = fc.integer({ min: -4e14, max: 4e14 });
-  fc.assert(fc.property(cents, cents, (a, b) => {
+  await fc.assert(fc.property(cents, cents, (a, b) => {
     expect(combine("sum", a / 100, b / 100)).toBe((a + b) / 100);
   }));
 });
 
-test("measured values can always be added", () => {
+test("measured values can always be added", async () => {
   const measured = fc.double({ min: -1e9, max: 1e9, noNaN: true });
-  fc.assert(fc.property(measured, measured, (a, b) => {
+  await fc.assert(fc.property(measured, measured, (a, b) => {
     expect(combine("sum", a, b)).toBeCloseTo(a + b, 5);
   }));
 });

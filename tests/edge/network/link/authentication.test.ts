@@ -90,7 +90,7 @@ async function tapped(
     up.push(mine);
     for (const [from, to, record] of [[near, far, mine], [far, near, down]] as const) {
       sockets.add(from);
-      from.on("data", (chunk) => {
+      from.on("data", (chunk: Buffer) => {
         record.push(chunk);
         to.write(chunk);
       });
@@ -111,7 +111,7 @@ function replay(address: string, bytes: Buffer): Promise<Buffer> {
   return new Promise((resolve) => {
     const answer: Buffer[] = [];
     const socket = connect(Number(port), host!, () => socket.write(bytes));
-    socket.on("data", (chunk) => answer.push(chunk));
+    socket.on("data", (chunk: Buffer) => answer.push(chunk));
     socket.on("error", () => {});
     socket.on("close", () => resolve(Buffer.concat(answer)));
     closing(() => Promise.resolve(void socket.destroy()));

@@ -1,6 +1,6 @@
 /** POST /v1/batch: its formats and limits, and that each call passes the service boundary alone. */
 import { expect, spyOn, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { runtime } from "#runtime";
 import { Admission } from "../../../../edge/access/admission.ts";
 import { Tokens } from "../../../../edge/access/tokens.ts";
@@ -125,17 +125,17 @@ test("a CBOR batch of another encoder gets a CBOR sequence", async () => {
   expect((await send(get.slice(0, -1))).status).toBe(400);
 });
 
-slow.test("the CBOR reader agrees with the general decoder, waits for the rest, and survives any bytes", () => {
+slow.test("the CBOR reader agrees with the general decoder, waits for the rest, and survives any bytes", async () => {
   const hasOddKey = (value: unknown): boolean => JSON.stringify(value).includes("__proto__");
   const numbers = (_: string, part: unknown): unknown => typeof part === "number" ? part % 1e9 + 0.5 : part;
-  fc.assert(fc.property(fc.jsonValue({ maxDepth: 4, stringUnit: "binary" }), (value) => {
+  await fc.assert(fc.property(fc.jsonValue({ maxDepth: 4, stringUnit: "binary" }), (value) => {
     fc.pre(!hasOddKey(value));
     const bytes = encodeCbor(JSON.parse(JSON.stringify(value, numbers)));
     expect(new CborReader(bytes).next()).toEqual(decodeCbor(bytes));
     const short = new CborReader(bytes.subarray(0, -1));
     expect([short.next(), short.at, short.needed]).toEqual([undefined, 0, bytes.length]);
   }));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uint8Array(), (bytes) => {
       try {
         new CborReader(bytes).next();

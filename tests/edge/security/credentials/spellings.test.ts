@@ -3,7 +3,7 @@
  * Two nodes differ only in the entries that the caller may not read, so any difference in their responses is a leak.
  */
 import { afterAll, beforeAll, expect } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { connect } from "../../../../edge/client.ts";
 import { type Grant, type LocalCarillon, open } from "../../../../mod.ts";
 import { slow } from "../../../harness/slow.ts";
@@ -206,7 +206,7 @@ slow.test("responses do not depend on unreadable entries, and unwritable entries
   );
   const seen = { allowed: 0, refused: 0 };
   await fc.assert(
-    fc.asyncProperty(cases, async ([held, sent]) => {
+    fc.property(cases, async ([held, sent]) => {
       const grants = held.map(({ stem, isPrefix, right }): Grant =>
         isPrefix
           ? { kind: "keys", prefix: textOf(stem), rights: [right] }

@@ -1,6 +1,6 @@
 /** The index of keys, against a sorted list. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Position } from "../../../../core/position.ts";
 import { Prng } from "../../../../core/prng.ts";
 import { KeyIndex } from "../../../../services/machines/store/key_index.ts";
@@ -43,8 +43,8 @@ function anyKey(random: Prng, lengthMax: number): string {
   );
 }
 
-test("an index is a sorted map, whatever is set, moved and removed", () => {
-  fc.assert(
+test("an index is a sorted map, whatever is set, moved and removed", async () => {
+  await fc.assert(
     fc.property(fc.integer(), fc.constantFrom(4, 40, 2_000), (seed, lengthMax) => {
       const random = new Prng(seed);
       const index = new KeyIndex();

@@ -1,6 +1,6 @@
 /** Logs whose records are in runs on disk, in runs in memory, and in the tail. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Position } from "../../../../core/position.ts";
 import { Prng } from "../../../../core/prng.ts";
 import { encodeAppend, encodeTrim } from "../../../../services/machines/log/command.ts";
@@ -70,7 +70,7 @@ test(
   "logs are read across runs and trimmed anywhere, also after a restore, and know their bytes",
   async () => {
     await fc.assert(
-      fc.asyncProperty(fc.integer(), async (seed) => {
+      fc.property(fc.integer(), async (seed) => {
         const random = new Prng(seed);
         const logs = new Holder(logService, (files) => new LogMachine(1, files), new Shelf(), 150_000);
         const models = names.map((): Model => ({ sizes: [], first: 0 }));

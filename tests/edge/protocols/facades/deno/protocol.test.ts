@@ -1,6 +1,6 @@
 /** KV Connect without a client: errors, retries, and bodies that no client sends. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { runtime } from "#runtime";
 import { CarillonError } from "../../../../../core/errors.ts";
 import { parseTopology } from "../../../../../core/topology.ts";
@@ -142,7 +142,7 @@ slow.test("damaged bodies succeed or get a 4xx, and stay within their database",
   const statuses = new Set<number>();
   const edits = fc.array(fc.tuple(fc.nat(), fc.nat(1), fc.uint8Array({ maxLength: 2 })), { maxLength: 3 });
   await fc.assert(
-    fc.asyncProperty(fc.constantFrom(...bodies), edits, async ([method, body], edits) => {
+    fc.property(fc.constantFrom(...bodies), edits, async ([method, body], edits) => {
       const bytes = [...body];
       for (const [at, removed, added] of edits) bytes.splice(at % (bytes.length + 1), removed, ...added);
       const response = await post(node, `app/${method}`, Uint8Array.from(bytes));
