@@ -34,7 +34,7 @@ export async function startProgram(
   };
 }
 
-/** Node 20 cannot run TypeScript. The bundle is stored in the checkout, where it finds the other systems' clients. */
+/** Node runs a bundle, as users of the package do. It is stored in the checkout, where it finds the other systems' clients. */
 async function bundled(source: string): Promise<string> {
   const outdir = join(import.meta.dirname!, "../../dist/bench");
   const { outputs } = await Bun.build({

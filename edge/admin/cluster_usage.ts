@@ -1,6 +1,5 @@
 /** Adds up the usage that several nodes report. Shared by the CLI and the console. */
 import { compareKeys } from "../../core/key_ranges.ts";
-import { groupedBy } from "../../services/memory/grouped.ts";
 import type { PrefixUsage, RangeUsage, UsageReport } from "./results.ts";
 
 /** A prefix says nothing new if one below it has this share of its calls and conflicts. */
@@ -14,7 +13,7 @@ const hotShareMin = 0.01;
  */
 export function rangeTotals(reports: readonly UsageReport[]): RangeUsage[] {
   const idOf = ({ from, to }: RangeUsage): string => JSON.stringify([from, to]);
-  const byBounds = groupedBy(reports.flatMap(({ ranges }) => ranges), idOf);
+  const byBounds = Map.groupBy(reports.flatMap(({ ranges }) => ranges), idOf);
   const ranges = reports[0]?.rangeCount === undefined
     ? reports[0]?.ranges ?? []
     : Array.from(byBounds.values(), ([range]) => range!).sort((a, b) => compareKeys(a.from, b.from));

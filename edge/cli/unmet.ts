@@ -1,6 +1,5 @@
 /** Fetches the list of unmet goals, and words it for `status` and `doctor`. */
 import { CarillonError } from "../../core/errors.ts";
-import { groupedBy } from "../../services/memory/grouped.ts";
 import type { Admin, UnmetGoal, UnmetList } from "../admin/api.ts";
 import { count, span } from "../util/units.ts";
 
@@ -22,7 +21,7 @@ export function goalText({ text, ageMs, outlook }: UnmetGoal): string {
 
 /** For a terminal: one stopped node can be missing in hundreds of groups. */
 export function folded(goals: readonly UnmetGoal[]): UnmetGoal[] {
-  const alike = groupedBy(goals, ({ kind, node, outlook }) => `${kind} ${node} ${outlook}`);
+  const alike = Map.groupBy(goals, ({ kind, node, outlook }) => `${kind} ${node} ${outlook}`);
   return [...alike.values()].flatMap((all) =>
     all.length <= alikeMax
       ? all

@@ -314,8 +314,7 @@ export class Scheduler {
     call.dueAt = Infinity;
     const timeoutMs = leftMs(call, this.#clock.mono());
     const send = async (): Promise<unknown> => {
-      // On Node 20, adding fields after a spread creates new hidden classes each time.
-      const request = Object.assign({}, operation.request(), operation.settings, { timeoutMs });
+      const request = { ...operation.request(), ...operation.settings, timeoutMs };
       const reply = await this.#options.request(request, this.#attemptsOf(call, this.#firstNode(call)));
       this.#resultSizes.add(operation, reply.bytes.byteLength);
       try {

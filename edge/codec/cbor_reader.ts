@@ -142,7 +142,7 @@ export class CborReader {
     if (info === 22 || info === 23) return null;
     if (info < 25 || info > 27) throw new DecodeError("the CBOR has an unknown simple value");
     const view = new DataView(this.#bytes.buffer, this.#bytes.byteOffset + this.#take(1 << info - 24));
-    return info === 27 ? view.getFloat64(0) : info === 26 ? view.getFloat32(0) : halfFloat(view.getUint16(0));
+    return info === 27 ? view.getFloat64(0) : info === 26 ? view.getFloat32(0) : view.getFloat16(0);
   }
 
   #take(count: number): number {
@@ -154,11 +154,4 @@ export class CborReader {
     this.at = at + count;
     return at;
   }
-}
-
-/** IEEE 754 binary16. Node 20 has no `getFloat16`. */
-function halfFloat(bits: number): number {
-  const [sign, exponent, fraction] = [bits & 0x8000 ? -1 : 1, bits >> 10 & 31, bits & 1_023];
-  if (exponent === 31) return fraction === 0 ? sign * Infinity : NaN;
-  return sign * (exponent === 0 ? fraction * 2 ** -24 : (1_024 + fraction) * 2 ** (exponent - 25));
 }

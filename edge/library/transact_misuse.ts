@@ -103,7 +103,6 @@ export interface Scope {
 interface Storage {
   run<T>(store: Scope, work: () => T): T;
   getStore(): Scope | undefined;
-  disable(): void;
 }
 
 interface Host {
@@ -140,7 +139,7 @@ export async function within<T>(scope: Scope, body: () => Promise<T>): Promise<T
   try {
     return await (storage === null ? asCurrent(scope, body) : storage.run(scope, body));
   } finally {
-    if (--running === 0 && storage !== null) disable(storage);
+    running--;
   }
 }
 
@@ -163,13 +162,4 @@ export function continuingIn<T>(scope: Scope, reading: Promise<T>): Promise<T> {
       queueMicrotask(() => current = undefined);
     }, reject)
   );
-}
-
-/** Before Node 24, an enabled storage slows down every promise of the process. */
-function disable(storage: Storage): void {
-  try {
-    storage.disable();
-  } catch {
-    // workerd does not implement it, and has no such cost.
-  }
 }

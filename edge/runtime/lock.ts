@@ -8,8 +8,7 @@
  * removed, and a new one could inherit its inode and the lock. On Windows there is only the first, as a named
  * pipe.
  *
- * All runtimes must use the same kind of lock, or they would not exclude each other. Node has no `flock`, and Node 20 lacks
- * `node:sqlite` and its locks.
+ * All runtimes must use the same kind of lock, or they would not exclude each other. Node has no `flock`.
  */
 import { closeSync, fstatSync, openSync, readlinkSync, statSync } from "node:fs";
 import { readdir, readFile, rm } from "node:fs/promises";

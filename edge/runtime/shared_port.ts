@@ -25,7 +25,7 @@ const maxConcurrentStreams = 2 ** 31 - 1;
 const maxSessionMemoryMb = 4_000;
 /**
  * A client that cancels streams faster loses its connection. The default is 1000 and then 33 a second, which a program
- * exceeds by closing its watches. Node 20 and Deno ignore these options.
+ * exceeds by closing its watches. Deno ignores these options.
  */
 const resets = { streamResetBurst: 100_000, streamResetRate: 10_000 };
 

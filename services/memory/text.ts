@@ -38,14 +38,10 @@ export function utf8OrNull(bytes: Uint8Array): string | null {
 }
 
 export function toHex(bytes: Uint8Array): string {
-  let digits = "";
-  for (const byte of bytes) digits += byte.toString(16).padStart(2, "0");
-  return digits;
+  return bytes.toHex();
 }
 
 const alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-const letters: Uint8Array = encoder.encode(alphabet);
-const padding = 0x3d;
 
 /** The values of the letters by character code, in both alphabets: `-` is `+`, and `_` is `/`. */
 const digits: readonly (number | undefined)[] = Array.from({ length: 128 }, (_, code) => {
@@ -53,26 +49,13 @@ const digits: readonly (number | undefined)[] = Array.from({ length: 128 }, (_, 
   return digit === -1 ? undefined : digit;
 });
 
-/** Node 20 and 22 have no native `toBase64`. */
-export function toBase64(bytes: Uint8Array & { readonly toBase64?: () => string }): string {
-  return bytes.toBase64?.() ?? base64ByTable(bytes);
-}
-
-/** `btoa` takes a binary string, and making that costs ten times as much. */
-function base64ByTable(bytes: Uint8Array): string {
-  const text = new Uint8Array(Math.ceil(bytes.length / 3) * 4);
-  let to = 0;
-  for (let at = 0; at < bytes.length; at += 3) {
-    // Past the end, `bytes` gives undefined, which counts as zero here.
-    const bits = bytes[at]! << 16 | bytes[at + 1]! << 8 | bytes[at + 2]!;
-    for (let shift = 18; shift >= 0; shift -= 6) text[to++] = letters[bits >> shift & 63]!;
-  }
-  return decoder.decode(text.fill(padding, Math.ceil(bytes.length * 4 / 3)));
+export function toBase64(bytes: Uint8Array): string {
+  return bytes.toBase64();
 }
 
 /** Without padding: fits in headers, file names and addresses. */
 export function toBase64Url(bytes: Uint8Array): string {
-  return toBase64(bytes).replaceAll("+", "-").replaceAll("/", "_").replace(/=+$/, "");
+  return bytes.toBase64({ alphabet: "base64url", omitPadding: true });
 }
 
 /** Lenient: accepts either alphabet, with or without padding. Null for anything else. */

@@ -393,12 +393,3 @@ describe("tidy ignores", () => {
     }
   });
 });
-
-test("the product calls no built-in that Node 20 lacks", () => {
-  const newer =
-    /\b((Map|Object)\.groupBy|Promise\.(withResolvers|try)|Array\.fromAsync|Iterator\.from)\s*[(<]/;
-  const product = new Bun.Glob("{core,services,edge}/**/*.ts");
-  const paths = [...product.scanSync(root)];
-  expect(paths.length).toBeGreaterThan(500);
-  expect(paths.filter((path) => newer.test(readFileSync(`${root}/${path}`, "utf8")))).toEqual([]);
-});

@@ -46,11 +46,5 @@ async function runCases(): Promise<string[]> {
 }
 
 if (import.meta.main) {
-  // The simulated clients use this, and Node 20 lacks it.
-  Array.fromAsync ??= (async (items: AsyncIterable<unknown>) => {
-    const all = [];
-    for await (const item of items) all.push(item);
-    return all;
-  }) as typeof Array.fromAsync;
   for (const line of await digestLines()) console.log(line);
 }

@@ -1,5 +1,4 @@
 /** Chooses the nodes to add and to remove for a change of machines, with their names and ports. It does no I/O. */
-import { groupedBy } from "../../../services/memory/grouped.ts";
 import { refuse } from "../../config/read.ts";
 import { type Cluster, withScheme } from "./cluster.ts";
 import { nameInSlot, perMachineMax, portStep } from "./machines.ts";
@@ -80,7 +79,7 @@ export function nodesForMachines(cluster: Cluster, platform: Platform, wanted: N
 /** Gives each machine of `chosen` this number of nodes. Those with the highest ports leave. */
 export function nodesPerMachine(cluster: Cluster, chosen: readonly DeployNode[], count: number): Resizing {
   const nodes: DeployNode[] = [...cluster.nodes];
-  const machines = [...groupedBy(nodes, hostOf).values()].filter((own) =>
+  const machines = [...Map.groupBy(nodes, hostOf).values()].filter((own) =>
     own.some(({ name }) => chosen.some((one) => one.name === name))
   )
     .map((own) => own.toSorted((one, other) => linkPortOf(one) - linkPortOf(other)));

@@ -3,7 +3,6 @@
  * rightly choose otherwise. A check for which no node has the facts has no finding.
  */
 import { CarillonError } from "../../../core/errors.ts";
-import { groupedBy } from "../../../services/memory/grouped.ts";
 import type { CarillonWithAdmin, ClusterConfig, CredentialList } from "../../admin/api.ts";
 import { quoted } from "../../cluster/document/refusals.ts";
 import { isPlaced } from "../../cluster/regions/owner.ts";
@@ -135,7 +134,7 @@ function ofAcceptors(cluster: ClusterConfig): Finding[] {
 function ofMachines({ nodes, version }: ClusterConfig, reports: readonly Report[]): Finding[] {
   const known = reports.filter(({ setup }) => setup?.machine !== undefined);
   const hostOf = ({ name }: Report): string => nodes.find((node) => node.name === name)?.host ?? name;
-  const undeclared = [...groupedBy(known, ({ setup }) => setup!.machine).values()]
+  const undeclared = [...Map.groupBy(known, ({ setup }) => setup!.machine).values()]
     .filter((sharing) => new Set(sharing.map(hostOf)).size > 1);
   if (undeclared.length === 0) {
     return known.length < 2 ? [] : [fine(what, "no machine counts as several hosts")];

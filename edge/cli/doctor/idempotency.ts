@@ -1,5 +1,4 @@
 /** Names the largest holder of idempotency records in a group that evicts them early. */
-import { groupedBy } from "../../../services/memory/grouped.ts";
 import { span } from "../../util/units.ts";
 import { type Finding, type Report, warning } from "./findings.ts";
 import { holderText, type Named, remedyFor, unescaped } from "./shares.ts";
@@ -37,7 +36,7 @@ export function turnoversIn(metrics: string): RecordTurnover[] {
 
 export function turnoverFindings(reports: readonly Pick<Report, "turnovers">[], urlFlag: string): Finding[] {
   const early = reports.flatMap(({ turnovers = [] }) => turnovers).filter(({ keptMs }) => keptMs < keptMsMin);
-  return Array.from(groupedBy(early, ({ group }) => group).values(), (all) => {
+  return Array.from(Map.groupBy(early, ({ group }) => group).values(), (all) => {
     // Only the nodes that a JWT was sent to know its holder.
     const table = all.find(({ kind }) => kind !== "unknown") ?? all[0]!;
     const { group, keptMs, records, held, kind } = table;

@@ -1,6 +1,5 @@
 /** Findings about shards and hosts: capacity that is not used, and replicas that could fail together. */
 import type { ClusterStatus } from "../../../services/api.ts";
-import { groupedBy } from "../../../services/memory/grouped.ts";
 import type { BalanceReport, ClusterConfig, GroupConfig, RegionConfig } from "../../admin/api.ts";
 import { quoted } from "../../cluster/document/refusals.ts";
 import { homeReplicas, regionOfGroup, shardNames, shardsText } from "../../cluster/regions/owner.ts";
@@ -46,7 +45,7 @@ export function missingShards(
   const nodes = cluster.nodes.filter((node) => node.region === region.name && node.state !== "leaving");
   const wanted = shardsWanted(region.policy ?? {}, nodes.length);
   if (wanted <= shardNames(region).length) return null;
-  const hosts = [...groupedBy(nodes, ({ name, host = name }) => host).values()];
+  const hosts = [...Map.groupBy(nodes, ({ name, host = name }) => host).values()];
   // A host can give each shard one node. That of an invited node is unknown, so it counts as one of its own.
   const usable = hosts.reduce((sum, { length }) => sum + Math.min(length, wanted), 0);
   if (usable >= wanted * nodesPerShard) return null;

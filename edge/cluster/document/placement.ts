@@ -6,7 +6,6 @@
  */
 import type { NodeId } from "../../../core/ids.ts";
 import type { NodeView } from "../../../core/view.ts";
-import { groupedBy } from "../../../services/memory/grouped.ts";
 import { type ClusterDocument, type ClusterNode, metaAcceptorsMax } from "./document.ts";
 import { canVote } from "./refusals.ts";
 import { chooseApart, compareCosts, countOf, located } from "./domains.ts";
@@ -117,7 +116,7 @@ function candidates(document: ClusterDocument, down: readonly NodeId[]): readonl
 /** Five acceptors, or three if there are fewer nodes, or if only three survive any one region, host or zone. */
 function choose(preferred: readonly ClusterNode[], down: readonly NodeId[] = []): readonly ClusterNode[] {
   // Within each region, the live ones on distinct hosts and zones go first.
-  const apart = new Map([...groupedBy(preferred, ({ region }) => region)].map(([region, near]) => [
+  const apart = new Map([...Map.groupBy(preferred, ({ region }) => region)].map(([region, near]) => [
     region,
     [...chooseApart(
       near,
@@ -153,7 +152,7 @@ function compare(a: readonly ClusterNode[], b: readonly ClusterNode[]): number {
     ...survivesOne(some),
     // A fourth acceptor tolerates no further failure. A second does not either, but keeps a second copy.
     some.length === 4 ? 3 : some.length,
-    -Math.max(...[...groupedBy(some, ({ region }) => region).values()].map(({ length }) => length)) /
+    -Math.max(...[...Map.groupBy(some, ({ region }) => region).values()].map(({ length }) => length)) /
     some.length,
     countOf("host", some) - some.length,
     countOf("zone", some) - some.length,

@@ -4,7 +4,6 @@
  */
 import type { Quorums } from "../../../core/epoch.ts";
 import type { NodeId } from "../../../core/ids.ts";
-import { groupedBy } from "../../../services/memory/grouped.ts";
 import { type Domains, located } from "./domains.ts";
 
 export const failureKinds = ["nodes", "hosts", "zones", "regions"] as const;
@@ -60,7 +59,7 @@ export function survivalOf(cluster: Sites, group: Members, unavailable: readonly
 /** Divides the nodes into the sets that one failure of this kind stops, the largest first. */
 export function failingTogether({ nodes }: Sites, kind: FailureKind, ids: readonly NodeId[]): Site[][] {
   const index = indexOf(nodes);
-  const sets = groupedBy(ids.flatMap((id) => index.get(id) ?? []), (entry) => entry[kind]);
+  const sets = Map.groupBy(ids.flatMap((id) => index.get(id) ?? []), (entry) => entry[kind]);
   return [...sets.values()].map((set) => set.map(({ site }) => site)).sort((a, b) => b.length - a.length);
 }
 

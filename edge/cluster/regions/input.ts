@@ -6,7 +6,6 @@
 import { CarillonError } from "../../../core/errors.ts";
 import { type KeyRange, parseTopology, type TopologyInput } from "../../../core/topology.ts";
 import { RangeSet } from "../../../services/machines/sorted_ranges.ts";
-import { groupedBy } from "../../../services/memory/grouped.ts";
 import { textBinary } from "../../../services/memory/text.ts";
 import { didYouMean } from "../../util/suggest.ts";
 import { prefixRange } from "../document/prefixes.ts";
@@ -202,7 +201,7 @@ function keysOf(regions: readonly RegionInput[], groups: readonly GroupInput[]):
   const claims = regions.flatMap(({ name, prefixes = [defaultPrefix(name)] }, index) =>
     [...new Set(prefixes)].map((prefix) => ({ ...prefixRange(prefix), name, index }))
   ).sort((a, b) => b.from.length - a.from.length);
-  const byPrefix = groupedBy(claims, ({ from }) => from);
+  const byPrefix = Map.groupBy(claims, ({ from }) => from);
   const explicitKeys = new RangeSet(explicit.map(binaryRange));
   for (const { from, to, name } of claims) {
     const other = byPrefix.get(from)!.find((claim) => claim.name !== name);

@@ -7,7 +7,6 @@
  * change the acceptors, and the nodes would refuse their directories.
  */
 import type { NodeId } from "../../../core/ids.ts";
-import { groupedBy } from "../../../services/memory/grouped.ts";
 import { clearlyBelow, distanceMs } from "./distances.ts";
 import { chooseApart, type Domains } from "../document/domains.ts";
 import { isGlobal, nodesPerShard, type RegionPolicy, regionsToSurvive } from "../document/policy.ts";
@@ -66,7 +65,7 @@ export function planRoles(policy: Policy, situation: Situation): Roles {
   const isWanted = (region: string): boolean =>
     region === name || replicas === "all" || replicas !== "home" && replicas.includes(region);
   const copies = policy.survive === "region" ? remoteCopies(situation, acceptors) : [];
-  const learners = [...groupedBy(nodes, ({ region }) => region)].flatMap(([region, near]) => {
+  const learners = [...Map.groupBy(nodes, ({ region }) => region)].flatMap(([region, near]) => {
     if (isLimited(policy, situation, region)) {
       const count = isWanted(region) ? nodesPerShard : copies.filter((node) => near.includes(node)).length;
       return fewReplicas(near, Math.min(count, nodesPerShard), acceptors, current);
@@ -155,7 +154,7 @@ function planAcceptors(policy: Policy, situation: Situation, keepsAbsent: boolea
   // New acceptors may have to wait until all are up, so no vote moves for a better place while one is down.
   const holds = nodes.some((node) => votes(node) && node.isAbsent);
   const byRegion = new Map<string, readonly Candidate[]>();
-  for (const [region, near] of groupedBy(nodes, ({ region }) => region)) {
+  for (const [region, near] of Map.groupBy(nodes, ({ region }) => region)) {
     const able = near.filter((node) =>
       votes(node) || !node.isAbsent && !node.isDrained && !barred.includes(node.id)
     );

@@ -5,7 +5,6 @@ import { groupName, type GroupSpec, type KeyRange } from "../../../core/topology
 import { lostIn, type NodeView } from "../../../core/view.ts";
 import { leavesRegion } from "../../../services/erasure/residency.ts";
 import type { LogSelection } from "../../../services/log/selection.ts";
-import { groupedBy } from "../../../services/memory/grouped.ts";
 import type { ClusterConfig, LogMoveStatus, MoveJobStatus, MoveStatus } from "../document/config_view.ts";
 import {
   blockersOf,
@@ -106,7 +105,7 @@ export function moveStatuses(document: ClusterDocument, view: NodeView): MoveSta
 }
 
 export function jobStatuses(document: ClusterDocument, lost: readonly GroupId[] = []): MoveJobStatus[] {
-  const active = groupedBy(movesOf(document).filter(isActive), ({ job }) => job);
+  const active = Map.groupBy(movesOf(document).filter(isActive), ({ job }) => job);
   // A job whose own moves are being cleaned up does not wait for others.
   const working = new Set(movesOf(document).map(({ job }) => job));
   return (document.moveJobs ?? []).map((job) => {

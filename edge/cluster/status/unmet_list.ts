@@ -1,5 +1,4 @@
 /** Merges what several nodes know into the cluster's one list of unmet goals (docs/design/placement.md#unmet-goals). */
-import { groupedBy } from "../../../services/memory/grouped.ts";
 import type { UnmetGoal, UnmetList } from "../document/config_view.ts";
 import { isPendingKind } from "./pending.ts";
 import { type Aged, identityOf } from "./unmet_reports.ts";
@@ -19,7 +18,7 @@ const listedMax = 100;
 /** A peer may have another configuration or view, so its derived goals only tell ages, which a restart here has reset. */
 export function mergedGoals(own: NodeGoals, peers: readonly NodeGoals[]): Omit<UnmetList, "unasked"> {
   const all = [own, ...peers];
-  const copies = groupedBy(all.flatMap(({ derived, reported }) => [...derived, ...reported]), identityOf);
+  const copies = Map.groupBy(all.flatMap(({ derived, reported }) => [...derived, ...reported]), identityOf);
   const goals = distinctGoals({ derived: own.derived, reported: all.flatMap(({ reported }) => reported) })
     .map((goal) => ({
       ...goal,
@@ -55,7 +54,7 @@ function mostUrgent(goals: readonly Aged[]): Aged[] {
     Number(b.needsOperator ?? false) - Number(a.needsOperator ?? false) || b.ageMs - a.ageMs
   );
   const kept = new Set(
-    [...groupedBy(sorted, ({ kind }) => kind).values()].flatMap((same) => same.slice(0, listedMax)),
+    [...Map.groupBy(sorted, ({ kind }) => kind).values()].flatMap((same) => same.slice(0, listedMax)),
   );
   return sorted.filter((goal) => kept.has(goal));
 }

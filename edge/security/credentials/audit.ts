@@ -5,7 +5,6 @@
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Kv } from "../../../services/api.ts";
-import { groupedBy } from "../../../services/memory/grouped.ts";
 import type { Platform } from "../../util/timer.ts";
 import type { AuditRecord } from "./audit_record.ts";
 import { explain } from "./store.ts";
@@ -168,7 +167,7 @@ export class AuditTrail {
       }
     }
     this.#callers = new Map(keys.map((key) => [key, known.get(key) ?? ""]));
-    const newestFirst = [...groupedBy(keys.reverse(), (key) => known.get(key)).values()];
+    const newestFirst = [...Map.groupBy(keys.reverse(), (key) => known.get(key)).values()];
     const evicted = Array.from(
       { length: excess },
       () => newestFirst.reduce((most, one) => one.length > most.length ? one : most).pop()!,

@@ -7,7 +7,6 @@ import type { GroupId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import { errorFrom } from "../../../core/reasons.ts";
 import { keyedBit, txnService } from "../../machines/command.ts";
-import { groupedBy } from "../../memory/grouped.ts";
 import { textBinary } from "../../memory/text.ts";
 import type { Context } from "../context.ts";
 import { waitingOf } from "../memory/new_keys.ts";
@@ -83,7 +82,7 @@ function busy(action: string, { facts: { prefix, quota, limit, usage } }: Carill
 async function askShards(context: Context, command: Command): Promise<Elsewhere> {
   const { service, bytes, partOf, what, options } = command;
   const regionOf = (group: GroupId): string => regionOfUsage(context.orderer.topology, group);
-  const regions = groupedBy(command.groups!, regionOf);
+  const regions = Map.groupBy(command.groups!, regionOf);
   const shards = [...regions.values()].filter(({ length }) => length > 1).flat();
   let elsewhere: Elsewhere = new Map();
   for (let round = 0; round < 2; round++) {
@@ -129,7 +128,7 @@ const changesCall: PeerCall<Part, Demand[]> = peerCall(
     const check = checkOf(context, commandOfPart(group, service, bytes, elsewhere));
     await check.catchUp(options);
     const own = check.demands().filter(({ isElsewhere, purpose }) => !isElsewhere && purpose === undefined);
-    const byPrefix = groupedBy(own, ({ name }) => context.quotas.rules.matches(name).at(-1)?.prefix ?? "");
+    const byPrefix = Map.groupBy(own, ({ name }) => context.quotas.rules.matches(name).at(-1)?.prefix ?? "");
     return [...byPrefix].map(([name, demands]) => {
       const sum = (resource: Resource): number => demands.reduce((sum, one) => sum + (one[resource] ?? 0), 0);
       return { group, name, keys: sum("keys"), bytes: sum("bytes"), keyMemory: sum("keyMemory") };

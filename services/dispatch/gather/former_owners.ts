@@ -23,7 +23,6 @@ import { hullOf } from "../../machines/kv/erased.ts";
 import type { KvMachine } from "../../machines/kv/machine.ts";
 import { rangeClaim } from "../../machines/parking/claims.ts";
 import { RangeSet } from "../../machines/sorted_ranges.ts";
-import { groupedBy } from "../../memory/grouped.ts";
 import { positionOf } from "./reads.ts";
 
 export interface FormerOwners {
@@ -67,7 +66,7 @@ export async function formerOwners(
     return arrivals;
   };
   // Each round asks every group once, however many tenants have moved.
-  let round = Array.from(groupedBy(parts, ({ group }) => group), ([group, own]) => trace(group, own));
+  let round = Array.from(Map.groupBy(parts, ({ group }) => group), ([group, own]) => trace(group, own));
   while (round.length > 0) {
     const arrivals = (await Promise.all(round)).flat();
     round = partsOf(arrivals).map(({ group, ranges, until }) => trace(group, ranges, until));
@@ -111,7 +110,7 @@ export async function formerParts(
 
 /** By source, in parts that fit a request. */
 function partsOf(arrivals: readonly Arrival[]): FormerPart[] {
-  return [...groupedBy(arrivals, ({ source }) => source!)].flatMap(([group, own]) => {
+  return [...Map.groupBy(arrivals, ({ source }) => source!)].flatMap(([group, own]) => {
     const { ranges } = new RangeSet(own);
     const until = own.map(({ at }) => at).reduce(latest);
     return Array.from(

@@ -24,7 +24,6 @@ import type { KeyRange } from "../../machines/keys.ts";
 import { encodeReadLock } from "../../machines/kv/command.ts";
 import { type Claim, overlaps, rangeClaim } from "../../machines/parking/claims.ts";
 import { nameOf } from "../../machines/parking/parked.ts";
-import { groupedBy } from "../../memory/grouped.ts";
 import type { Snapshot } from "../../kv/at.ts";
 import { haveLeft } from "../../kv/owner.ts";
 import { type GroupShare, type Share, sharesOf } from "../../kv/shares.ts";
@@ -263,7 +262,7 @@ async function stillOwns(
 }
 
 function byGroup(context: Context, ranges: readonly KeyRange[]): Ranges {
-  return groupedBy(partsOf(context, ranges), ({ group }) => group);
+  return Map.groupBy(partsOf(context, ranges), ({ group }) => group);
 }
 
 export function partsOf(context: Context, ranges: readonly KeyRange[]): GroupShare[] {

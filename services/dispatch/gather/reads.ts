@@ -19,7 +19,6 @@ import { followingRedirects, keysMoving } from "../../call/peers/redirects.ts";
 import { type Trail, trailOf } from "../../call/peers/trail.ts";
 import { ready } from "../../call/ready.ts";
 import { type KeyRange, within } from "../../machines/keys.ts";
-import { groupedBy } from "../../memory/grouped.ts";
 import { arrived } from "../../kv/arrived.ts";
 import { parseAt, type Snapshot } from "../../kv/at.ts";
 import { type Count, countGroup } from "../../kv/count.ts";
@@ -84,7 +83,7 @@ export async function positionOf(
   trail?: Trail,
 ): Promise<Position> {
   const positions = Array.from(
-    groupedBy(parts, ({ group }) => group),
+    Map.groupBy(parts, ({ group }) => group),
     ([group, ranges]) =>
       readGroup(context, positionCall, { group, ranges, state: stateOf(options) }, { what, options, trail }),
   );

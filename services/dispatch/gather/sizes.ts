@@ -3,7 +3,6 @@ import { groupName } from "../../../core/topology.ts";
 import type { Context } from "../../call/context.ts";
 import { partitionsOf } from "../../call/partitions.ts";
 import type { KeyRange } from "../../machines/keys.ts";
-import { groupedBy } from "../../memory/grouped.ts";
 import { type Size, sizesIn } from "../../kv/sizes.ts";
 
 export interface RangeSize extends KeyRange {
@@ -16,7 +15,7 @@ export interface RangeSize extends KeyRange {
 export function rangeSizes({ orderer: { topology }, replicas, peers }: Context): RangeSize[] {
   const ranges = partitionsOf(topology).within("", null, false);
   const sizes = new Map<KeyRange, Size>();
-  for (const [group, owned] of groupedBy(ranges, ({ group }) => group)) {
+  for (const [group, owned] of Map.groupBy(ranges, ({ group }) => group)) {
     const hosted = replicas.kvs.get(group);
     if (hosted === undefined || hosted.replica.withheld !== null || !peers.serves(group)) continue;
     sizesIn(hosted.machine, owned).forEach((size, at) => sizes.set(owned[at]!, size));

@@ -27,7 +27,6 @@ import { Changes, isMoved, type OtherSources, watchGroup } from "../../kv/watch.
 import { type Horizon, Withholding } from "../../kv/withholding.ts";
 import { type KeyRange, parseRange } from "../../machines/keys.ts";
 import type { Stored } from "../../machines/kv/outcome.ts";
-import { groupedBy } from "../../memory/grouped.ts";
 import { Feed } from "../../stream/feed.ts";
 import { readWithin, setRoom } from "../../call/memory/stream_room.ts";
 import { StallRelay } from "../../stream/stalls.ts";
@@ -155,7 +154,7 @@ class Watcher {
   follow(position: Position, isCurrent: boolean, former: FormerOwners | null = null): void {
     const [context, keys, reader] = [this.#context, this.#keys, this.feed];
     const owned: ReadonlyMap<GroupId, readonly Share[]> = former === null
-      ? groupedBy(this.#parts, ({ group }) => group)
+      ? Map.groupBy(this.#parts, ({ group }) => group)
       : new Map(former.groups.map((group) => [group, []]));
     const after = isCurrent ? this.#beganForReplicas : formatPosition(position);
     const onStalled = this.#onStalled && reader.guard(this.#onStalled);

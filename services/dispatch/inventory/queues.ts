@@ -9,7 +9,6 @@ import { logsPerStep, stepwise } from "../../call/pacing/stepwise.ts";
 import { readCatalog } from "../../log/catalog_calls.ts";
 import { type Homed, plainName } from "../../machines/log/command.ts";
 import { tableOf } from "../../machines/queue/tables.ts";
-import { groupedBy } from "../../memory/grouped.ts";
 import { infoOf } from "../../queue/info.ts";
 import { scheduleOf } from "../../queue/schedule/calls.ts";
 import { relocated } from "../logs/relocation.ts";
@@ -43,8 +42,8 @@ export async function listQueues(
     checkWanted(context, options, what);
     const logs = listed.filter(({ name }) => isVisible(plainName(name)));
     const parts = await listAll(context, survey, options.schedules ? schedulesCall : queuesCall, logs, limit);
-    const found = groupedBy(parts.flatMap((part) => part.consumers), ({ log }) => log);
-    const scheduled = groupedBy(parts.flatMap((part) => part.schedules ?? []), ({ log }) => log);
+    const found = Map.groupBy(parts.flatMap((part) => part.consumers), ({ log }) => log);
+    const scheduled = Map.groupBy(parts.flatMap((part) => part.schedules ?? []), ({ log }) => log);
     for (const name of logs.map(({ name }) => plainName(name))) {
       for (const consumer of found.get(name) ?? []) consumers.push(consumer);
       schedules.push(...scheduled.get(name) ?? []);
@@ -61,7 +60,7 @@ async function listAll(
   logs: readonly Homed[],
   limit: number,
 ): Promise<Listed[]> {
-  const parts = Array.from(groupedBy(logs, ({ home }) => home), async ([home, logs]) => {
+  const parts = Array.from(Map.groupBy(logs, ({ home }) => home), async ([home, logs]) => {
     const listed = await survey.ask(call, home, { home, logs, limit });
     if (listed === null) return [];
     const moved = await Promise.all(listed.left.map((log) => relocated(context, log, survey.options)));

@@ -15,7 +15,6 @@ import { stepwise } from "../../call/pacing/stepwise.ts";
 import { haveLeft, owns } from "../../kv/owner.ts";
 import { type Share, sharesOf } from "../../kv/shares.ts";
 import { parseRange, prefixEnd } from "../../machines/keys.ts";
-import { groupedBy } from "../../memory/grouped.ts";
 import { binaryText, textBinary } from "../../memory/text.ts";
 import { headOf } from "../../operations/tenants.ts";
 import {
@@ -96,7 +95,7 @@ export async function largestMatches(
     ),
   );
   const sums = Array.from(
-    groupedBy(found.flat(), ({ prefix }) => prefix),
+    Map.groupBy(found.flat(), ({ prefix }) => prefix),
     ([prefix, parts]) => ({ prefix, ...sumOf(parts) }),
   );
   const candidates = topOf(sums, ranking).map(({ prefix }) => prefix);
@@ -110,7 +109,7 @@ export async function largestMatches(
       : await survey.ask(prefixesCall, group, { group, withLogs, prefixes }) ?? [];
     return [...known.values(), ...more].map((one) => ({ ...one, group }));
   }));
-  const byPrefix = groupedBy(parts.flat(), ({ prefix }) => prefix);
+  const byPrefix = Map.groupBy(parts.flat(), ({ prefix }) => prefix);
   const all = candidates.map((prefix) => summed(context, prefix, byPrefix.get(prefix)!, withLogs));
   return { prefixes: topOf(all, { by, limit }), unavailable: survey.unavailable };
 }
@@ -119,7 +118,7 @@ export async function largestMatches(
 async function groupsOf(context: Context, prefix: string, withLogs: boolean): Promise<Map<GroupId, Share[]>> {
   const { topology } = context.orderer;
   const shares = sharesOf(context, partitionsOf(topology), { from: prefix, to: prefixEnd(prefix) });
-  const groups = new Map<GroupId, Share[]>(groupedBy(shares, ({ group }) => group));
+  const groups = new Map<GroupId, Share[]>(Map.groupBy(shares, ({ group }) => group));
   for await (const logs of stepwise(context, withLogs ? listedLogs(context, prefix) : [])) {
     for (const { home } of logs) if (!groups.has(home) && hasGroup(topology, home)) groups.set(home, []);
   }
@@ -161,8 +160,8 @@ function summed(
   withLogs: boolean,
 ): Usage {
   const regionOf = ({ group }: { readonly group: GroupId }): string => regionOfUsage(topology, group);
-  const stored = groupedBy(parts.filter(({ group }) => hasGroup(topology, group)), regionOf);
-  const owned = groupedBy(partitionsOf(topology).within(prefix, prefixEnd(prefix), false), regionOf);
+  const stored = Map.groupBy(parts.filter(({ group }) => hasGroup(topology, group)), regionOf);
+  const owned = Map.groupBy(partitionsOf(topology).within(prefix, prefixEnd(prefix), false), regionOf);
   const regions = Array.from(new Set([...stored.keys(), ...owned.keys()]), (region) => ({
     region,
     ...sumOf(stored.get(region) ?? []),

@@ -11,7 +11,6 @@ import { closedSuccessor } from "../../call/restore/restoring.ts";
 import { catalogPosition, readCatalog } from "../../log/catalog_calls.ts";
 import { generationOf, type Homed, logName, plainName } from "../../machines/log/command.ts";
 import { hasArrived, isListedAnew, knownLog, notFound, withoutConsistency } from "../../log/find.ts";
-import { groupedBy } from "../../memory/grouped.ts";
 import { relocated } from "./relocation.ts";
 import { Logs } from "../../log/logs.ts";
 import { pause } from "../../call/ordering/move_steps.ts";
@@ -82,7 +81,7 @@ async function describeAll(
   const what = () => "list logs";
   const { signal: _, ...state } = options ?? {};
   const described = await Promise.all(
-    Array.from(groupedBy(logs, ({ home }) => home), ([home, logs]) => {
+    Array.from(Map.groupBy(logs, ({ home }) => home), ([home, logs]) => {
       const nothing = { infos: [], left: [] };
       context.restoreGate.check([home], what);
       const successor = closedSuccessor(context.orderer.topology, home);

@@ -40,20 +40,12 @@ test("only what is UTF-8 is text, its byte-order mark included", () => {
   expect(utf8OrNull(Uint8Array.of(0xff))).toBe(null);
 });
 
-test("base64 is the same where the runtime has no native support", () => {
-  const native = Object.getOwnPropertyDescriptor(Uint8Array.prototype, "toBase64");
+test("base64 is the standard one, at every length", () => {
   const all = Array.from(
     { length: 260 },
     (_, length) => Uint8Array.from({ length }, (_, at) => at * 7 + length),
   );
-  const made = all.map(toBase64);
-  if (native !== undefined) Reflect.deleteProperty(Uint8Array.prototype, "toBase64");
-  try {
-    expect(all.map(toBase64)).toEqual(made);
-  } finally {
-    if (native !== undefined) Object.defineProperty(Uint8Array.prototype, "toBase64", native);
-  }
-  expect(made).toEqual(all.map((bytes) => Buffer.from(bytes).toString("base64")));
+  expect(all.map(toBase64)).toEqual(all.map((bytes) => Buffer.from(bytes).toString("base64")));
 });
 
 test("bytes are text if they are UTF-8, whatever characters it has", () => {

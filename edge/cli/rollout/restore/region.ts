@@ -3,7 +3,6 @@
  * New nodes join under the old names. The data follows only when its group is back on them.
  */
 import { CarillonError } from "../../../../core/errors.ts";
-import { groupedBy } from "../../../../services/memory/grouped.ts";
 import type { Selection } from "../../../backups/restore/restore.ts";
 import { parseName } from "../../../backups/stored/layout.ts";
 import type { ClusterConfig, GroupConfig } from "../../../cluster/document/config_view.ts";
@@ -200,7 +199,7 @@ async function sourcesOf(
   const awaitedBy = (group: string): string | undefined =>
     config.groups.find(({ name }) => name === group)!.restoring;
   // So do shards that wait for the same backup, of which one may well be empty.
-  const earlier = groupedBy(
+  const earlier = Map.groupBy(
     givenUp,
     (group) => `${regionOfGroup(config, group)?.name ?? group} ${awaitedBy(group) ?? group}`,
   );

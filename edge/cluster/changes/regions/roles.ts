@@ -1,7 +1,6 @@
 /** Applies the regions' policies to the groups of the stored configuration. */
 import type { GroupId, NodeId } from "../../../../core/ids.ts";
 import { type GroupSpec, newcomersOf } from "../../../../core/topology.ts";
-import { groupedBy } from "../../../../services/memory/grouped.ts";
 import { type ClusterDocument, type ClusterNode, withGroupReplaced } from "../../document/document.ts";
 import { learnersOf, withLearners } from "../learners.ts";
 import { canVote, isInvited } from "../../document/refusals.ts";
@@ -50,9 +49,9 @@ export function situationOf(
   const [nextVoters, nextReplicas] = [successorsOf(current.acceptors), successorsOf(current.learners)];
   const isSuccessor = ({ name }: ClusterNode): number => nextVoters.includes(name) ? 1 : 0;
   const others = groups.filter((other) => other !== group);
-  const load = groupedBy(others.flatMap((other) => [...other.acceptors, ...learnersOf(other)]), (id) => id);
+  const load = Map.groupBy(others.flatMap((other) => [...other.acceptors, ...learnersOf(other)]), (id) => id);
   const siblings = others.filter(({ id }) => policy !== undefined && shardsOf(policy).includes(id));
-  const shards = groupedBy(siblings.flatMap(membersOf), (id) => id);
+  const shards = Map.groupBy(siblings.flatMap(membersOf), (id) => id);
   const copying = group === undefined ? [] : newcomersOf(group);
   const complete = [...group?.learners ?? [], ...group?.next?.ready ?? []];
   const first = siblings.find(({ id }) => id === policy?.group);
@@ -251,7 +250,7 @@ function movableReplicas(
   down: readonly NodeId[],
 ): readonly { readonly group: GroupSpec; readonly node: NodeId }[] {
   const shards = groupsOfShards(document, policy);
-  const roles = groupedBy(shards.flatMap(membersOf), (id) => id);
+  const roles = Map.groupBy(shards.flatMap(membersOf), (id) => id);
   const able = new Set(
     document.nodes.filter((node) => node.region === policy.name && canVote(node) && !node.isDrained)
       .map(({ id }) => id).filter((id) => roles.get(id)?.length === 1),

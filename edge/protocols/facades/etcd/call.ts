@@ -185,19 +185,6 @@ export class Call {
   }
 }
 
-export interface Latch {
-  readonly promise: Promise<void>;
-  readonly resolve: (value?: Promise<void>) => void;
-  readonly reject: (error: unknown) => void;
-}
-
-/** Node 20 lacks `Promise.withResolvers`. */
-export function latch(): Latch {
-  let settlers!: Omit<Latch, "promise">;
-  const promise = new Promise<void>((resolve, reject) => settlers = { resolve, reject });
-  return { promise, ...settlers };
-}
-
 /** The messages of a call that streams in both directions. */
 export interface Duplex<Request, Response> {
   /** Null once the client has ended its half. */

@@ -4,7 +4,7 @@
  */
 import { hasCode } from "../../../util/errors.ts";
 import type { Decoded } from "../protobuf.ts";
-import { Call, type Duplex, latch } from "./call.ts";
+import { Call, type Duplex } from "./call.ts";
 import { renew } from "./leases.ts";
 import type * as m from "./messages.ts";
 
@@ -16,7 +16,7 @@ export async function keepAlive(
   call: Call,
   stream: Duplex<Decoded<typeof m.LeaseId>, m.LeaseResponse>,
 ): Promise<void> {
-  const failure = latch();
+  const failure = Promise.withResolvers<void>();
   const serve = async (): Promise<void> => {
     const responses: Promise<void>[] = [];
     for (let request; (request = await stream.next()) !== null;) {

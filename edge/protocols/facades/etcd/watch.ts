@@ -5,7 +5,7 @@ import { storedKeys } from "../../../../services/machines/kv/etcd_layout.ts";
 import type { Need } from "../../../access/needs.ts";
 import type { Session } from "../../../access/session.ts";
 import { hasCode } from "../../../util/errors.ts";
-import { type Call, type Facade, latch } from "./call.ts";
+import type { Call, Facade } from "./call.ts";
 import { etcdError, toRpcError } from "./errors.ts";
 import { boundsOf, type StoredRange, storedRange } from "./layout.ts";
 import type * as m from "./messages.ts";
@@ -38,7 +38,7 @@ export class WatchStream {
   readonly #session: Session;
   readonly #stream: Stream;
   readonly #delivery: Delivery;
-  readonly #end = latch();
+  readonly #end = Promise.withResolvers<void>();
   /** The watchers that want progress notifications, and those that started at a future revision. */
   readonly #notified = new Set<Watcher>();
   readonly #early = new Set<Watcher>();

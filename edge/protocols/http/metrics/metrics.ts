@@ -4,7 +4,6 @@
  */
 import { ballotNode } from "../../../../core/ids.ts";
 import type { Holder } from "../../../../services/call/peers/trail.ts";
-import { groupedBy } from "../../../../services/memory/grouped.ts";
 import { phases } from "../../../../services/phases.ts";
 import type { Telemetry } from "../../../access/telemetry.ts";
 import { timeAt } from "../../../health/health.ts";
@@ -209,7 +208,10 @@ function writeBlocked(page: Page, { health, view, now, names }: Telemetry): void
 }
 
 function writeUnmet(page: Page, { health }: Telemetry): void {
-  const each = page.each([...groupedBy(health?.unmet?.() ?? [], ({ kind }) => kind)], ([kind]) => ({ kind }));
+  const each = page.each(
+    [...Map.groupBy(health?.unmet?.() ?? [], ({ kind }) => kind)],
+    ([kind]) => ({ kind }),
+  );
   each.gauge("carillon_unmet_goals", "Unmet goals that this node knows of.", ([, goals]) => goals.length);
   each.gauge(
     "carillon_unmet_seconds",
