@@ -181,8 +181,10 @@ test("the gateways of docs/building/embedding.md run as they are printed", async
   await using node = await open({ http: { host: "127.0.0.1", port: 0 }, token });
   await node.kv.put("hello", "world");
   using folder = new Folder({ "package.json": module });
-  await folder.must("npm", "install", tarball, "express@5", "hono@4");
-  for (const [framework, runtime] of [["hono", bun], ["express", "node"]] as const) {
+  await folder.must("npm", "install", tarball);
+  const frameworks = [["hono", 4, bun], ["hono", 5, bun], ["express", 5, "node"]] as const;
+  for (const [framework, major, runtime] of frameworks) {
+    await folder.must("npm", "install", `${framework}@${major}`);
     const [port] = await freePorts(1);
     const program = blocks.find((block) => block.includes(`from "${framework}"`))!
       .replace("http://localhost:4100", node.url!)

@@ -1,6 +1,5 @@
 /** Wraps a handler of the HTTP API in a Hono app that another one can mount with `route()`. */
-import { Hono } from "hono";
-import { tryDecodeURIComponent } from "hono/utils/url";
+import { Hono, type HonoRequest } from "hono";
 import { pathOf } from "../../formats/path.ts";
 import { publicPaths } from "./public_paths.ts";
 import { operations } from "./routes.ts";
@@ -12,10 +11,9 @@ type Handler = (request: Request, prefix: string, context: unknown) => Promise<R
 export function mountable(handler: Handler): Hono {
   const paths = [...publicPaths, ...Object.keys(operations).map((route) => route.split(" ")[1]!)];
   const roots = new Set(paths.map((path) => path.split("/")[1]));
-  // The context belongs to the other app's copy of Hono, so `hono/route` cannot read the prefix from it. A parameter can
-  // be read in every version.
-  return new Hono().on("ALL", ["/", "/:carillonPath{[\\s\\S]*}"], (c, next) => {
-    const depth = prefixDepth(c.req.path, c.req.param("carillonPath") ?? "");
+  return new Hono().all("/*", (c, next) => {
+    // A parameter's pattern may contain slashes.
+    const depth = routePathOf(c.req).replace(/\{[^}]*\}/g, "").split("/").length - 1;
     const segments = pathOf(c.req.raw.url).split("/");
     return roots.has(segments[depth] ?? "")
       ? handler(c.req.raw, segments.slice(0, depth).join("/"), c)
@@ -23,10 +21,14 @@ export function mountable(handler: Handler): Hono {
   });
 }
 
-/** The number of segments before `rest`, which is decoded, and so may have more slashes than it had in the path. */
-function prefixDepth(path: string, rest: string): number {
-  const segments = path.split("/");
-  let depth = 1;
-  while (depth < segments.length && tryDecodeURIComponent(segments.slice(depth).join("/")) !== rest) depth++;
-  return depth;
+/**
+ * The request belongs to the other app's copy of Hono, so `hono/route` of this copy cannot read it: each copy has its own
+ * symbol for the matched routes. Capturing the rest of the path in a parameter would force a slower router on that app.
+ */
+function routePathOf(request: HonoRequest): string {
+  // Hono 4.
+  if ("routePath" in request) return request.routePath as string;
+  const [matched] = Object.getOwnPropertySymbols(Object.getPrototypeOf(request));
+  const [[, route]] = Reflect.get(request, matched!)[0][request.routeIndex];
+  return route.path;
 }

@@ -1,6 +1,7 @@
 /** `honoApp`: the API as a part of another Hono app. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Hono } from "hono";
+import { RegExpRouter } from "hono/router/reg-exp-router";
 import { honoApp, type MountOptions } from "../../../../edge/mount.ts";
 import { type LocalCarillon, open } from "../../../../mod.ts";
 
@@ -19,6 +20,13 @@ test.each<[string, () => Hono]>([
     () => new Hono().basePath("/a").route("/b", new Hono().route("/c/", honoApp(carillon, options))),
   ],
   ["/t/caf%C3%A9", () => new Hono().route("/t/:tenant{[^/]+}", honoApp(carillon, options))],
+  ["/wild/one", () => new Hono().route("/wild/*", honoApp(carillon, options))],
+  [
+    "/beside",
+    () =>
+      new Hono({ router: new RegExpRouter() }).get("/beside/mine", (c) => c.text(""))
+        .route("/beside", honoApp(carillon, options)),
+  ],
 ])("mounted at %p", async (prefix, mounted) => {
   const app = mounted();
   const put = await app.request(`${prefix}/v1/kv/a%2Fb%25`, { method: "PUT", headers, body: prefix });
