@@ -50,7 +50,8 @@ export function checkWhole(request: Request, bytes: Uint8Array): Promise<void> |
   if (!served && !mayBeCopy(request)) return;
   // No DELETE has arguments in its body.
   if (bytes.byteLength === 0 ? request.method === "DELETE" : showsItsEnd(request, bytes)) return;
-  if (!served || isFromOlderClient(headers) || bytes.byteLength === 0 && isBodiless(request)) {
+  const showsReset = isOriginal(request) || followsSignal(originalOf(request));
+  if (!served || showsReset && isFromOlderClient(headers) || bytes.byteLength === 0 && isBodiless(request)) {
     return checkNotReset(request);
   }
   throw errorFrom("bad-request", {
@@ -90,13 +91,18 @@ async function checkNotReset(request: Request): Promise<void> {
 
 /** Whether the body has certainly come through `Deno.serve`. A program's own request has no length either, but cannot be reset. */
 function isServed(request: Request): boolean {
+  return isOriginal(request) || wasArriving(request);
+}
+
+/** Whether it is the server's own request, and not an application's copy. */
+function isOriginal(request: Request): boolean {
   try {
     // Only a server's request has immutable headers.
     originalOf(request).headers.delete("carillon-absent");
   } catch {
     return true;
   }
-  return wasArriving(request);
+  return false;
 }
 
 function originalOf(request: Request): Request {

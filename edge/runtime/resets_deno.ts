@@ -101,7 +101,9 @@ function resourceOf(body: ReadableStream): Resource | null {
   if (!backing) return null;
   if (!resources.has(body)) {
     // A file or a response has a resource too. Listing them takes time, and those always close by themselves.
-    const isUpload = !backing.autoClose || core().resources()[backing.rid] === "requestBody";
+    // One that is closed already may have been an upload.
+    const isUpload = !backing.autoClose ||
+      (core().resources()[backing.rid] ?? "requestBody") === "requestBody";
     resources.set(body, isUpload ? backing : null);
   }
   return resources.get(body)!;

@@ -86,9 +86,13 @@ const parts: readonly Upload[] = [
 export function resets(runtime: Runtime): void {
   const isDeno = runtime.name === "deno";
   /** As an application would start it. */
-  const serve = async (carillon: Carillon, path: string, copies: boolean = false): Promise<Entrance> => {
+  const serve = async (
+    carillon: Carillon,
+    path: string,
+    copy = (request: Request) => request,
+  ): Promise<Entrance> => {
     const mounted = fetchHandler(carillon, { hosts, path, authorize: () => true });
-    const fetch = (request: Request) => mounted(copies ? new Request(request.url, request) : request);
+    const fetch = (request: Request) => mounted(copy(request));
     if (isDeno) {
       const stop = new AbortController();
       const { addr } = Deno.serve(
@@ -108,7 +112,8 @@ export function resets(runtime: Runtime): void {
   const entrances: Readonly<Record<string, (node: Carillon, url: string) => Promise<Entrance>>> = {
     "its port": (_, url) => Promise.resolve({ port: Number(new URL(url).port), close() {} }),
     "a mounted handler": (node) => serve(node, "/carillon"),
-    "a framework that copies requests": (node) => serve(node, "", true),
+    "a framework that copies requests": (node) =>
+      serve(node, "", (request) => new Request(request.url, request)),
     "a gateway": async (_, url) => {
       const client = await open(url);
       const entrance = await serve(client, "");
@@ -191,6 +196,23 @@ export function resets(runtime: Runtime): void {
 
   if (!isDeno) return;
 
+  test("resets: a part that was still arriving is not applied through a copy without the signal", async () => {
+    await using node = await open({ http });
+    let begun = 0;
+    const copy = ({ url, method, headers, body }: Request) => {
+      begun++;
+      return new Request(url, { method, headers, body });
+    };
+    const entrance = await serve(node, "", copy);
+    try {
+      const arriving = () => until("all uploads have begun", () => begun === 10 * parts.length);
+      await abandon(entrance, 0, 1, parts, arriving);
+      equal((await node.kv.scan({ prefix: "" })).entries.map(({ key }) => key), []);
+    } finally {
+      await entrance.close();
+    }
+  });
+
   test("resets: a burst of a program's own requests needs no length, whatever their bodies and signals", async () => {
     await using node = await open({ http });
     const { signal } = new AbortController();
@@ -226,6 +248,7 @@ async function abandon(
   code: number,
   pauseMs: number,
   some: readonly Upload[] = parts,
+  beforeReset?: () => Promise<unknown>,
 ): Promise<void> {
   const socket = connect(port, http.host).on("error", () => {}).resume();
   // Deno closes a connection on which more than 20 streams are reset before it has accepted them.
@@ -248,6 +271,7 @@ async function abandon(
     Uint8Array.from([...bytes("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"), ...frame(4, 0, 0, []), ...begun]),
   );
   if (pauseMs > 0) await elapse(pauseMs, "the node reads the first parts");
+  await beforeReset?.();
   socket.write(Uint8Array.from(uploads.flatMap((_, at) => frame(3, 0, 2 * at + 1, [0, 0, 0, code]))));
   await elapse(300, "the node would apply the parts");
   socket.destroy();
