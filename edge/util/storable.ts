@@ -59,6 +59,7 @@ function problemIn(value: unknown, format: Format): Problem | null {
     return found(`an instance of ${value.constructor.name} without public fields`);
   }
   for (const name of names) {
+    if (format === "cbor" && !name.isWellFormed()) return found("half of a surrogate pair in a name");
     const member = (value as Record<string, unknown>)[name];
     const problem = member === undefined ? null : problemIn(member, format);
     if (problem !== null) return within(`.${name}`, problem);

@@ -104,6 +104,7 @@ const lossy: readonly (readonly [unknown, string])[] = [
   [{ cbor: new Map([[1, new URL("http://localhost")]]) }, "type URL"],
   [{ cbor: { a: Promise.resolve() } }, "type Promise at .a"],
   [{ cbor: "a".repeat(100) + "\ud800" }, "surrogate"],
+  [{ cbor: { ["\ud800"]: 1 } }, "surrogate"],
   ["🔔".slice(0, 1), "surrogate"],
   [{ json: 1, ttlMs: 5 }, '"ttlMs" beside json'],
   [{ bytes: new Uint8Array(1), type: "", ttlMs: 5 }, '"ttlMs" beside bytes'],
