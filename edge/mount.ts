@@ -8,7 +8,7 @@ import { mountable } from "./protocols/http/mountable.ts";
 import { partOf } from "./protocols/http/params.ts";
 import { problemReply } from "./protocols/http/reply.ts";
 import { copyOf, forwardRestricted, isCrossOrigin, lendToken } from "./requests/next_hop.ts";
-import { answerWith } from "./runtime/fetch_adapter.ts";
+import { answerWith, unwantedBytesMax } from "./runtime/fetch_adapter.ts";
 import { afterHost, malformed, smugglesPath } from "./runtime/sent_path.ts";
 import { checkOptions } from "./util/check_options.ts";
 
@@ -120,7 +120,9 @@ async function serve(
     const path = pathAfter(prefix, request);
     const forward = await admits(mount, request, context) ? forwardAdmitted : forwardRestricted;
     if (request.bodyUsed) throw bodyWasRead();
-    const response = await forward(mount.carillon, copyOf(request, path));
+    const copy = copyOf(request, path);
+    const response = await forward(mount.carillon, copy);
+    if (response.status >= 400) discardBody(copy);
     const location = response.headers.get("location");
     if (shown === "" || location === null || !location.startsWith("/")) return response;
     const headers = new Headers(response.headers);
@@ -129,6 +131,12 @@ async function serve(
   } catch (error) {
     return refusal(asCarillonError(error, !["GET", "HEAD"].includes(request.method)));
   }
+}
+
+/** Copying has begun to read the body. A server that then cannot skip the rest closes the connection, under the next request. */
+function discardBody(copy: Request): void {
+  const length = Number(copy.headers.get("content-length"));
+  if (length > 0 && length <= unwantedBytesMax) copy.body?.pipeTo(new WritableStream()).catch(() => {});
 }
 
 async function admits({ authorize }: Mount, request: Request, context: unknown): Promise<boolean> {

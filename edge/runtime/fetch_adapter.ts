@@ -30,7 +30,7 @@ const connectionHeaders = new Set([
 const lingerMs = 500;
 
 /** Maximum bytes of an unread body that are drained, for the same reason. */
-const unwantedBytesMax = 4 << 20;
+export const unwantedBytesMax: number = 4 << 20;
 
 export function answerWith(fetch: Fetch): (incoming: Incoming, outgoing: Outgoing) => void {
   return (incoming, outgoing) => {

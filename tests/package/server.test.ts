@@ -38,6 +38,22 @@ test("under a path of a Hono app, every key is the one that the client means", a
   }
 });
 
+test("the body of a refused request is read, so that the server can keep its connection", async () => {
+  const [length, { promise: end, resolve }] = [1_200_000, Promise.withResolvers<string>()];
+  let sent = 0;
+  const body = new ReadableStream({
+    pull(controller) {
+      if (sent === length) return void (controller.close(), resolve("read"));
+      sent += 100_000;
+      controller.enqueue(new Uint8Array(100_000));
+    },
+    cancel: () => resolve("cancelled"),
+  });
+  const init = { method: "PUT", headers: { "content-length": `${length}` }, body };
+  const { status } = await fetchHandler(carillon, everyone)(new Request("http://any/v1/kv/large", init));
+  expect([status, await end]).toEqual([413, "read"]);
+});
+
 test("it serves nothing outside its path", async () => {
   const api = fetchHandler(carillon, { ...everyone, path: "carillon/" });
   await carillon.kv.put("k", "v");
