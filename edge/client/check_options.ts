@@ -1,7 +1,8 @@
-/** Refuses the options of `open(url)` that a client would ignore. */
+/** Refuses the options of `open(url)` that a client would ignore, and a runtime that is too old for it. */
 import type { Known } from "../../services/operations/options.ts";
 import type { ConnectOptions } from "./remote.ts";
 import { checkOptions } from "../util/check_options.ts";
+import { checkStandardLibrary } from "../runtime/standard_library.ts";
 
 const connect: Known<ConnectOptions> = {
   token: (value, call) =>
@@ -20,5 +21,6 @@ const connect: Known<ConnectOptions> = {
 };
 
 export function checkConnectOptions(options: unknown): void {
+  checkStandardLibrary();
   checkOptions("open(url)", options, connect);
 }

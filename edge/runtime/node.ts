@@ -1,6 +1,5 @@
 /** Node: everything is made of `node:` builtins. The runtimes for Bun and Deno replace parts of this. */
 import { versions } from "node:process";
-import { CarillonError } from "../../core/errors.ts";
 import type { Runtime, TrustingOptions } from "../runtime.ts";
 import { common } from "./common.ts";
 import { openDatagrams } from "./datagrams.ts";
@@ -9,12 +8,10 @@ import { connectHttp2 } from "./http2_client.ts";
 import { openStream } from "./http2_stream.ts";
 import type { WholeBodies } from "./serve.ts";
 import { serveHttp } from "./serve_node.ts";
+import { checkStandardLibrary } from "./standard_library.ts";
 import { collectInV8 } from "./v8_gc.ts";
 
-// npm only warns about `engines`, and an older Node would fail at its first use of base64, possibly within a write.
-if (!("toBase64" in Uint8Array.prototype)) {
-  throw new CarillonError("config", `Cannot run on Node ${versions.node}: use Node 26 or later`);
-}
+checkStandardLibrary();
 
 export const runtime: Runtime = {
   ...common,

@@ -113,6 +113,13 @@ describe("the package", () => {
     await folder.must("npm", "install", tarball);
     const { stderr } = await folder.run(tool("tooOldNode/bin/node"), "restarting.js");
     expect(stderr).toContain("use Node 26 or later");
+    folder.write(
+      "client.js",
+      'import { open } from "@carillon/carillon/client"; await open("http://127.0.0.1:1");',
+    );
+    expect((await folder.run(tool("tooOldNode/bin/node"), "client.js")).stderr).toContain(
+      "use Node 26 or later",
+    );
     expect(existsSync(join(folder.path, "data"))).toBe(false);
   });
 
@@ -206,7 +213,7 @@ test("its API is a part of an Express app and of a Hono app", async () => {
     }
     await carillon.close();`;
   using folder = new Folder({ "package.json": module, "program.js": program });
-  await folder.must("npm", "install", tarball, "express@5", "hono@4", "@hono/node-server@2");
+  await folder.must("npm", "install", tarball, "express@5", "hono@5", "@hono/node-server@2");
   expect(await folder.run("node", "program.js")).toEqual({ code: 0, stdout: "c true\nc true\n", stderr: "" });
 });
 
