@@ -1277,6 +1277,12 @@ const operations: readonly Finding[] = [{
   harm: "usability",
   evidence: { kind: "code", file: "install.sh", quote: "Cannot start carillon on this machine" },
 }, {
+  name: "hono-gateway-logs-ended-streams",
+  summary:
+    "On Node, a gateway fails the body of a stream with the reason of the request's signal when its caller leaves. @hono/node-server prints that, so each ended watch logs `Error: aborted`. No caller is affected.",
+  harm: "usability",
+  evidence: { kind: "code", file: "edge/requests/dispatched.ts", quote: "throw this.#signal.reason" },
+}, {
   name: "upgrade-tests-fail-under-load",
   summary:
     "The step `tests-upgrade` passes at a load of about 10 on two cores, but seven of its tests failed at 20. Four reached their timeout. Two found that `main` had no coordinator, and did not wait for one: the refusal to hide a key after an edit, and the recovery of nodes of 0.3.0. In the last, nodes of 0.1.2 acknowledged fewer than four transfers in 60 s, before their upgrade.",
