@@ -134,9 +134,16 @@ async function serve(
 }
 
 /** Copying has begun to read the body. A server that then cannot skip the rest closes the connection, under the next request. */
-function discardBody(copy: Request): void {
-  const length = Number(copy.headers.get("content-length"));
-  if (length > 0 && length <= unwantedBytesMax) copy.body?.pipeTo(new WritableStream()).catch(() => {});
+function discardBody({ headers, body }: Request): void {
+  let left = Number(headers.get("content-length"));
+  // Reading would invite a client that waits for "100 Continue".
+  if (!(left > 0 && left <= unwantedBytesMax) || headers.has("expect")) return;
+  const sink = new WritableStream<Uint8Array>({
+    write(chunk, controller): void {
+      if ((left -= chunk.byteLength) < 0) controller.error();
+    },
+  });
+  body?.pipeTo(sink).catch(() => {});
 }
 
 async function admits({ authorize }: Mount, request: Request, context: unknown): Promise<boolean> {

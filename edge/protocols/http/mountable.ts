@@ -12,8 +12,8 @@ export function mountable(handler: Handler): Hono {
   const paths = [...publicPaths, ...Object.keys(operations).map((route) => route.split(" ")[1]!)];
   const roots = new Set(paths.map((path) => path.split("/")[1]));
   return new Hono().all("/*", (c, next) => {
-    // A parameter's pattern may contain slashes.
-    const depth = routePathOf(c.req).replace(/\{[^}]*\}/g, "").split("/").length - 1;
+    // A parameter's pattern may contain slashes, and quantifiers in braces.
+    const depth = routePathOf(c.req).replace(/\{(?:[^{}]|\{[^{}]*\})*\}/g, "").split("/").length - 1;
     const segments = pathOf(c.req.raw.url).split("/");
     return roots.has(segments[depth] ?? "")
       ? handler(c.req.raw, segments.slice(0, depth).join("/"), c)

@@ -20,6 +20,7 @@ test.each<[string, () => Hono]>([
     () => new Hono().basePath("/a").route("/b", new Hono().route("/c/", honoApp(carillon, options))),
   ],
   ["/t/caf%C3%A9", () => new Hono().route("/t/:tenant{[^/]+}", honoApp(carillon, options))],
+  ["/n/abcde", () => new Hono().route("/n/:id{[a-z]{2}[^/]*}", honoApp(carillon, options))],
   ["/wild/one", () => new Hono().route("/wild/*", honoApp(carillon, options))],
   [
     "/beside",
