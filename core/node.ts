@@ -25,7 +25,7 @@ import {
   type Stamp,
 } from "./ids.ts";
 import { checkLimits, type Limits, sharedLimits } from "./limits.ts";
-import { MultiGroupTracker } from "./group/unvoted/tracker.ts";
+import { MultiGroupTracker } from "./group/legacy/tracker.ts";
 import { Incarnations } from "./incarnations.ts";
 import { Merges } from "./merge/merges.ts";
 import type { Heartbeat, Message } from "./message.ts";

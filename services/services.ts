@@ -56,7 +56,7 @@ import type { Replica } from "./replica/replica.ts";
 import { Requests } from "./replica/requests.ts";
 import { Replicas, type ReplicaStats } from "./replica/replicas.ts";
 import { Sources, type StreamContext } from "./stream/shared.ts";
-import { OutcomeQueries } from "./replica/unvoted/outcome_queries.ts";
+import { OutcomeQueries } from "./replica/legacy/outcome_queries.ts";
 import { type Hold, Upgraded } from "./call/levels/upgraded.ts";
 import { postponeQueues } from "./queue/postponement.ts";
 import { Scheduler } from "./queue/schedule/scheduler.ts";

@@ -4,7 +4,7 @@ import type { Context } from "../context.ts";
 import { type GroupId, type Instance, type Lsn, type Millis, type NodeId, originNode } from "../ids.ts";
 import { Frontier } from "./frontier.ts";
 import type { Batch } from "../entry.ts";
-import type { MultiGroupTracker } from "./unvoted/tracker.ts";
+import type { MultiGroupTracker } from "./legacy/tracker.ts";
 import type { Beat, ConsistencyProbe, Message } from "../message.ts";
 import type { Position } from "../position.ts";
 import { type GroupSpec, metaId, replicates } from "../topology.ts";

@@ -4,7 +4,7 @@ import type { Context } from "../context.ts";
 import type { Cursor, Input, Resume } from "../effects.ts";
 import type { Group } from "../group/group.ts";
 import type { GroupId } from "../ids.ts";
-import { releaseBarriers } from "./barrier.ts";
+import { releaseBarriers } from "./legacy/barrier.ts";
 import { Merge } from "./merge.ts";
 
 export class Merges {

@@ -37,7 +37,7 @@ import { Replica } from "./replica.ts";
 import type { Requests } from "./requests.ts";
 import { DataFiles, type DataFilesOptions } from "../machines/store/data_files.ts";
 import { TxnMachine } from "../machines/txn/machine.ts";
-import { Decider } from "./unvoted/decider.ts";
+import { Decider } from "./legacy/decider.ts";
 
 /** What one replica holds; for metrics. */
 export interface ReplicaStats {

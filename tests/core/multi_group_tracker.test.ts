@@ -5,7 +5,7 @@ import type { Entry } from "../../core/entry.ts";
 import type { Group } from "../../core/group/group.ts";
 import { RepeatedBatches } from "../../core/group/repeats.ts";
 import { packMultiGroup } from "../../core/multi_group.ts";
-import { MultiGroupTracker } from "../../core/group/unvoted/tracker.ts";
+import { MultiGroupTracker } from "../../core/group/legacy/tracker.ts";
 
 const parts = [{ group: 1, sequence: 1 }, { group: 2, sequence: 1 }];
 

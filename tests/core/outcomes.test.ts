@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import type { Context } from "../../core/context.ts";
 import type { Group } from "../../core/group/group.ts";
 import { RepeatedBatches } from "../../core/group/repeats.ts";
-import { Outcomes } from "../../core/group/unvoted/outcomes.ts";
+import { Outcomes } from "../../core/group/legacy/outcomes.ts";
 
 test("once everything is on the disk, nothing wakes the node any more", () => {
   const records: unknown[] = [];

@@ -430,7 +430,7 @@ export const excuses = {
     covers: "The check of independence does not run while nodes propose the multi-group commands of 0.1.1.",
     page: "design/protocol.md",
     sentence:
-      "The whole group blocks until [all groups have kept the timestamp](../../core/group/unvoted/tracker.ts)",
+      "The whole group blocks until [all groups have kept the timestamp](../../core/group/legacy/tracker.ts)",
   },
   "many-wrong-clocks": {
     covers: "Durations are not measured in plans that can make the clocks of several regions wrong.",

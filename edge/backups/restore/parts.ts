@@ -16,7 +16,7 @@ import {
   type SavedLog,
 } from "../file/content.ts";
 import type { Selection } from "./restore.ts";
-import { findStaleKeys, type KeysFile, type StaleKeys } from "./stale_keys.ts";
+import { findStaleKeys, type KeysFile, type StaleKeys } from "./legacy/stale_keys.ts";
 
 export interface BackupSource {
   /** Identifies it in messages. */

@@ -19,7 +19,7 @@ import type { Items } from "../snapshot.ts";
 import { DataFiles } from "../store/data_files.ts";
 import { adoptedTag } from "../store/metadata.ts";
 import type { Gap } from "./horizon.ts";
-import { OlderAdoptedRecords } from "./older_adopted.ts";
+import { OlderAdoptedRecords } from "./legacy/older_adopted.ts";
 import { type KeyedRecord, readKeyedRecord } from "./record.ts";
 import { type DataFilter, encodeScope, isWithin, namesOf } from "./scope.ts";
 import { type CapturedKeys, type Known, RecordStore } from "./store.ts";

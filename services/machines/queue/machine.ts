@@ -17,7 +17,7 @@ import type { Items } from "../snapshot.ts";
 import type { Content } from "../../memory/content.ts";
 import { orderedKey } from "../../memory/packed_map.ts";
 import { readRecord, type StoredRecord } from "../log/tail_run.ts";
-import { appendDelayed, delay, delaysAfter, postpone } from "./bounded_delays.ts";
+import { appendDelayed, delay, delaysAfter, postpone } from "./legacy/bounded_delays.ts";
 import { queueClaims } from "./claims.ts";
 import { clearLetter } from "./clear.ts";
 import { replayLetters } from "./letters.ts";

@@ -3,7 +3,7 @@ import type { Micros } from "../../../core/ids.ts";
 import type { Reader } from "../../memory/bytes.ts";
 import { generationOf } from "../log/command.ts";
 import { badRequest } from "../machine.ts";
-import { delaysAfter } from "./bounded_delays.ts";
+import { delaysAfter } from "./legacy/bounded_delays.ts";
 import { takeCountsCrashes, takeMustExist, takeMustNotRevive } from "./command.ts";
 import { Consumer, type Open, openMax } from "./consumer.ts";
 import { redeliveryOf, suspectCrashes } from "./crashes.ts";

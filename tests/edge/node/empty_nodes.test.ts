@@ -6,7 +6,7 @@ import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { clusterStatus } from "../../../edge/health/status.ts";
 import { adoptDirectory } from "../../../edge/storage/journal/superblock.ts";
 import { Upgraded } from "../../../services/call/levels/upgraded.ts";
-import { Decider } from "../../../services/replica/unvoted/decider.ts";
+import { Decider } from "../../../services/replica/legacy/decider.ts";
 import { failure } from "../../harness/failure.ts";
 import { Cluster, wipe } from "../../harness/cluster.ts";
 import { slow } from "../../harness/slow.ts";

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import type { Position } from "../../../core/position.ts";
 import { Writer } from "../../../services/memory/bytes.ts";
 import { Hash } from "../../../services/memory/hash.ts";
-import { OlderAdoptedRecords } from "../../../services/machines/idempotency/older_adopted.ts";
+import { OlderAdoptedRecords } from "../../../services/machines/idempotency/legacy/older_adopted.ts";
 import { Assembler } from "../../../services/machines/restore.ts";
 import type { KeyedRecord } from "../../../services/machines/idempotency/record.ts";
 

@@ -1,6 +1,6 @@
 /** The encoding of outcome queries and their responses. */
 import { expect, test } from "bun:test";
-import { decodeNote, encodeQuery, encodeResponse } from "../../../services/replica/unvoted/outcome_notes.ts";
+import { decodeNote, encodeQuery, encodeResponse } from "../../../services/replica/legacy/outcome_notes.ts";
 
 const at = (major: number) => ({ major, group: 2, minor: 0 });
 const query = { group: 1, after: at(5), upTo: at(7) };

@@ -3,8 +3,8 @@ import { expect, test } from "bun:test";
 import { type NodeId, origin } from "../../../core/ids.ts";
 import { start } from "../../../core/position.ts";
 import { parseTopology } from "../../../core/topology.ts";
-import type { Decider } from "../../../services/replica/unvoted/decider.ts";
-import { OutcomeQueries } from "../../../services/replica/unvoted/outcome_queries.ts";
+import type { Decider } from "../../../services/replica/legacy/decider.ts";
+import { OutcomeQueries } from "../../../services/replica/legacy/outcome_queries.ts";
 import { IdleOrderer } from "../../harness/idle_orderer.ts";
 
 test.each([

@@ -9,7 +9,7 @@ import type { Stored } from "../../../services/machines/kv/outcome.ts";
 import * as command from "../../../services/machines/txn/command.ts";
 import { TxnMachine } from "../../../services/machines/txn/machine.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
-import { Decider } from "../../../services/replica/unvoted/decider.ts";
+import { Decider } from "../../../services/replica/legacy/decider.ts";
 import { closedAfterEach } from "../../harness/services_cluster.ts";
 
 const cluster = closedAfterEach(afterEach);

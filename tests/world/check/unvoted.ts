@@ -1,6 +1,6 @@
 /** Tells a hang behind a multi-group command of 0.1.1 from other hangs. */
 import type { Entry } from "../../../core/entry.ts";
-import { MultiGroupTracker } from "../../../core/group/unvoted/tracker.ts";
+import { MultiGroupTracker } from "../../../core/group/legacy/tracker.ts";
 import type { Millis } from "../../../core/ids.ts";
 import type { Loop } from "../loop.ts";
 

@@ -4,9 +4,9 @@
  * Commands that need this state get a barrier each, even within one batch. If the node has no
  * replica of one of the groups, they wait until other nodes have reported their outcome.
  */
-import type { GroupId } from "../ids.ts";
-import { comparePositions } from "../position.ts";
-import type { Merge } from "./merge.ts";
+import type { GroupId } from "../../ids.ts";
+import { comparePositions } from "../../position.ts";
+import type { Merge } from "../merge.ts";
 
 const none: readonly Merge[] = [];
 

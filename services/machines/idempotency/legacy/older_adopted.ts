@@ -2,15 +2,15 @@
  * Adopted idempotency records that arrived below command level 5. Replicas of 0.3.0 narrow and evict them by their whole scopes
  * while they apply a command, so these stay in memory until they expire.
  */
-import { comparePositions, type Position } from "../../../core/position.ts";
-import type { Hash } from "../../memory/hash.ts";
-import type { Keyed } from "../command.ts";
-import type { Loader } from "../restore.ts";
-import { IdempotencyItems, IdempotencyLoader, type IdempotencyRecord, type KeyedRecord } from "./record.ts";
-import { type DataFilter, except, mayHave, narrowed, summarized } from "./scope.ts";
-import { ageMicrosMax } from "./table.ts";
-import { plainKey } from "./tenant.ts";
-import type { Items } from "../snapshot.ts";
+import { comparePositions, type Position } from "../../../../core/position.ts";
+import type { Hash } from "../../../memory/hash.ts";
+import type { Keyed } from "../../command.ts";
+import type { Loader } from "../../restore.ts";
+import { IdempotencyItems, IdempotencyLoader, type IdempotencyRecord, type KeyedRecord } from "../record.ts";
+import { type DataFilter, except, mayHave, narrowed, summarized } from "../scope.ts";
+import { ageMicrosMax } from "../table.ts";
+import { plainKey } from "../tenant.ts";
+import type { Items } from "../../snapshot.ts";
 
 const none: readonly KeyedRecord[] = [];
 

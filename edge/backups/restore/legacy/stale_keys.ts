@@ -3,12 +3,12 @@
  * still stores the keys, and 0.2.0 saved them. No entry names its group, but a file has the groups one after the other, so
  * the surrounding keys usually tell which copy is the owner's. Otherwise the newer one is, since a move keeps versions.
  */
-import type { KeyRange } from "../../../core/topology.ts";
-import type { KeyHashes } from "../../../services/backup/key_hashes.ts";
-import { rangeFrom } from "../../../services/machines/sorted_ranges.ts";
-import { binaryString } from "../../../services/memory/bytes.ts";
-import { textBinary } from "../../../services/memory/text.ts";
-import type { Head, SavedEntry } from "../file/content.ts";
+import type { KeyRange } from "../../../../core/topology.ts";
+import type { KeyHashes } from "../../../../services/backup/key_hashes.ts";
+import { rangeFrom } from "../../../../services/machines/sorted_ranges.ts";
+import { binaryString } from "../../../../services/memory/bytes.ts";
+import { textBinary } from "../../../../services/memory/text.ts";
+import type { Head, SavedEntry } from "../../file/content.ts";
 
 export interface KeysFile {
   readonly head: Head;

@@ -1,12 +1,12 @@
 /** The delays of commands below level 5. They are written whole into each checkpoint, so a log has at most `delayedMax`. */
-import type { Micros } from "../../../core/ids.ts";
-import type { Reader } from "../../memory/bytes.ts";
-import { badRequest } from "../machine.ts";
-import { type Due, readDues } from "./command.ts";
-import { delayedMax } from "./consumer.ts";
-import { OffsetHeap } from "./heap.ts";
-import type { QueueResult, Target } from "./result.ts";
-import { consumerKey, type QueueState } from "./state.ts";
+import type { Micros } from "../../../../core/ids.ts";
+import type { Reader } from "../../../memory/bytes.ts";
+import { badRequest } from "../../machine.ts";
+import { type Due, readDues } from "../command.ts";
+import { delayedMax } from "../consumer.ts";
+import { OffsetHeap } from "../heap.ts";
+import type { QueueResult, Target } from "../result.ts";
+import { consumerKey, type QueueState } from "../state.ts";
 
 export function appendDelayed({ state, logs, log, position }: Target, reader: Reader): QueueResult {
   const due = position.major + reader.u53();
