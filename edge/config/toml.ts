@@ -1,43 +1,30 @@
-/** Parses TOML, tolerating the unusual whitespace and line endings that editors and web pages introduce. */
+/** Parses TOML, and locates a mistake without showing secrets. */
 import { parse, TomlError } from "smol-toml";
 import { refuse, type Table } from "./read.ts";
 
-/** Unicode spaces and zero-width characters, typically from text copied from a web page. */
-const strangeSpace = /[\u00a0\u2000-\u200f\u2028\u2029\u202f\u205f\u2060\u3000\ufeff]/;
-const typographicQuote = /[\u2018-\u201f\u00ab\u00bb]/;
-
-/** Throws CarillonError `config` with the line and column. Strings and comments in the file are not changed. */
+/** Throws CarillonError `config` with the line and column. */
 export function parseToml({ path, text }: { readonly path: string; readonly text: string }): Table {
-  // Classic Mac OS ends lines with `\r` alone.
-  let toml = text.includes("\n") ? text : text.replaceAll("\r", "\n");
-  for (;;) {
-    try {
-      return parse(toml);
-    } catch (error) {
-      if (!(error instanceof TomlError)) throw error;
-      const at = offsetOf(toml, error);
-      // The parser stops at the first such character outside a string. Each iteration replaces one, so the
-      // loop terminates.
-      if (!strangeSpace.test(toml[at] ?? "")) refuse(`${path}, ${trouble(error, toml[at] ?? "")}`, error);
-      toml = `${toml.slice(0, at)} ${toml.slice(at + 1)}`;
-    }
+  try {
+    return parse(text);
+  } catch (error) {
+    if (!(error instanceof TomlError)) throw error;
+    const { line, column, message, codeblock } = error;
+    const why = lookalike(text.split("\n")[line - 1]?.[column - 1] ?? "") ?? message.split("\n")[0];
+    refuse(`${path}, line ${line}, column ${column}: ${why}\n${withoutTokens(codeblock)}`, error);
   }
 }
 
-function offsetOf(toml: string, { line, column }: TomlError): number {
-  let start = 0;
-  for (let before = 1; before < line; before++) start = toml.indexOf("\n", start) + 1;
-  return start + column - 1;
-}
-
-function trouble({ line, column, message, codeblock }: TomlError, found: string): string {
-  const why = typographicQuote.test(found)
-    ? `${found} is a typographic quotation mark; enclose strings in "`
-    : message.split("\n")[0];
-  return `line ${line}, column ${column}: ${why}\n${withoutTokens(codeblock)}`;
+/** Text copied from a web page has characters that look correct in the excerpt. */
+function lookalike(found: string): string | null {
+  if (/[\p{Pi}\p{Pf}\u201e]/u.test(found)) {
+    return `${found} is a typographic quotation mark; enclose strings in "`;
+  }
+  if (!/(?! )[\p{Z}\p{Cf}]/u.test(found)) return null;
+  const code = found.charCodeAt(0).toString(16).toUpperCase().padStart(4, "0");
+  return `U+${code} is a no-break space or another invisible character; replace it with an ordinary space`;
 }
 
 /** The lines around a mistake, which an error message shows, may contain secrets. */
 function withoutTokens(lines: string): string {
-  return lines.trimEnd().replace(/(\btoken\b\s*=).*/g, "$1 ***");
+  return lines.trimEnd().replace(/(\btoken\b[^\w=\n]*=).*/g, "$1 ***");
 }

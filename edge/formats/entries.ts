@@ -8,6 +8,7 @@ import { isTime } from "../../services/machines/log/time.ts";
 import { encodeText } from "../../services/call/arguments/values.ts";
 import { fromBase64, utf8OrNull } from "../../services/memory/text.ts";
 import { decodeCbor } from "../codec/cbor.ts";
+import { notText } from "../util/text.ts";
 import { checkedType } from "./content_type.ts";
 import { NotJson, textAt, wholeOf } from "./json.ts";
 import { JsonObject } from "./json_object.ts";
@@ -132,11 +133,7 @@ export function recordOfLine(line: Uint8Array, what: string): NumberedRecord {
 
 function objectIn(line: Uint8Array, fields: readonly string[], what: string): JsonObject {
   // A decoder would silently substitute replacement characters.
-  if (utf8OrNull(line) === null) {
-    throw badRequest(
-      `Cannot read ${what}: it is not UTF-8; if it is in an older encoding such as Windows-1252, save it as UTF-8`,
-    );
-  }
+  if (utf8OrNull(line) === null) throw badRequest(`Cannot read ${what}: ${notText}`);
   try {
     return new JsonObject(line, wholeOf(line), fields, what);
   } catch (error) {

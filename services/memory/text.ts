@@ -41,14 +41,6 @@ export function toHex(bytes: Uint8Array): string {
   return bytes.toHex();
 }
 
-const alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-
-/** The values of the letters by character code, in both alphabets: `-` is `+`, and `_` is `/`. */
-const digits: readonly (number | undefined)[] = Array.from({ length: 128 }, (_, code) => {
-  const digit = alphabet.indexOf(String.fromCharCode(code).replace("-", "+").replace("_", "/"));
-  return digit === -1 ? undefined : digit;
-});
-
 export function toBase64(bytes: Uint8Array): string {
   return bytes.toBase64();
 }
@@ -60,18 +52,9 @@ export function toBase64Url(bytes: Uint8Array): string {
 
 /** Lenient: accepts either alphabet, with or without padding. Null for anything else. */
 export function fromBase64(text: string): Uint8Array | null {
-  const length = text.length - (text.endsWith("==") ? 2 : text.endsWith("=") ? 1 : 0);
-  if (length % 4 === 1) return null;
-  const bytes = new Uint8Array(Math.floor(length * 3 / 4));
-  let bits = 0;
-  for (let from = 0, to = 0; from < length; from++) {
-    const digit = digits[text.charCodeAt(from)];
-    if (digit === undefined) return null;
-    // Four letters are three bytes: each letter but the first completes one.
-    bits = bits << 6 | digit;
-    if (from % 4 > 0) bytes[to++] = bits >> 6 - from % 4 * 2;
-  }
-  return bytes;
+  const digits = text.replace(/==?$/, "");
+  if (digits.length % 4 === 1 || /[^\w+/-]/.test(digits)) return null;
+  return Uint8Array.fromBase64(digits.replaceAll("-", "+").replaceAll("_", "/"));
 }
 
 /** Only what `toBase64Url` writes, so that each value has one spelling. Null for anything else. */

@@ -291,7 +291,7 @@ test("a bad line is named, and what was written before it", async () => {
   const utf16 = await carillon(["kv", "import"], new Uint8Array(Buffer.from(lines[0]!, "utf16le")));
   expect([utf16.code, utf16.stderr]).toEqual([
     2,
-    expect.stringContaining("UTF-16 without a byte-order mark"),
+    expect.stringContaining("it is not UTF-8 text; save it as UTF-8"),
   ]);
 });
 

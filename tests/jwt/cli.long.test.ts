@@ -20,7 +20,7 @@ test("issuers are created from key files, listed, exported and revoked", async (
 
   const refusals: readonly (readonly [string | Uint8Array, string])[] = [
     [await exportPKCS8(signer.privateKey), "contains a private key"],
-    [new Uint8Array(await crypto.subtle.exportKey("spki", signer.publicKey)), "DER form"],
+    [new Uint8Array(await crypto.subtle.exportKey("spki", signer.publicKey)), "-inform der"],
     [cert + cert, "several certificates"],
     ["", "not a PEM public key"],
   ];

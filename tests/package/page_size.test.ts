@@ -6,12 +6,12 @@ import * as client from "../../client.ts";
 import { failure } from "../harness/failure.ts";
 import { firstDownload, pageBytesMax } from "./page_size.ts";
 
-test("a page with one get downloads no dependency but cbor-x, and none of the parts that are loaded on first use", async () => {
+test("a page with one get downloads only two dependencies, and none of the parts that are loaded on first use", async () => {
   const { bytes, sources } = await firstDownload(join(import.meta.dir, "../../browser.ts"));
   expect(sources).toContain("edge/client/kv.ts");
   expect(
     sources.filter((path) =>
-      /node_modules\/(?!cbor-x)|\/(admin|follow|lock|consume|problems)\.ts/.test(path)
+      /node_modules\/(?!cbor-x|damerau-levenshtein)|\/(admin|follow|lock|consume|problems)\.ts/.test(path)
     ),
   )
     .toEqual([]);

@@ -129,6 +129,8 @@ const homes: readonly (readonly [name: string, homes: readonly string[]])[] = [
   ["undici", ["edge/requests/"]],
   ["@std/cli", ["edge/cli/"]],
   ["smol-toml", ["edge/config"]],
+  ["@exodus/bytes", ["edge/util/text.ts"]],
+  ["damerau-levenshtein", ["edge/util/suggest.ts"]],
   ["jose", ["edge/access/jwt/", "edge/security/credentials/key_files.ts"]],
   ["aws4fetch", ["edge/backups/destinations/s3_client.ts"]],
   ["age-encryption", ["edge/backups/stored/encryption.ts"]],

@@ -129,11 +129,7 @@ async function keysIn(call: Call, path: string): Promise<readonly PublicKey[]> {
   const refuse = (why: string): never => {
     throw new CarillonError("bad-request", `Cannot use ${nameOf(path)}: ${why}`);
   };
-  const content = await bytesOf(call, path, { bytesMax: keyFileBytesMax, refuse });
-  // DER: a sequence that begins with a sequence, and is not text.
-  if (content[0] === 0x30 && content.subarray(1, 5).includes(0x30) && content.includes(0)) {
-    refuse("it is in DER form; convert it with: openssl pkey -pubin -inform der -in FILE");
-  }
-  const decoded = decodeText(content);
-  return "problem" in decoded ? refuse(decoded.problem) : await readPublicKeys(decoded.text, nameOf(path));
+  const decoded = decodeText(await bytesOf(call, path, { bytesMax: keyFileBytesMax, refuse }));
+  if ("text" in decoded) return await readPublicKeys(decoded.text, nameOf(path));
+  return refuse(`${decoded.problem}, or convert DER with: openssl pkey -pubin -inform der -in FILE`);
 }

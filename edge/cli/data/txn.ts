@@ -1,16 +1,17 @@
 /** carillon txn: commits a transaction given in a file or as flags. */
 import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import type { JobTxn, Txn, TxnOutcome, TxnResult } from "../../../services/api.ts";
 import { parseOperandText } from "../../../services/machines/txn/numbers.ts";
 import { parseJobOptions } from "../../../services/queue/times.ts";
 import { outcomeData } from "../../formats/documents.ts";
 import { linesOf } from "../../formats/records.ts";
 import { describeFailure, txnOfJson, type TxnSteps, valueCheckAdvice } from "../../formats/txn_body.ts";
-import { joined, utf8Chunks } from "../../util/text.ts";
+import { decodeText } from "../../util/text.ts";
 import { type Call, exits } from "../command.ts";
 import { withNode } from "../connect.ts";
 import { preview } from "../io/content.ts";
-import { chunksOf, nameOf } from "../io/input.ts";
+import { bytesOf, nameOf } from "../io/input.ts";
 import { optionsOf } from "./options.ts";
 
 export async function commit(call: Call): Promise<number> {
@@ -49,9 +50,15 @@ export async function commit(call: Call): Promise<number> {
 }
 
 async function inFile(call: Call, path: string): Promise<TxnSteps> {
-  const chunks: Uint8Array[] = [];
-  for await (const chunk of utf8Chunks(chunksOf(call, path), nameOf(path))) chunks.push(chunk);
-  const bytes = joined(chunks);
+  const decoded = decodeText(await bytesOf(call, path));
+  if ("problem" in decoded) {
+    throw errorFrom("bad-request", {
+      kind: "bad-encoding",
+      action: `read ${nameOf(path)}`,
+      text: decoded.problem,
+    });
+  }
+  const bytes = new TextEncoder().encode(decoded.text);
   return txnOfJson(ofLines(bytes, nameOf(path)) ?? bytes);
 }
 

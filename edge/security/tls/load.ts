@@ -56,23 +56,26 @@ export async function loadAuthorities(source: string | Uint8Array, name: string)
 
 /** Throws `config`. */
 export async function readSource(source: string | Uint8Array, name: string): Promise<Source> {
-  if (source instanceof Uint8Array) return { text: textOf(source), what: name };
+  if (source instanceof Uint8Array) return sourceOf(source, name);
   if (typeof source !== "string" || source === "") {
     throw unusable(name, "it must be the path of a file, or PEM text");
   }
   if (isPemText(source)) return { text: source, what: name };
   const what = `${name} ${source}`;
-  try {
-    return { text: textOf(await readPemFile(source)), what };
-  } catch (error) {
+  const bytes = await readPemFile(source).catch((error: unknown) => {
     throw unusable(what, describeSystemError(error), error);
-  }
+  });
+  return sourceOf(bytes, what);
 }
 
-/** Binary files are decoded too, so that the PEM reader can name their format. */
-function textOf(bytes: Uint8Array): string {
+function sourceOf(bytes: Uint8Array, what: string): Source {
   const decoded = decodeText(bytes);
-  return "text" in decoded ? decoded.text : new TextDecoder().decode(bytes);
+  if ("text" in decoded) return { text: decoded.text, what };
+  throw unusable(
+    what,
+    `${decoded.problem}, or convert it to PEM with one of: openssl x509 -inform DER -in FILE (a certificate), ` +
+      "openssl pkey -inform DER -in FILE (a key), openssl pkcs12 -nodes -in FILE",
+  );
 }
 
 function chainIn({ text, what }: Source): string[] {

@@ -26,7 +26,7 @@ export function unusable(what: string, why: string, cause?: unknown): CarillonEr
 
 /** All certificates of the text, in order; at least one. Throws `config`. */
 export function certificatesIn(text: string, what: string): PemBlock[] {
-  const blocks = blocksIn(text, what, "x509");
+  const blocks = blocksIn(text, what);
   const certificates = blocks.filter(({ label }) => label === "CERTIFICATE");
   if (certificates.length > 0) return certificates;
   throw unusable(what, `it contains ${contents(blocks)} and no certificate${swapped(blocks.some(isKey))}`);
@@ -37,7 +37,7 @@ export function privateKeyIn(text: string, what: string): PemBlock {
   if (/BEGIN ENCRYPTED PRIVATE KEY|Proc-Type: *4,ENCRYPTED/.test(text)) {
     throw unusable(what, "the key is encrypted; decrypt it with: openssl pkey -in FILE -out plain.key");
   }
-  const blocks = blocksIn(text, what, "pkey");
+  const blocks = blocksIn(text, what);
   const key = blocks.find(isKey);
   if (key !== undefined) return key;
   const hasCertificate = blocks.some(({ label }) => label === "CERTIFICATE");
@@ -48,33 +48,22 @@ const isKey = ({ label }: PemBlock): boolean => /^(RSA |EC )?PRIVATE KEY$/.test(
 const swapped = (isLikely: boolean): string => isLikely ? "; are the certificate and the key swapped?" : "";
 const contents = (blocks: readonly PemBlock[]): string => `a block "${blocks[0]!.label}"`;
 
-/** Ignores text between blocks, line ends and indentation. `tool`: the openssl command that converts from DER. */
-function blocksIn(text: string, what: string, tool: string): PemBlock[] {
+/** Ignores text between blocks, line ends and indentation. */
+function blocksIn(text: string, what: string): PemBlock[] {
   const blocks = text.split("-----BEGIN ").slice(1).map((part): PemBlock => {
     const [, label, body] = /^([A-Z0-9 ]{1,40})-----([^-]*)-----END \1-----/.exec(part) ?? [];
     if (label === undefined || body === undefined) throw unusable(what, "a PEM block is cut off or damaged");
     try {
       // Secret stores and variables often hold line breaks as a backslash and an n.
-      return {
-        label,
-        bytes: Uint8Array.from(atob(body.replace(/\s|\\[rn]/g, "")), (char) => char.charCodeAt(0)),
-      };
+      return { label, bytes: Uint8Array.fromBase64(body.replace(/\s|\\[rn]/g, "")) };
     } catch (error) {
       throw unusable(what, `its block "${label}" is not valid base64`, error);
     }
   });
   if (blocks.length > 0) return blocks;
   if (text.trim() === "") throw unusable(what, "it is empty");
-  // DER begins with the tag of a sequence, which is the character 0.
-  if (text.startsWith("0") && /[^\s -~]/.test(text)) {
-    throw unusable(
-      what,
-      `it is binary (DER or PKCS #12), not PEM; convert it with: openssl ${tool} -inform DER -in FILE -out FILE.pem` +
-        ", or: openssl pkcs12 -nodes -in FILE -out FILE.pem",
-    );
-  }
-  if (text.startsWith("LS0tLS1CRUdJTi")) {
-    throw unusable(what, "it is PEM in base64; decode it with: base64 -d");
-  }
-  throw unusable(what, 'it is not PEM: no line begins with "-----BEGIN"');
+  throw unusable(
+    what,
+    'it is not PEM: no line begins with "-----BEGIN"; if it is base64, decode it with: base64 -d',
+  );
 }

@@ -330,12 +330,12 @@ describe("files as people save them", () => {
     expect(headers.get("access-control-allow-origin")).toBe(origin);
   });
 
-  test("an unknown encoding is reported with the line", async () => {
+  test("a file in another encoding is refused, with the remedy", async () => {
     const file = join(directory, "old.toml");
     await writeFile(file, Buffer.from('[node]\nname = "a" # caf\xe9\n', "latin1"));
     const { code, stderr } = await runProgram(["config", "check", "--config", file]);
     expect(code).toBe(2);
-    expect(stderr).toContain(`Cannot read the configuration ${file}: line 2 is not UTF-8`);
+    expect(stderr).toContain(`Cannot read the configuration ${file}: it is not UTF-8 text; save it as UTF-8`);
   });
 });
 

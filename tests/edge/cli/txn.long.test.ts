@@ -107,6 +107,8 @@ describe("txn", () => {
       const entry = { key: "é", version: position, type: "application/json", text: "1.0" };
       expect([code, results]).toEqual([0, [{}, { entry }, { entries: [entry] }]]);
     }
+    const latin1 = await carillon(["txn", "-"], Buffer.from('{"put":"é","text":"a"}\n', "latin1"));
+    expect([latin1.code, latin1.stderr]).toEqual([2, expect.stringContaining("it is not UTF-8 text")]);
     expect((await carillon(["txn", "-"], '{"ops":[{"delete":"é"}]}')).stdout).toEndWith("\n0\tdeleted\n");
     const lines = '{"put":"line","json":1.0}\r\n\r\n{"key":"line","version":null}\r\n{"sum":"lines"}\r\n';
     expect(JSON.parse((await carillon(["txn", "-", "--json"], lines)).stdout).results).toEqual([{}, {

@@ -84,24 +84,17 @@ describe("a path from the home directory", () => {
 });
 
 describe("a file as people save it", () => {
-  const node = (text: string): string => load(text).self;
+  test.each([
+    ['[node]\nname\u00a0= "a"', "line 2, column 5: U+00A0"],
+    ['[node]\r\nname = "a"\u00a0\r\n', "line 2, column 11: U+00A0"],
+    ["\u200b[node]", "line 1, column 1: U+200B"],
+  ])("an invisible character from a web page is located: %j", (text, where) => {
+    expect(() => load(text)).toThrow(`Cannot use carillon.toml, ${where} is a no-break space or another`);
+  });
 
-  test("spaces from a web page and line ends of an old Mac change nothing", () => {
-    for (
-      const text of [
-        '[node]\n\u00a0name\u00a0=\u00a0"a"\u00a0',
-        '\u200b[node]\u00a0\n\u2003name = "a" # b',
-        '[node]\rname = "a"\r',
-      ]
-    ) {
-      expect(node(text)).toBe("a");
-    }
-    const { topology } = load(
-      '[cluster]\u00a0\nname = "a"\n[node]\nname = "b"\n[listen]\ntoken = "with\u00a0space"',
-    );
-    expect([topology.cluster, load('[listen]\u00a0\ntoken = "no\u00a0break"').tokens]).toEqual(["a", [
-      "no\u00a0break",
-    ]]);
+  test("an invisible character is kept in a string, and reveals no token outside one", () => {
+    expect(load('[listen]\ntoken = "no\u00a0break"').tokens).toEqual(["no\u00a0break"]);
+    expect(() => load('[listen]\ntoken\u200b= "secret"')).toThrow("token\u200b= ***\n");
   });
 
   test("a typographic quotation mark is reported with its location", () => {

@@ -42,7 +42,7 @@ describe("forms of a batch", () => {
       "bad-request: Cannot read line 3: not JSON",
     );
     expect(await records("application/x-ndjson", Uint8Array.of(0x22, 0xff, 0x22))).toBe(
-      "bad-request: Cannot read the body: line 1 is not UTF-8; if it is in an older encoding such as Windows-1252, save it as UTF-8",
+      "bad-request: Cannot read the body: it is not UTF-8 text; save it as UTF-8",
     );
     expect(await records("application/x-ndjson", "\n\n")).toBe(
       "bad-request: Cannot accept an empty batch: it has no records",
@@ -62,10 +62,10 @@ describe("forms of a batch", () => {
       "bad-request: Cannot read the body: it is UTF-16; send it as UTF-8",
     );
     expect(await ndjson(Buffer.from('{"a":"ö"}\n2\n', "utf16le"))).toBe(
-      "bad-request: Cannot read the body: it is UTF-16 without a byte-order mark; save it as UTF-8",
+      "bad-request: Cannot read the body: it is not UTF-8 text; save it as UTF-8",
     );
     expect(await ndjson(Buffer.from('2\n{"a":"ö"}\n', "latin1"))).toStartWith(
-      "bad-request: Cannot read the body: line 2 is not UTF-8; if",
+      "bad-request: Cannot read the body: it is not UTF-8 text; save it as UTF-8",
     );
     expect(await ndjson('[\n  {"a":"ö"},\n  2\n]\n')).toBe(
       "bad-request: Cannot read the body as lines: it is one JSON document over several lines; put each record on one line, " +

@@ -20,19 +20,27 @@ test("text is the same in every encoding that names itself", () => {
   expect(decodeText(new Uint8Array(0))).toEqual({ text: "", encoding: "UTF-8" });
 });
 
-test("what does not name itself is called by its name", () => {
-  const problem = (bytes: Uint8Array) => (decodeText(bytes) as { problem: string }).problem;
-  expect(problem(utf16(text, "LE"))).toBe("it is UTF-16 without a byte-order mark; save it as UTF-8");
-  expect(problem(utf16(text, "BE"))).toBe("it is UTF-16 without a byte-order mark; save it as UTF-8");
-  expect(problem(utf16(`\ufeff${text}`, "LE").subarray(0, -1))).toBe(
-    "it is UTF-16 and damaged; save it as UTF-8",
-  );
-  expect(problem(Buffer.from("a = 1\n# Gr\ufffd\u00fc\u00dfe\n", "latin1"))).toBe(
-    "line 2 is not UTF-8; if it is in an older encoding such as Windows-1252, save it as UTF-8",
-  );
-  expect(problem(Buffer.concat([utf8("a = 1\nb = 2\n"), utf16("c = 3\n", "LE")]))).toBe(
-    "line 3 has zero bytes, as if UTF-16 had been appended to it (PowerShell's >> does that); save it as UTF-8",
-  );
+const notText = "it is not UTF-8 text; save it as UTF-8";
+const unreadable: Readonly<Record<string, Uint8Array>> = {
+  "UTF-16 LE without a mark": utf16(text, "LE"),
+  "UTF-16 BE without a mark": utf16(text, "BE"),
+  "UTF-16 that is cut off": utf16(`\ufeff${text}`, "LE").subarray(0, -1),
+  "half a surrogate pair": utf16("\ufeffa\ud83cb", "BE"),
+  "UTF-8 with UTF-16 appended": Buffer.concat([utf8("a = 1\nb = 2\n"), utf16("c = 3\n", "LE")]),
+  "UTF-32": Uint8Array.of(0xff, 0xfe, 0, 0, 0x61, 0, 0, 0),
+  "binary data": Uint8Array.of(0x1f, 0x8b, 8, 0),
+};
+
+test.each(Object.entries(unreadable))("%s is refused, in a file and in a pipe", async (_, bytes) => {
+  expect(decodeText(bytes)).toEqual({ problem: notText });
+  for (const chunkBytes of [1, 3, 4_096]) {
+    await expect(piped(bytes, chunkBytes)).rejects.toThrow(`Cannot read standard input: ${notText}`);
+  }
+});
+
+test("no character of a file is replaced", () => {
+  expect(decodeText(Buffer.from("# Grüße\n", "latin1"))).toEqual({ problem: notText });
+  expect(decodeText(utf8("\ufffd"))).toEqual({ text: "\ufffd", encoding: "UTF-8" });
 });
 
 async function piped(bytes: Uint8Array, chunkBytes: number): Promise<string> {
@@ -52,13 +60,11 @@ test.each([1, 3, 5, 4_096])(
     expect(await piped(utf8(`\ufeff${text}`), chunkBytes)).toBe(expected);
     expect(await piped(utf16(`\ufeff${text}`, "LE"), chunkBytes)).toBe(expected);
     expect(await piped(utf16(`\ufeff${text}`, "BE"), chunkBytes)).toBe(expected);
-    // Records may be any bytes.
-    expect(await piped(Buffer.from("Gr\u00fc\u00dfe\n\0", "latin1"), chunkBytes)).toBe("Gr\u00fc\u00dfe\n\0");
+    // A record keeps its bytes.
+    expect(await piped(Buffer.from("Grüße\n", "latin1"), chunkBytes)).toBe("Grüße\n");
+    expect(await piped(utf16("\ufeff", "LE"), chunkBytes)).toBe("");
     expect(await piped(utf8("ab"), chunkBytes)).toBe("ab");
     expect(await piped(new Uint8Array(0), chunkBytes)).toBe("");
-    await expect(piped(utf16(text, "LE"), chunkBytes)).rejects.toThrow(
-      "Cannot read standard input: it is UTF-16 without a byte-order mark; save it as UTF-8",
-    );
   },
 );
 
