@@ -132,7 +132,7 @@ async function syncSeal(context: Context, options: CallOptions): Promise<void> {
 
 /** Copies the idempotency records of deletions, so that a node without the first group recognises a retry. */
 async function copyDeletions(context: Context, options: CallOptions): Promise<void> {
-  const { replicas, upgraded } = context;
+  const { replicas } = context;
   const copied = replicas.ownCatalog().replica.idempotency.ofHome;
   const records: KeyedRecord[] = [];
   for await (const batch of replicas.firstCatalog().replica.idempotency.ofHome.from(start)) {
@@ -142,7 +142,7 @@ async function copyDeletions(context: Context, options: CallOptions): Promise<vo
       ),
     );
   }
-  if (records.length === 0 || !await upgraded.supports(4, options, true)) return;
+  if (records.length === 0) return;
   MARK: mark?.("catalog move: deletions can still be retried");
   const command = { service: catalogService + keyedBit, group: metaId, what, options };
   while (records.length > 0) {

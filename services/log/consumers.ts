@@ -74,7 +74,7 @@ export function asOperands(...names: readonly string[]): string {
   return (names.some((name) => name.startsWith("-")) ? "-- " : "") + names.join(" ");
 }
 
-/** Deletes the records below `offset` that no consumer needs when the command is applied. Needs command level 2. */
+/** Deletes the records below `offset` that no consumer needs when the command is applied. */
 export async function trimFinished(
   context: Context,
   log: Homed,

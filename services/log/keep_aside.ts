@@ -38,9 +38,9 @@ export function nextTrim(
   now: Micros,
 ): TrimStep {
   if (awaitsConsumer(context, log)) return { to: 0, waiting: [] };
-  const [{ replicas, upgraded }, { name, home }] = [context, log];
+  const [{ replicas }, { name, home }] = [context, log];
   const queues = replicas.queue(home).machine;
-  if (!queues.rows.hasJobs(name) || !upgraded.reached(5)) {
+  if (!queues.rows.hasJobs(name)) {
     return { to: Math.min(wanted, queues.needed(name)), waiting: [] };
   }
   const [jobs, { first }] = [queues.jobs(name), replicas.log(home).machine.extent(name)];

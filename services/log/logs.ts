@@ -56,14 +56,12 @@ export class Logs {
     if (isUsable && hasLeftFirstGroup(context) && options?.strict !== true) {
       return { kind: "found", home: known.home, generation: generationOf(known.name), created: false };
     }
-    const isAtKey = !isChosen && purpose === undefined && isPlacedLikeKey(name) &&
-      context.upgraded.reached(5);
+    const isAtKey = !isChosen && purpose === undefined && isPlacedLikeKey(name);
     const bytes = replaces
       ? encodeReplace(name, known!.home, home, isChosen)
       : encodeCreate(name, home, isChosen, isAtKey);
     const check = (): void => {
       context.restoreGate.check([home], what);
-      // Below command level 5, a removal waits only for the commands that were proposed before it began.
       if (!isOpen(context.orderer.topology, home)) context.replicas.log(home);
     };
     const beginning = untilBegun(context, [home], what, options);

@@ -19,7 +19,7 @@ export function refuseLostRecords({ replicas }: Context, home: GroupId, name: st
  * The position alone does not tell then: the reader's last record must also have been written after it.
  */
 export function refuseRewrittenRecords(
-  { replicas, orderer, anywhere, upgraded }: Context,
+  { replicas, orderer, anywhere }: Context,
   log: Found,
   from: number,
   after: Version,
@@ -28,7 +28,7 @@ export function refuseRewrittenRecords(
   const position = parseAfter(after);
   const own = replicas.kvs.get(log.home)?.machine.losses.between(position);
   const recovered = orderer.topology.groups.filter(({ id, forcedEpoch, spans }) =>
-    id !== log.home && forcedEpoch !== undefined && spans.length === 0 && upgraded.reached(4)
+    id !== log.home && forcedEpoch !== undefined && spans.length === 0
   );
   const { first, next } = log.machine.extent(log.name);
   if (own === undefined && recovered.length === 0 || from <= first) return;

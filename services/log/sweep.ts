@@ -30,13 +30,13 @@ const what = (): string => "free the tombstones of deleted logs";
 const leftOver = new WeakMap<LogMachine, number>();
 
 export function isSweepDue(
-  { replicas, orderer, limits, upgraded, keySpace }: Context,
+  { replicas, orderer, limits, keySpace }: Context,
   home: GroupId,
 ): boolean {
   const { machine } = replicas.logs.get(home)!;
   const share = limits.tombstonesMax / Math.min(orderer.topology.groups.length, sharesMax);
   return machine.tombstones - (leftOver.get(machine) ?? 0) >=
-      (keySpace.isShort ? Math.min(share, urgentTombstones) : share) && upgraded.reached(5);
+    (keySpace.isShort ? Math.min(share, urgentTombstones) : share);
 }
 
 export async function sweepTombstones(context: Context, home: GroupId): Promise<void> {

@@ -12,7 +12,7 @@ import { encodeAnnounce, type Loss, type LossId } from "../machines/kv/losses.ts
 import { ownsCounter, revisionAfterLoss } from "./revisions.ts";
 import { durably } from "../call/ordering/synced.ts";
 
-/** Idempotent, and needs command level 4. All earlier history of the group counts as lost. */
+/** Idempotent. All earlier history of the group counts as lost. */
 export async function announceLoss(
   context: Context,
   group: GroupSpec,
@@ -25,14 +25,13 @@ export async function announceLoss(
 
 /**
  * Announces that the time before this cluster's first write belongs to another cluster. Its own history stays readable, so a
- * restore beside live data can still be reverted, unless it `replaces` that cluster. Returns false below command level 4.
+ * restore beside live data can still be reverted, unless it `replaces` that cluster.
  */
 export async function announceRestore(
   context: Context,
   options?: CallOptions,
   replaces = false,
-): Promise<boolean> {
-  if (!await context.upgraded.supports(4, options)) return false;
+): Promise<true> {
   const { groups, order } = context.orderer.topology;
   // Under `rr`, there are no times, and every history has the same positions.
   if (order.merge !== "ts") return true;

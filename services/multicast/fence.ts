@@ -17,7 +17,7 @@ import { parkingService } from "../machines/command.ts";
 import { encodeResolve } from "../machines/parking/command.ts";
 import type { Fence } from "../machines/parking/commits.ts";
 
-/** Afterwards, a message to `group` and others needs a sender with a configuration later than `closedIn`. Needs command level 6. */
+/** Afterwards, a message to `group` and others needs a sender with a configuration later than `closedIn`. */
 export async function fenceMessages(
   context: Context,
   group: GroupId,

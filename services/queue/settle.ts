@@ -18,16 +18,9 @@ import { toBase64Url } from "../memory/text.ts";
 import { queueService } from "../machines/command.ts";
 import { encodeAppend, generationOf, type Homed, plainName } from "../machines/log/command.ts";
 import type { StoredRecord } from "../machines/log/tail_run.ts";
-import {
-  deadLettersOf,
-  type Disposition,
-  encodeSettle,
-  opSettleV2,
-  opSettleV3,
-} from "../machines/queue/command.ts";
+import { deadLettersOf, type Disposition, encodeSettle, opSettleV3 } from "../machines/queue/command.ts";
 import { failureOf, formatJobId, type JobId, type JobIdentity, namesOf } from "./job.ts";
 import { jobKeys } from "./job_key.ts";
-import { hasLevel } from "./level.ts";
 import type { DeadLetterLog } from "./options.ts";
 import type { DispositionResult, QueueResult } from "../machines/queue/machine.ts";
 import { removeFromCatalog } from "../log/catalog_calls.ts";
@@ -52,12 +45,6 @@ export async function orderSettlement(
   options: CallOptions | undefined,
   failures?: Homed,
 ): Promise<SettleResult> {
-  // A node that has just started would use the older command, which neither counts a letter nor keeps an error.
-  if (
-    !logs.context.upgraded.reached(5) && dispositions.some(({ kind }) => kind === "fail" || kind === "retry")
-  ) {
-    await hasLevel(logs.context, 5, options);
-  }
   const { result, position } = await orderAnywhere<QueueResult>(logs.context, log, {
     service: queueService,
     // A group would take a log that it has never had for an empty one.
@@ -67,7 +54,7 @@ export async function orderSettlement(
         consumer,
         failures?.name ?? "",
         home === (failures?.home ?? home) ? dispositions : [],
-        logs.context.upgraded.reached(5) ? opSettleV3 : opSettleV2,
+        opSettleV3,
       ),
     what: () => `settle records of log "${log}"`,
     options: withoutConsistency(options),
@@ -223,8 +210,7 @@ async function failApart(
   const { offset, lease } = job;
   const { logs: { context }, log, consumer } = ref;
   const homes = [(await find(context, log, options)).home, (await find(context, failures, options)).home];
-  const canTransact = homes.every((home) => groupsReaching(context.orderer.topology, home).length === 1) &&
-    await context.upgraded.supports(5, options);
+  const canTransact = homes.every((home) => groupsReaching(context.orderer.topology, home).length === 1);
   const isAtomic = canTransact && !homes.some((home) => mayLoseCommands(context, home));
   if (!isAtomic && (await inspect(ref, from, job, options)).isHeld) {
     const hash = new Hash().text(from.name).text(ref.consumer).number(offset).number(lease).digest();
@@ -263,8 +249,7 @@ async function failApart(
 
 interface FailedJob {
   readonly content: Content | null;
-  /** Absent from a node of 0.4.0. */
-  readonly identity?: JobIdentity;
+  readonly identity: JobIdentity;
 }
 
 interface Inspected extends FailedJob {

@@ -40,10 +40,7 @@ export class RestoreSteps {
     const ends = await Promise.all(
       closed.filter(({ spans }) => spans.length === 0).map(async (group) => {
         // A read of the time when the group was empty would deny the restored keys, and a revert would delete them.
-        if (
-          document.order.merge === "ts" && await context.upgraded.supports(4) &&
-          await beganEmpty(context, document, group)
-        ) {
+        if (document.order.merge === "ts" && await beganEmpty(context, document, group)) {
           await announceLoss(context, group, { cause: "restore", epoch: 0 });
         }
         const end = (): Promise<string> =>

@@ -75,7 +75,6 @@ export class Eraser {
   async #erase(call: Call, options: EraseOptions, audit: Audit): Promise<Erased> {
     const { prefix, signal } = call;
     const { context } = this.#services;
-    await context.upgraded.check(() => `erase ${quote(prefix)}`, { signal }, 5);
     if (options.dryRun) return (await this.#plan(call, options)).found;
     const calls = options.idempotencyKey === undefined ? [] : [callIdOf(options.idempotencyKey)];
     const known = await this.#jobs.read(prefix, { signal });
@@ -133,8 +132,7 @@ export class Eraser {
     const { keys, logs } = await countUnder({ services, prefix, signal });
     if (keys === 0 && prefix.includes("*")) refuseWildcard(prefix);
     const { hasPartitions, partners, isComplete } = await forecastPartners({ services, prefix, signal });
-    const evictsHistory = keys > 0 && !await services.context.upgraded.isRecorded(6);
-    const impact = withPartners({ evictsHistory, hasPartitions, partners: [], partnerCount: 0 }, partners);
+    const impact = withPartners({ hasPartitions, partners: [], partnerCount: 0 }, partners);
     const found = {
       prefix,
       keys,

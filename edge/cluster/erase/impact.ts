@@ -3,8 +3,6 @@ import type { Reason } from "../../../core/reasons.ts";
 import type { Erased } from "../../../services/api.ts";
 
 export interface Impact {
-  /** The cluster is below command level 6. */
-  readonly evictsHistory: boolean;
   /** The prefix had a partition of a state machine. */
   readonly hasPartitions: boolean;
   /** The first few, and the number of all. */
@@ -29,16 +27,8 @@ export function describeImpact(
   impact: Impact | undefined,
   isComplete = true,
 ): Pick<Erased, "partners" | "warnings"> {
-  const { evictsHistory, partners = [], partnerCount = 0, hasUntold, hasUndecided } = impact ?? {};
+  const { partners = [], partnerCount = 0, hasUntold, hasUndecided } = impact ?? {};
   const warnings: Reason[] = [];
-  if (evictsHistory) {
-    warnings.push({
-      kind: "evicts-history",
-      text:
-        "until the upgrade to 0.5.0 is finished, erased keys pass through the history, so other tenants of " +
-        "their groups may lose theirs; to avoid that, finish the upgrade before an erase",
-    });
-  }
   if (partnerCount > 0) {
     warnings.push({
       kind: "has-partners",

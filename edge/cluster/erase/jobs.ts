@@ -24,7 +24,7 @@ export interface Job extends Pick<Erased, "prefix" | "keys" | "logs"> {
   /** The configuration group's last forced epoch when it began, or 0. A later recovery may have lost its end, and suspends it. */
   readonly forcedEpoch: number;
   readonly unplace: boolean;
-  /** Absent if a node before 0.5.0 has accepted it. */
+  /** Absent in a job that was stored before 0.5.0. */
   readonly impact?: Impact;
   /** Hashes of the latest idempotency keys. */
   readonly calls: readonly string[];
@@ -98,7 +98,6 @@ export function superseding(before: Job | undefined, job: Job): Job {
 /** The earlier call may have deleted what the later one no longer finds. */
 function joined(before: Impact, next: Impact): Impact {
   return withPartners({
-    evictsHistory: before.evictsHistory || next.evictsHistory,
     hasPartitions: before.hasPartitions || next.hasPartitions,
     partners: before.partners,
     partnerCount: Math.max(before.partnerCount, next.partnerCount),

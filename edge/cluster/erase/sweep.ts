@@ -5,9 +5,8 @@
  * The purge and the move of `unplace` follow the same confirmation but have no condition, so a late one can still end newer
  * history, or move the prefix.
  */
-import { CarillonError } from "../../../core/errors.ts";
 import { mark } from "../../../core/mark.ts";
-import type { Erased, Page } from "../../../services/api.ts";
+import type { Erased } from "../../../services/api.ts";
 import type { DeletionOptions } from "../../../services/dispatch/logs/delete.ts";
 import { purgeEntries } from "../../../services/dispatch/gather/purge_entries.ts";
 import { generationOf, plainName } from "../../../services/machines/log/command.ts";
@@ -19,7 +18,7 @@ const keysPerPage = 5_000;
 const deletionsInFlight = 128;
 
 export interface Sweep {
-  readonly services: Pick<Services, "context" | "kv" | "log" | "txn">;
+  readonly services: Pick<Services, "context" | "kv" | "log">;
   readonly prefix: string;
   readonly signal: AbortSignal;
   /** Throws unless the job is unfinished. */
@@ -53,8 +52,7 @@ async function sweepLogs({ services, prefix, signal, confirm }: Sweep): Promise<
   });
 }
 
-async function sweepKeys(terms: Sweep): Promise<void> {
-  const { services: { context, kv }, prefix, signal, confirm } = terms;
+async function sweepKeys({ services: { context, kv }, prefix, signal, confirm }: Sweep): Promise<void> {
   // Without this bound, a writer of ascending keys could keep the sweep from ending.
   const [last] = (await kv.scan({ prefix, reverse: true, limit: 1, keysOnly: true, signal })).entries;
   if (last === undefined) return;
@@ -64,29 +62,10 @@ async function sweepKeys(terms: Sweep): Promise<void> {
     if (page.entries.length === 0) return;
     await confirm();
     MARK: mark?.("erase: has listed keys");
-    if (await context.upgraded.isRecorded(6)) await purgeEntries(context, page.entries, { signal });
-    else await deletePage(terms, page);
+    await purgeEntries(context, page.entries, { signal });
     start = page.entries.at(-1)!.keyBytes;
     if (page.cursor === null || binaryString(start) >= binaryString(last.keyBytes)) return;
   }
-}
-
-/**
- * Below command level 6, the values pass through the history. One command deletes all but the last key, unless some have changed
- * or no transaction can span their groups.
- */
-async function deletePage({ services, signal }: Sweep, { entries, position }: Page): Promise<void> {
-  const range = { start: entries[0]!.keyBytes, end: entries.at(-1)!.keyBytes };
-  const isDeleted = entries.length > deletionsInFlight &&
-    await services.txn().checkRange(range, position).deleteRange(range).commit({ signal }).then(
-      ({ ok }) => ok,
-      (error: unknown) => error instanceof CarillonError ? false : Promise.reject(error),
-    );
-  MARK: mark?.("erase: deletes a page in one command", isDeleted);
-  await inBatches(
-    isDeleted ? entries.slice(-1) : entries,
-    ({ keyBytes, version }) => services.kv.delete(keyBytes, { ifVersion: version, signal }),
-  );
 }
 
 export async function inBatches<T>(items: readonly T[], run: (item: T) => Promise<unknown>): Promise<void> {

@@ -68,8 +68,7 @@ export async function syncGroup(context: Context, group: GroupId, given: CallOpt
   const what = syncing(context, group);
   for (const end = mono() + timeoutMs; mono() < end;) {
     const options = { timeoutMs: Math.max(1, Math.ceil(end - mono())), ...signal && { signal } };
-    const ballot = await peers.call(groupCall, [group], { group, isRelayed: false }, { what, options })
-      .catch((error: unknown) => isOfOlderNode(context, error) ? 0 : Promise.reject(error));
+    const ballot = await peers.call(groupCall, [group], { group, isRelayed: false }, { what, options });
     if (ballot !== null) return ballot;
     await new Promise<void>((resolve) => after(electionPauseMs, resolve));
   }
@@ -124,7 +123,7 @@ const groupCall: PeerCall<{ group: GroupId; isRelayed: boolean }, Ballot | null>
     return await peers.call(groupCall, [], { group, isRelayed: true }, { what, options, node })
       .catch((error: unknown) => {
         if (!(error instanceof CarillonError)) throw error;
-        return isOfOlderNode(context, error) ? 0 : null;
+        return null;
       });
   },
 );
@@ -140,7 +139,7 @@ function syncQuorum(
     let [synced, failed] = [0, 0];
     for (const node of acceptors) {
       void context.peers.call(logCall, [], { group, ballot, last }, { ...calling, node })
-        .catch((error: unknown) => isOfOlderNode(context, error))
+        .catch(() => false)
         .then((isSynced) => {
           if (isSynced && ++synced === q2) resolve(ballot);
           if (!isSynced && ++failed > acceptors.length - q2) resolve(null);
@@ -164,11 +163,6 @@ const logCall = peerCall(
     });
   },
 );
-
-/** Releases below command level 5 refuse these calls. Their moves must still complete, without this protection. */
-function isOfOlderNode({ upgraded }: Context, error: unknown): boolean {
-  return error instanceof CarillonError && error.code === "joining" && !upgraded.reached(5);
-}
 
 function syncing({ orderer }: Context, group: GroupId): () => string {
   return () => `sync group ${groupName(orderer.topology, group)} to its disks`;

@@ -40,7 +40,6 @@ export async function purge(
     );
   }
   refuseNeighbours(what(), range, options);
-  await context.upgraded.check(what, options, 4);
   const { topology } = context.orderer;
   const owners = new Set(partitionsOf(topology).covering(keys.from, keys.to).map(({ group }) => group));
   // Only a group itself knows whether it once had the keys.
@@ -120,7 +119,7 @@ async function orderPurge(
   const ordered = async (through?: Position): Promise<Position> =>
     (await order(context, { service: kvService, group, bytes: encodePurge(keys, through), what, options }))
       .position;
-  const through = context.upgraded.reached(5) ? await searchHistory(context, group, keys) : null;
+  const through = await searchHistory(context, group, keys);
   if (through === null) return await ordered();
   // The history has nothing to erase, but the files may. The second search finds what was ordered meanwhile.
   const position = await ordered(through);

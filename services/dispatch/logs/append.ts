@@ -80,7 +80,7 @@ async function appendTo(
     if (result.kind === "repeated") continue;
     if (result.kind !== "appended") throw unexpectedResult(what(), home, result);
     const position = formatPosition(reply.position);
-    // A replayed result has the logs that the group had at that time. Those of earlier releases do not list them.
+    // A replayed result has the logs that the group had at that time. A stored result may not list them.
     const own = result.indices?.map((index) => logs[index]!) ??
       logs.filter((_, index) => created[index]!.home === home || logs.length === 1);
     if (own.length !== result.parts.length) continue;

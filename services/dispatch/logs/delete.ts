@@ -129,7 +129,7 @@ async function which(
   return { log, wasReplayed: replayed(reply) };
 }
 
-/** Returns the first group's reply, if it recorded the idempotency key. Below command level 4, the catalog moves without those. */
+/** Returns the first group's reply, if it recorded the idempotency key. A catalog that moved before 0.3.0 lacks those. */
 async function whichBeforeMove(
   context: Context,
   name: string,

@@ -9,7 +9,7 @@ import { hasCatalog } from "./catalog.ts";
 
 const what = (): string => "close a group to new logs";
 
-/** Afterwards, only a node that has a configuration later than `closedIn` can create a log in the group. Needs command level 5. */
+/** Afterwards, only a node that has a configuration later than `closedIn` can create a log in the group. */
 export async function fenceGroup(context: Context, group: GroupId, closedIn: Configuration): Promise<void> {
   const args = { group, rank: rankOf(closedIn) };
   if (hasCatalog(context)) await fenceCall.run(context, args, {});

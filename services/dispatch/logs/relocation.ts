@@ -66,7 +66,7 @@ export async function confirmed(
   return await lookUp(context, name, options) ?? notFound(name);
 }
 
-/** `next`: where the catalog lists a log that has moved, since the caller's may lag too. Absent before 0.5.0. */
+/** `next`: where the catalog lists a log that has moved, since the caller's may lag too. */
 type Relocation = Refusal & { readonly next?: Homed | undefined };
 
 /** Waits for a move that is in its last steps. */

@@ -1,7 +1,7 @@
 /** Sends copies of entries to the target group of a move, in pages, preserving the order of each key's changes. */
 import type { Context } from "../../call/context.ts";
 import { StepPipeline } from "../steps/step_pipeline.ts";
-import { type Copy, encodeAdopt, encodeAdoptPage, type Move } from "../../machines/kv/moves.ts";
+import type { Copy } from "../../machines/kv/moves.ts";
 
 /** A replica applies a page in about two milliseconds. A larger entry has a page of its own. */
 export const pageCopiesMax = 1_000;
@@ -9,26 +9,19 @@ export const pageBytesMax = 128 << 10;
 /** What a key occupies in the window besides its data, since small entries take longer than their size suggests. */
 const copyBytes = 128;
 
-/** The command for a page. Below command level 4, a page has one copy. */
-export function encodeCopies(move: Move, page: readonly Copy[], hasPages: boolean): Uint8Array {
-  return hasPages ? encodeAdoptPage(move, page) : encodeAdopt(move, page[0]!);
-}
-
 export class Copies {
   readonly #send: (page: readonly Copy[]) => Promise<void>;
   readonly #pipeline: StepPipeline;
-  readonly #copiesMax: number;
   /** The keys of the pages in flight. Those of a failed one stay, so that no later change of them is sent. */
   readonly #sent = new Map<string, Promise<void>>();
   /** The next page. Its copies are applied in this order. */
   #page: Copy[] = [];
   #bytes = 0;
 
-  constructor(context: Context, hasPages: boolean, send: (page: readonly Copy[]) => Promise<void>) {
+  constructor(context: Context, send: (page: readonly Copy[]) => Promise<void>) {
     this.#send = send;
-    this.#copiesMax = hasPages ? pageCopiesMax : 1;
     // Enough to share the target's syncs.
-    this.#pipeline = new StepPipeline(context, hasPages ? 4 : 64);
+    this.#pipeline = new StepPipeline(context, 4);
   }
 
   /** Resolves when another copy may be added. This and `settle` throw if an earlier page has failed. */
@@ -40,7 +33,7 @@ export class Copies {
     if (this.#sent.has(key)) await this.#sent.get(key);
     this.#page.push(copy);
     this.#bytes += bytes;
-    if (this.#page.length === this.#copiesMax) await this.#flush();
+    if (this.#page.length === pageCopiesMax) await this.#flush();
   }
 
   /** Resolves when all have arrived. */

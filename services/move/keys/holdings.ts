@@ -11,6 +11,7 @@ import type { KeyRange } from "../../machines/keys.ts";
 import type { Arrival } from "../../machines/kv/arrivals.ts";
 import { counterKey } from "../../machines/kv/etcd_layout.ts";
 import {
+  encodeAdoptPage,
   encodeConcurrentStep,
   encodeStep,
   type Move,
@@ -23,10 +24,9 @@ import {
   opHandOver,
   opOpen,
   opOwn,
-  opRemember,
   opRememberScoped,
 } from "../../machines/kv/moves.ts";
-import { Copies, encodeCopies } from "./copies.ts";
+import { Copies } from "./copies.ts";
 import { orderAfter } from "./step_order.ts";
 import { beginSync } from "../../call/ordering/synced.ts";
 
@@ -113,9 +113,8 @@ const copyCall = factsCall(
     { target, after, ...move }: Move & { readonly target: GroupId; readonly after: Position },
   ): Promise<string | null> => {
     const { entries, more } = await context.replicas.kv(group).machine.scan({ ...move, ...page });
-    const hasPages = await context.upgraded.supports(4);
-    const copies = new Copies(context, hasPages, async (page) => {
-      await step(context, target, encodeCopies(move, page, hasPages));
+    const copies = new Copies(context, async (page) => {
+      await step(context, target, encodeAdoptPage(move, page));
     });
     for (const entry of entries.filter(({ version }) => comparePositions(version, after) > 0)) {
       await copies.add({
@@ -133,10 +132,9 @@ const copyCall = factsCall(
 const rememberCall = factsCall(
   "repair.records",
   async (context, group, move: Move & { readonly target: GroupId }) => {
-    const hasScopes = await context.upgraded.supports(4);
-    const bytes = encodeStep(hasScopes ? opRememberScoped : opRemember, move);
+    const bytes = encodeStep(opRememberScoped, move);
     const remember = { group: move.target, service: kvService, bytes, what };
-    await new IdempotencyCopier(context, group, remember, { filter: amongKeys(move), hasScopes }).copy();
+    await new IdempotencyCopier(context, group, remember, amongKeys(move)).copy();
   },
 );
 

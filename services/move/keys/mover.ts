@@ -27,7 +27,7 @@ import { amongKeys } from "../../machines/idempotency/scope.ts";
 import { rangeClaim } from "../../machines/parking/claims.ts";
 import { kvService } from "../../machines/command.ts";
 import { mayLack } from "../../kv/arrived.ts";
-import { Copies, encodeCopies } from "./copies.ts";
+import { Copies } from "./copies.ts";
 import type { Deadlines, DeadlinesView } from "../../machines/kv/deadlines.ts";
 import { KvEntry } from "../../kv/entry.ts";
 import { keyAt, optional } from "../../machines/kv/entries.ts";
@@ -35,6 +35,7 @@ import type { KvMachine } from "../../machines/kv/machine.ts";
 import {
   clearedPerCommand,
   type Copy,
+  encodeAdoptPage,
   encodeConcurrentStep,
   encodeStep,
   type Move,
@@ -47,7 +48,6 @@ import {
   opOpen,
   opOwn,
   opReclaim,
-  opRemember,
   opRememberScoped,
   opYield,
 } from "../../machines/kv/moves.ts";
@@ -75,7 +75,7 @@ export interface KeyMove extends Move {
   readonly target: GroupId;
   /** The source was given up after the commit, and `source` is its empty successor. */
   readonly isSourceLost?: true;
-  /** Absent for a move that began below command level 2. */
+  /** Absent for a move that 0.1.0 has stored, which has no stages. */
   readonly concurrent?: Concurrent;
 }
 
@@ -99,14 +99,12 @@ export interface Concurrent {
 export async function moveKeys(context: Context, move: KeyMove, signal: AbortSignal): Promise<void> {
   const { source, target, concurrent } = move;
   assert(source !== target, "Cannot move keys: their source is their target");
-  const named = await context.upgraded.supports(3, { signal }) ? source : undefined;
-  const hasLevel4 = await context.upgraded.supports(4, { signal });
   const [open, handOver] = concurrent === undefined
     ? [encodeStep(opBegin, move), encodeStep(opYield, move)]
-    : [opOpen, opHandOver].map((op) => encodeConcurrentStep(op, move, concurrent.settled, named));
+    : [opOpen, opHandOver].map((op) => encodeConcurrentStep(op, move, concurrent.settled, source));
   MARK: mark?.("move: an attempt begins");
   const isCancellable = concurrent !== undefined && concurrent.isCommitted !== true;
-  const room = hasLevel4 && !move.isSourceLost
+  const room = !move.isSourceLost
     ? new RoomCheck(context, {
       target,
       move: { keys: { from: move.from, to: move.to, number: move.number, attempt: move.attempt } },
@@ -133,12 +131,12 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
   if (hasKeys) await room?.check();
   let isCopied = false;
   let lastCopyAt = opened.position;
-  const copies = new Copies(context, hasLevel4, async (page) => {
+  const copies = new Copies(context, async (page) => {
     assert(page.every(({ key }) => contains(move, key)), "Cannot copy a key: it is outside the moving range");
     assert(!isCopied, "Cannot copy a key: the copy is being verified");
     // The copy of a write that the source then loses would prevail over the older entry.
     await syncSource();
-    const { position } = await step(context, target, encodeCopies(move, page, hasLevel4));
+    const { position } = await step(context, target, encodeAdoptPage(move, page));
     lastCopyAt = latest(lastCopyAt, position);
   });
   // Only the first pass yields to clients. Later ones have to outrun them.
@@ -151,11 +149,10 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
   const idempotency = new IdempotencyCopier(context, source, {
     group: target,
     service: kvService,
-    bytes: encodeStep(hasLevel4 ? opRememberScoped : opRemember, move),
+    bytes: encodeStep(opRememberScoped, move),
     what,
-  }, { filter: amongKeys(move), hasScopes: hasLevel4 });
-  // Earlier releases cannot hash a range.
-  const verifier = hasLevel4 ? new KeyVerifier(context, move, signal) : null;
+  }, amongKeys(move));
+  const verifier = new KeyVerifier(context, move, signal);
   try {
     // A recovery has undone the hand-over, or repeated it without a source. So the target may have entries that the source's
     // watches have never seen. They cannot follow a move that names no source.
@@ -170,7 +167,7 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
     });
     MARK: mark?.("move: the entries are copied");
     let before = !hasKeys ? began : await follow(context, move, copies, began, signal);
-    for (let pass = 0; pass < preparingPasses && await verifier?.prepare(); pass++) {
+    for (let pass = 0; pass < preparingPasses && await verifier.prepare(); pass++) {
       MARK: mark?.("move: a large range is hashed while in use");
       await renewed.copy();
       await idempotency.copy();
@@ -186,7 +183,7 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
       MARK: mark?.("move: waits for a reader");
       await pause;
       checkNotCancelled(signal, what);
-      await verifier?.prepare();
+      await verifier.prepare();
       before = await follow(context, move, copies, before, signal);
     }
     await syncKeepAlives(context, move, copies, began, signal);
@@ -218,10 +215,10 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
     MARK: mark?.("move: the last changes are copied");
     // The commit relies on the hand-over and on the copies.
     await Promise.all([syncSource(), syncTarget()]);
-    (await verifier?.compare())?.raise(!isCancellable);
+    (await verifier.compare())?.raise(!isCancellable);
     await ordered;
   } finally {
-    verifier?.close();
+    verifier.close();
     renewed.close();
   }
   MARK: mark?.("move: about to commit");
@@ -507,7 +504,7 @@ interface Stepped {
   readonly more: boolean;
   /** The move is over in this group. */
   readonly isDone: boolean;
-  /** See `MoveResult`. Earlier releases never report it. */
+  /** See `MoveResult`. */
   readonly isVacant: boolean;
 }
 

@@ -30,7 +30,7 @@ interface Hashed {
   readonly next: string | null;
   /** Null if some entries have changed since they were hashed. */
   readonly digest: RangeDigest | null;
-  /** Entries expire here although the group does not serve them, since the move began below command level 3. */
+  /** Entries expire here although the group does not serve them, since its stored move names no source. */
   readonly mayExpire: boolean;
 }
 
@@ -131,15 +131,14 @@ const arrivedCall = peerCall(
 );
 
 /**
- * Returns a position that the group had reached at the end of the move; undefined below command level 4. Throws `in-progress`
+ * Returns a position that the group had reached at the end of the move. Throws `in-progress`
  * if the group has been recovered from a copy that lacks that end.
  */
 export async function checkArrived(
   context: Context,
   group: GroupId,
   { from, to, number, attempt }: Move,
-): Promise<Position | undefined> {
-  if (!await context.upgraded.supports(4)) return undefined;
+): Promise<Position> {
   const question = { group, move: { from, to, number, attempt } };
   const position = await context.peers.call(arrivedCall, [group], question, { what });
   if (position === null) throw overtaken(what());

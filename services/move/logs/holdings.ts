@@ -1,6 +1,5 @@
 /** What a group and the catalog know about each log, and the steps that correct it after a loss of history. */
 import { CarillonError } from "../../../core/errors.ts";
-import { describeHold } from "../../call/levels/upgraded.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import { formatPosition, start } from "../../../core/position.ts";
 import type { Context } from "../../call/context.ts";
@@ -92,13 +91,6 @@ export async function assignLog(
   { home, ...log }: MovingLog & { readonly home: GroupId },
   latest: number,
 ): Promise<void> {
-  if (!await context.upgraded.supports(4)) {
-    const { held } = context.upgraded;
-    throw new CarillonError(
-      "config",
-      `Cannot ${what}: ${held === null ? "upgrade all nodes to 0.3.0 first" : describeHold(held)}`,
-    );
-  }
   const step = {
     number: latest,
     settled: 0,

@@ -110,8 +110,7 @@ export class LogMover {
     MARK: mark?.("log move: the source has selected a batch");
     MARK: mark?.("log move: resumed after its commit", task.isCommitted === true);
     const { logs } = result;
-    const hasLevel4 = await context.upgraded.supports(4, { signal });
-    const copier = new Copier(context, task, logs, signal, hasLevel4, sync, rowCopies);
+    const copier = new Copier(context, task, logs, signal, sync, rowCopies);
     let after = start;
     if (await copier.open() && await copier.copyWhileInUse()) {
       MARK: mark?.("log move: about to hand over");
@@ -241,12 +240,11 @@ class Copier {
   readonly #signal: AbortSignal;
   readonly #sync: Syncs;
   readonly #idempotency: IdempotencyCopier;
-  /** Null while some node runs an earlier release, which cannot hash its logs. */
-  readonly #verifier: LogVerifier | null;
+  readonly #verifier: LogVerifier;
   /** By log, for those of which rows have been sent. */
   readonly #rowCopies: Map<string, RowCopy>;
   readonly #pipeline: StepPipeline;
-  /** Null below command level 4, and after the first pass. Later ones have to outrun the writers. */
+  /** Null after the first pass. Later ones have to outrun the writers. */
   #room: RoomCheck | null;
   /** What the target has of each log. Null once the move is over there. */
   #copied: readonly Extent[] | null = null;
@@ -265,7 +263,6 @@ class Copier {
     task: LogMoveTask,
     logs: readonly command.MovingLog[],
     signal: AbortSignal,
-    hasLevel4: boolean,
     sync: Syncs,
     rowCopies: Map<string, RowCopy>,
   ) {
@@ -275,15 +272,15 @@ class Copier {
     this.#logs = logs;
     this.#signal = signal;
     this.#sync = sync;
-    this.#verifier = hasLevel4 ? new LogVerifier(context, task, logs.map(({ name }) => name), signal) : null;
+    this.#verifier = new LogVerifier(context, task, logs.map(({ name }) => name), signal);
     this.#pipeline = new StepPipeline(context, 1);
-    this.#room = !hasLevel4 ? null : new RoomCheck(context, {
+    this.#room = new RoomCheck(context, {
       target: task.target,
       move: { logs: task.number },
       measure: () => this.#needLeft(),
       isCancellable: task.isCommitted !== true,
     });
-    const bytes = command.encodeStep(hasLevel4 ? command.opRememberScoped : command.opRemember, {
+    const bytes = command.encodeStep(command.opRememberScoped, {
       ...task,
       other: task.source,
       after: start,
@@ -293,10 +290,7 @@ class Copier {
     // A transaction that appended to an earlier generation of a log is retried at the current one.
     const names = new Set(logs.map(({ name }) => plainName(name)));
     const filter = amongLogs((name) => names.has(plainName(name)));
-    this.#idempotency = new IdempotencyCopier(context, task.source, remember, {
-      filter,
-      hasScopes: hasLevel4,
-    });
+    this.#idempotency = new IdempotencyCopier(context, task.source, remember, filter);
   }
 
   /** This and the next method return false if the move is over in the target. */
@@ -355,7 +349,7 @@ class Copier {
 
   /** See `LogVerifier.compare`. */
   async #verify(copied: readonly Extent[] | "all"): Promise<number> {
-    if (this.#verifier === null || this.#copied === null) return 0;
+    if (this.#copied === null) return 0;
     const calls = await this.#verifier.compare(copied);
     if (copied === "all") await this.#replaceDrafts(this.#verifier);
     // Copies that a power failure has taken are made again, and are no reason to cancel.
@@ -366,7 +360,7 @@ class Copier {
 
   /** A difference may be due to a late draft, or to one of another node. All rows are sent again then. */
   async #replaceDrafts(verifier: LogVerifier): Promise<void> {
-    if (verifier.mismatch === null || verifier.hasBadRecords || !this.#context.upgraded.reached(5)) return;
+    if (verifier.mismatch === null || verifier.hasBadRecords) return;
     MARK: mark?.("log move: the rows are copied again");
     for (const { name } of this.#logs) this.#rowCopy(name).close();
     await this.#addRows("rows");

@@ -15,7 +15,7 @@ import { type CatalogEntry, homedOf } from "../../machines/log/catalog_items.ts"
 interface Filter {
   readonly group?: GroupId | undefined;
   readonly limit?: number;
-  /** One log of each group suffices. Nodes before command level 5 return all. */
+  /** One log of each group suffices. */
   readonly onePerGroup?: true;
 }
 

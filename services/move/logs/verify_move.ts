@@ -159,7 +159,6 @@ export async function notArrived(
   group: GroupId,
   logs: readonly MovingLog[],
 ): Promise<readonly MovingLog[]> {
-  if (!await context.upgraded.supports(4)) return [];
   const arrived = await context.peers.call(arrivedCall, [group], { group, logs }, { what });
   return logs.filter((_, at) => !arrived[at]);
 }

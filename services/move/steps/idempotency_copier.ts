@@ -24,12 +24,6 @@ const stepBytes = 512 << 10;
 /** What a batch counts besides its records, since even an empty one has examined a summary. */
 const batchBytes = 4 << 10;
 
-interface MovingData {
-  readonly filter: DataFilter;
-  /** Whether the step takes records with scopes. */
-  readonly hasScopes: boolean;
-}
-
 /** Appends the records that the target lacks to the step, and orders it. Returns the kind of its result, if any. */
 const rememberCall = peerCall(
   "move-idempotency",
@@ -41,9 +35,7 @@ const rememberCall = peerCall(
     );
     if (missing.length === 0) return null;
     const size = missing.reduce((sum, record) => sum + keyedRecordBytes(record), step.bytes.byteLength);
-    const isStored = context.upgraded.reached(5);
-    const writer = new Writer(size + Number(isStored)).bytes(step.bytes);
-    if (isStored) writer.u8(storedMark);
+    const writer = new Writer(size + 1).bytes(step.bytes).u8(storedMark);
     for (const record of missing) writeKeyedRecord(writer, record);
     return (await order(context, { ...step, bytes: writer.out, what: () => step.what, options })).result.kind;
   },
@@ -53,14 +45,14 @@ export class IdempotencyCopier {
   readonly #context: Context;
   readonly #source: GroupId;
   readonly #step: Step;
-  readonly #moving: MovingData;
+  readonly #filter: DataFilter;
   readonly #pipeline: StepPipeline;
   /** The idempotency keys of commands before this position have been copied. */
   #next: Position = start;
 
   /** `step`: the target's `remember` command without records. */
-  constructor(context: Context, source: GroupId, step: Step, moving: MovingData) {
-    this.#moving = moving;
+  constructor(context: Context, source: GroupId, step: Step, filter: DataFilter) {
+    this.#filter = filter;
     this.#context = context;
     this.#source = source;
     this.#step = step;
@@ -86,10 +78,10 @@ export class IdempotencyCopier {
       }
       for (const whole of batch) {
         examined += keyedRecordBytes(whole);
-        const record = narrowed(whole, this.#moving.filter);
+        const record = narrowed(whole, this.#filter);
         if (record === null || isArrival(record)) continue;
         oldest = Math.min(oldest, record.position.major);
-        page.push(this.#moving.hasScopes ? record : { ...record, scope: undefined });
+        page.push(record);
         bytes += keyedRecordBytes(record);
         if (bytes < pageBytes) continue;
         await this.#pipeline.add(bytes, () => this.#send(page));
@@ -98,7 +90,7 @@ export class IdempotencyCopier {
     }
     if (page.length > 0) await this.#pipeline.add(bytes, () => this.#send(page));
     await this.#pipeline.settle();
-    if (this.#context.upgraded.reached(6)) await this.#sendArrival(from, oldest);
+    await this.#sendArrival(from, oldest);
   }
 
   /** Tells the target which records it may lack. `oldest`: the least major of those that it has just been sent. */
@@ -118,9 +110,8 @@ export class IdempotencyCopier {
   async *#records(from: Position): AsyncGenerator<readonly KeyedRecord[]> {
     const { replica, machine } = this.#context.replicas.kv(this.#source);
     // Idempotency keys adopted in an earlier move are passed on too.
-    const { filter } = this.#moving;
-    if (from === start) yield* machine.adopted.all(filter);
-    yield* replica.idempotency.from(from, filter);
+    if (from === start) yield* machine.adopted.all(this.#filter);
+    yield* replica.idempotency.from(from, this.#filter);
   }
 
   async #send(records: readonly KeyedRecord[]): Promise<void> {

@@ -111,7 +111,7 @@ export class PauseRequest {
     const context = this.#context;
     const { topology, origin } = context.orderer;
     if (context.mono() < this.#askedAt + repeatMs || !this.#isWaiting()) return;
-    if (!context.upgraded.reached(4) || !this.#ranges.some((range) => isCutByMove(topology, range))) return;
+    if (!this.#ranges.some((range) => isCutByMove(topology, range))) return;
     MARK: mark?.("move: a reader asks for a pause");
     this.#askedAt = context.mono();
     if (this.#asked === null) {

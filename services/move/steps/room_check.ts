@@ -39,7 +39,6 @@ const reserveCall = peerCall(
   },
 );
 
-/** Needs command level 4. */
 export class RoomCheck {
   /** Whether clients kept a replica of the target busy at the last check. */
   isTargetBusy = false;

@@ -7,9 +7,9 @@ import { defaultServiceLimits as limits } from "../../../services/limits.ts";
 import { settled } from "../../harness/sequencer.ts";
 
 /** Adds the copies one after another. The test answers those in `sent`. */
-function adding(keys: readonly string[], { bytes = new Uint8Array(0), hasPages = false } = {}) {
+function adding(keys: readonly string[], { bytes = new Uint8Array(0) } = {}) {
   const sent: (PromiseWithResolvers<void> & { keys: string[] })[] = [];
-  const copies = new Copies({ now: () => 0, limits } as Context, hasPages, (page) => {
+  const copies = new Copies({ now: () => 0, limits } as Context, (page) => {
     sent.push({ keys: page.map(({ key }) => key), ...Promise.withResolvers<void>() });
     return sent.at(-1)!.promise;
   });
@@ -26,7 +26,7 @@ function adding(keys: readonly string[], { bytes = new Uint8Array(0), hasPages =
 const numbers = (length: number) => Array.from({ length }, (_, n) => `${n}`);
 
 test("a second change of a key waits for the first, and is never sent if that fails", async () => {
-  const { sent, pages, ended } = adding(["a", "b", "a", "b"]);
+  const { sent, pages, ended } = adding(["a", "b", "a", "b"], { bytes: new Uint8Array(pageBytesMax - 1) });
   await settled();
   expect(pages()).toEqual(["a", "b"]);
   sent[0]!.resolve();
@@ -37,7 +37,7 @@ test("a second change of a key waits for the first, and is never sent if that fa
 
 test("changes of a key share a page, and a later page with the key waits for it", async () => {
   const bytes = new Uint8Array(pageBytesMax / 3 - 2);
-  const { sent, pages, ended } = adding([..."abacdefa"], { bytes, hasPages: true });
+  const { sent, pages, ended } = adding([..."abacdefa"], { bytes });
   await settled();
   expect(pages()).toEqual(["aba", "cde"]);
   sent[0]!.resolve();
@@ -47,13 +47,13 @@ test("changes of a key share a page, and a later page with the key waits for it"
 });
 
 test("a page has a limited number of keys", async () => {
-  const { sent } = adding(numbers(pageCopiesMax + 1), { hasPages: true });
+  const { sent } = adding(numbers(pageCopiesMax + 1));
   await settled();
   expect(sent.map(({ keys }) => keys.length)).toEqual([pageCopiesMax, 1]);
 });
 
 test("large values in flight stay within the memory limit", async () => {
-  const { sent } = adding(numbers(64), { bytes: new Uint8Array(1_000_000) });
+  const { sent } = adding(numbers(64), { bytes: new Uint8Array(3_000_000) });
   await settled();
-  expect(sent.length).toBe(Math.floor(limits.moveBytes / 1_000_000));
+  expect(sent.length).toBe(Math.floor(limits.moveBytes / 3_000_000));
 });

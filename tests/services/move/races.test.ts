@@ -10,9 +10,9 @@ import { moveKeys, reclaimKeys } from "../../../services/move/keys/mover.ts";
 import { needLeft } from "../../../services/move/keys/need.ts";
 import { orderAfter } from "../../../services/move/keys/step_order.ts";
 import { checkArrived, KeyVerifier } from "../../../services/move/keys/verify_move.ts";
-import { assignLog, recordCall } from "../../../services/move/logs/holdings.ts";
+import { recordCall } from "../../../services/move/logs/holdings.ts";
 import { LogMover } from "../../../services/move/logs/mover.ts";
-import { LogVerifier, notArrived } from "../../../services/move/logs/verify_move.ts";
+import { LogVerifier } from "../../../services/move/logs/verify_move.ts";
 import { plain } from "../../edge/cluster/documents.ts";
 import { twoSites } from "../../edge/cluster/two_sites.ts";
 import { failure } from "../../harness/failure.ts";
@@ -27,16 +27,14 @@ const batch = {
   selection: { prefix: "" },
   commit: () => Promise.resolve(true),
 };
-const log = { name: "l", moves: 0 };
 
 /** Peer calls get these responses in turn, and there must be no further one. The local log has one record. */
-function responding(responses: unknown[], level = 4): Context {
+function responding(responses: unknown[]): Context {
   const machine = {
     extent: () => ({ first: 0, next: 1 }),
     read: () => [{ position: start, type: "", bytes: new Uint8Array() }],
   };
   return fake({
-    upgraded: { supports: (needed: number) => needed <= level, held: null },
     orderer: { topology: plain, self: 9, subscriptions: [] },
     replicas: { kvs: new Map(), log: () => ({ machine }) },
     peers: { call: () => responses.length > 0 ? Promise.resolve(responses.shift()) : expect.unreachable() },
@@ -69,12 +67,8 @@ test("no step follows one that finds the move over", async () => {
   expect([await verifier.compare([{ first: 0, next: 1 }]), verifier.mismatch]).toEqual([1, null]);
 });
 
-test("nodes of an earlier release, and groups that were given up, get no call that they cannot answer", async () => {
-  const context = responding([], 3);
-  expect(await notArrived(context, 2, [log])).toEqual([]);
-  expect(await checkArrived(context, 2, move)).toBeUndefined();
-  expect((await failure(assignLog(context, 1, { ...log, home: 1 }, 0))).code).toBe("config");
-  expect(await orderAfter(context, 9, 1)).toBeUndefined();
+test("a group that was given up gets no call", async () => {
+  expect(await orderAfter(responding([]), 9, 1)).toBeUndefined();
 });
 
 test("the target takes over without a comparison if it has the only copy", async () => {

@@ -1,6 +1,5 @@
 /** What `erase` takes and leaves, and who may call it. */
-import { expect, spyOn, test } from "bun:test";
-import { CarillonError } from "../../../../core/errors.ts";
+import { expect, test } from "bun:test";
 import { reasonOf } from "../../../../core/reasons.ts";
 import { parseTopology } from "../../../../core/topology.ts";
 import { withMeta } from "../../../../edge/cluster/document/document.ts";
@@ -199,16 +198,4 @@ test("it erases across groups that no transaction can span", async () => {
   await fill(cluster.node(1), prefix, 200);
   await cluster.node(1).erase(prefix, { severalTenants: true });
   expect(await amounts(cluster.node(1))).toEqual([0, 0]);
-});
-
-test("neither the call nor its right is accepted before all nodes are upgraded", async () => {
-  await using cluster = await start({ fra: 1 }, { options: () => ({ token: "root" }) });
-  const [db, { upgraded }] = [cluster.node(1), cluster.at(1).context];
-  spyOn(upgraded, "supports").mockImplementation((level) => level < 5);
-  spyOn(upgraded, "check").mockImplementation((_what, _options, level) =>
-    level < 5 ? undefined : Promise.reject(new CarillonError("joining", "Cannot do that yet"))
-  );
-  const grants = [{ kind: "keys", prefix, rights: ["erase"] }] as const;
-  expect(await failure(db.erase(prefix))).toMatchObject({ code: "joining", outcome: "none" });
-  expect((await failure(db.admin.createToken("eraser", { grants }))).code).toBe("joining");
 });

@@ -48,15 +48,10 @@ test("a single node resumes an erase after its restart", async () => {
 slow.test("a late step deletes nothing that is written after the erase", async () => {
   await using cluster = await start({ fra: 3 });
   const [db, late] = [cluster.node(1), cluster.at(3)];
-  // The steps below command level 6. neighbours.test.ts has the one that replaces them.
-  spyOn(late.context.upgraded, "isRecorded").mockResolvedValue(false);
   const log = late.log(`${prefix}events`);
   spyOn(late, "log").mockReturnValue(log);
-  const steps = [[late.kv, "scan", 1], [late.kv, "delete", 1], [log, "delete", 1], [
-    Object.getPrototypeOf(late.txn()),
-    "commit",
-    200,
-  ]];
+  // neighbours.test.ts has the step that deletes keys.
+  const steps = [[late.kv, "scan", 1], [log, "delete", 1]];
   for (
     const [target, method, keys] of steps as [
       Record<string, (...args: unknown[]) => unknown>,

@@ -10,11 +10,10 @@ export const prefix = "tenant/4/";
 export async function start(
   sizes: Record<string, number>,
   options: ClusterOptions = {},
-  level?: number,
 ): Promise<Cluster> {
   const regions = Object.keys(sizes).map((name) => ({ name }));
   const cluster = await Cluster.start(withMeta(parseCluster({ nodes: nodesIn(sizes), regions })), options);
-  await cluster.settled(level);
+  await cluster.settled();
   return cluster;
 }
 

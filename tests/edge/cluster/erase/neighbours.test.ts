@@ -1,9 +1,7 @@
 /** An erase takes no room in the history of other tenants, and its own watchers learn of it. */
-import { expect, spyOn, test } from "bun:test";
+import { expect, spyOn } from "bun:test";
 import type { Carillon } from "../../../../mod.ts";
 import { failure } from "../../../harness/failure.ts";
-import { heldAtLevel } from "../../../harness/held.ts";
-import { reaching } from "../../../harness/marks.ts";
 import { slow } from "../../../harness/slow.ts";
 import { until } from "../../../harness/until.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
@@ -90,17 +88,3 @@ slow.test("a late command spares the keys and the history of the next tenant", a
   expect([await late, await amounts(db)]).toEqual([result, [200, 1]]);
   expect((await db.kv.get(`${prefix}k0`, { at }))?.text()).toBe("new");
 });
-
-test(
-  "during a held upgrade, the dry run and the erase warn of the history",
-  reaching(["erase: deletes a page in one command"], async () => {
-    await using cluster = await start({ fra: 1 }, heldAtLevel(5), 5);
-    const db = await cluster.client(1);
-    await fill(db, prefix, 200);
-    expect((await cluster.carillon(1, ["erase", prefix, "--dry-run"])).stderr).toContain("may lose theirs");
-    expect((await db.erase(prefix)).warnings).toMatchObject([{ kind: "evicts-history" }]);
-    await fill(db, prefix, 200);
-    await db.admin.finishUpgrade();
-    expect((await db.erase(prefix)).warnings).toBeUndefined();
-  }),
-);
