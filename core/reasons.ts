@@ -1,6 +1,5 @@
 /** Why something failed or waits, as data. Code branches on a reason's `kind`, and never on a sentence. */
 import { CarillonError, type ErrorCode, type ErrorDetails, restated } from "./errors.ts";
-import { splitMessage } from "./older_messages.ts";
 import type { ErrorKind, NotReadyKind, PendingKind } from "./reason_kinds.ts";
 
 /** The cause of an error, of a pending change or of a node that is not ready. An error has it as `facts.because`. */
@@ -18,7 +17,7 @@ export interface Reason {
 export type PendingReason = Reason & { readonly kind: PendingKind };
 export type NotReadyReason = Reason & { readonly kind: NotReadyKind };
 
-/** Undefined for an error that states none, such as one from a node before 0.4.0. */
+/** Undefined for an error that states none. */
 export function reasonOf(error: unknown): Reason | undefined {
   if (!(error instanceof CarillonError)) return undefined;
   const reason = error.facts["because"] as Partial<Reason> | null | undefined;
@@ -84,14 +83,28 @@ export function substituted(
   return error.message.includes(value) ? restated(error, inLast(error.message), details) : null;
 }
 
-/** Works for every error, also for one from an older node. */
+/** Works for every error, also for one that was built from a message alone. */
 export function partsOf(error: CarillonError): Parts {
   // A later release's kind is passed on as it is.
   const reason = reasonOf(error) as Parts | undefined;
   const parts = reason && { ...error.facts["wording"] as object, ...reason };
-  // An older node that forwards an error may change its message, and keeps its facts.
+  // `restated` changes an error's message, and keeps its facts.
   if (parts !== undefined && messageFrom(parts) === error.message) return parts;
   return { kind: reason?.kind, subject: reason?.subject, ...splitMessage(error.message) };
+}
+
+/** The parts always add up to the message. */
+function splitMessage(message: string): Parts {
+  const [, body = message, next] = /^(.*); try: (carillon .+)$/s.exec(message) ?? [];
+  const at = body.search(/[;,.] (nothing was|the write) /i);
+  const statement = at < 0 ? body : body.slice(0, at);
+  const [, action, text = statement] = /^Cannot (.*?): (.*)$/s.exec(statement) ?? [];
+  return {
+    ...action !== undefined && { action },
+    text,
+    remark: body.slice(statement.length),
+    ...next !== undefined && { next },
+  };
 }
 
 /** The message without its remark and next command. */

@@ -50,7 +50,7 @@ export interface AccessOptions extends NodeFigures {
     & Pick<Services, "kv" | "log">
     & Pick<Carillon, "logs" | "append" | "multicast" | "deliveries" | "status">
     & Pick<Services, "commit" | "commands" | "linearizablePosition" | "snapshot" | "backup" | "inventory">
-    & Partial<Pick<Services, "supports" | "rangeSizes" | "restoreGate" | "forRestore">>
+    & Partial<Pick<Services, "rangeSizes" | "restoreGate" | "forRestore">>
     & Partial<Pick<Services, "context" | "clientOrder">>;
   /** The furthest position that any replica of this node has applied. */
   readonly position: () => Version;
@@ -191,8 +191,6 @@ export class Access {
       admission,
       isDraining: this.isDraining,
       samples,
-      supports: (...args) => node.carillon.supports?.(...args) ?? true,
-      namesTenants: () => node.carillon.context?.upgraded.reached(5) ?? false,
       recordHolders,
       horizons,
       backendOf: backends(node, shared),
@@ -382,7 +380,6 @@ function backends(
     balance: node.balance,
     unmet: node.unmet,
     checkBackups: node.checkBackups,
-    supports: carillon.supports,
     ...cluster && { cluster },
   };
   return callerBackends(data, sources, policy, horizons);

@@ -6,7 +6,7 @@ import { defaultServiceLimits } from "../../services/limits.ts";
 import type { Services } from "../../services/services.ts";
 import { readTimeoutMs } from "../admin/api.ts";
 import { inChunks } from "../backups/file/blocks.ts";
-import { type BackupFile, type BackupForm, writeBackup } from "../backups/file/content.ts";
+import { type BackupFile, writeBackup } from "../backups/file/content.ts";
 import { savedLayout, type Settings } from "../backups/file/layout.ts";
 import type { ClusterControl } from "../cluster/control.ts";
 import { backupAheadMsMax } from "../formats/backup_frame.ts";
@@ -51,7 +51,7 @@ export function backupFiles(
         running.delete(slot);
         file.close();
       };
-      return { ...file, chunks: (form) => file.chunks(form, close), close };
+      return { ...file, chunks: () => file.chunks(close), close };
     } catch (error) {
       running.delete(slot);
       throw error;
@@ -66,9 +66,7 @@ export async function backupFile(
   sources: SettingSources,
   options: BackupOptions,
   shiftMs: number = 0,
-): Promise<
-  Omit<BackupFile, "chunks"> & { chunks(form?: BackupForm, end?: () => void): AsyncIterable<Uint8Array> }
-> {
+): Promise<Omit<BackupFile, "chunks"> & { chunks(end?: () => void): AsyncIterable<Uint8Array> }> {
   const { log } = options;
   if (log !== undefined && (options.partial || options.at !== undefined)) {
     throw new CarillonError("bad-request", 'Cannot back up a single log with "partial" or "at": omit them');
@@ -80,7 +78,7 @@ export async function backupFile(
   return {
     position: backup.position,
     isPartial: lacksRequested(backup, options),
-    chunks: (form, end = () => {}) => inChunks(writeBackup(backup, at, end, settings, form)),
+    chunks: (end = () => {}) => inChunks(writeBackup(backup, at, end, settings)),
     close: () => backup.close(),
   };
 }

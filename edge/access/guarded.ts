@@ -138,10 +138,6 @@ export class GuardedService implements Service {
     return new InvokedTxn(this.#guard, { cbor: { encodeCbor, decodeCbor }, limits }, stepsMax);
   }
 
-  supports(...args: ArgsOf<Service, "supports">): ResultOf<Service, "supports"> {
-    return this.#pipeline.supports(...args);
-  }
-
   logs(...args: ArgsOf<Service, "logs">): ResultOf<Service, "logs"> {
     return this.#guard.invoke(carillonOperations.logs, args);
   }

@@ -1,6 +1,6 @@
 /**
  * Scopes idempotency keys to their caller. A group has one table for all callers, so one could otherwise block another's
- * write by using its key first. The keys of root callers stay as they are, so that retries work across an upgrade.
+ * write by using its key first. The keys of root callers stay as they are.
  */
 import { CarillonError, restated } from "../../core/errors.ts";
 import { substituted } from "../../core/reasons.ts";

@@ -17,7 +17,7 @@ import type { KeySamples } from "./key_samples.ts";
 import type { Need } from "./needs.ts";
 import type { Policy } from "./policy.ts";
 import type { Quotas } from "./quotas.ts";
-import type { Backend, Service } from "./service.ts";
+import type { Backend } from "./service.ts";
 
 /** What the pipelines of all callers share. */
 export interface Stages {
@@ -33,9 +33,6 @@ export interface Stages {
   readonly samples: KeySamples | null;
   readonly recordHolders?: RecordHolders;
   readonly backendOf: (caller: Caller) => Backend;
-  readonly supports: Service["supports"];
-  /** Whether all nodes accept an idempotency key that names a tenant. */
-  readonly namesTenants: () => boolean;
   /** Null if this node has all groups. */
   readonly hintsFor: (caller: Caller, asked: string) => Hints | null;
 }
@@ -88,10 +85,6 @@ export class Pipeline {
 
   get samples(): KeySamples | null {
     return this.isSampled ? this.#stages.samples : null;
-  }
-
-  get supports(): Service["supports"] {
-    return this.#stages.supports;
   }
 
   /** What a session that is one request has been allowed. */
@@ -238,7 +231,7 @@ export class Pipeline {
   #run<T>(args: readonly unknown[], run: Run<T>): T {
     const caller = this.#caller;
     const backend = this.#stages.backendOf(caller);
-    const tenant = caller.tenant !== undefined && this.#stages.namesTenants() ? caller.tenant : undefined;
+    const { tenant } = caller;
     if (caller.scope === "") return run(backend, args);
     return withScopedKey(caller.scope, tenant, args, (scoped) => {
       if (scoped !== args) this.#stages.recordHolders?.saw(caller);

@@ -19,10 +19,7 @@ export interface Readiness {
 
 export const readyChecks: readonly string[] = ["joined", "quorum", "lag", "journal", "disk", "draining"];
 
-/**
- * The value of `exclude` that selects the readiness probe of a pod. A pod may run an earlier release, which refuses any
- * new parameter. That ignores the last comma, and skips the checks that a voting node can fail.
- */
+/** The value of `exclude` that selects the readiness probe of a pod. Deployed manifests contain it, with the last comma. */
 export const podProbe = "lag,disk,draining,";
 
 /** Peers are not checked, or an orchestrator would kill healthy nodes during a network partition. */

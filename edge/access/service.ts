@@ -15,8 +15,6 @@ export interface Service extends ServiceCalls {
   log(name: string): ServedLog;
   /** `stepsMax` raises the limit of checks and of operations, up to 32 767. */
   txn(stepsMax?: number): UpdatingTxn;
-  /** Whether all nodes have this command level. It needs no right. */
-  supports: Services["supports"];
   readonly admin: AdminService;
 }
 
@@ -32,4 +30,4 @@ export interface ServiceCalls
 }
 
 /** What runs a call once it has passed the boundary. */
-export type Backend = Omit<Service, "txn" | "supports"> & Pick<Services, "commit">;
+export type Backend = Omit<Service, "txn"> & Pick<Services, "commit">;

@@ -139,7 +139,7 @@ export interface AdminChanges {
   finishUpgrade(
     options?: AdminOptions & { readonly lost?: readonly string[] },
   ): Promise<{ readonly commandLevel: number }>;
-  /** Call before restoring a backup. Reads from before the cluster's first write then get `compacted`. False during an upgrade. */
+  /** Call before restoring a backup. Reads from before the cluster's first write then get `compacted`. */
   announceRestore(options?: RestoreOptions): Promise<{ readonly announced: boolean }>;
   /** Refuses the calls of applications until `finishRestore`. `backup`: the name of the backup that they wait for. */
   beginRestore(backup: string, options?: RestoringOptions): Promise<ClusterConfig>;

@@ -2,7 +2,6 @@
 import type { Now } from "../../core/ids.ts";
 import { errorFrom } from "../../core/reasons.ts";
 import { effectsOf } from "../../services/call/effects.ts";
-import type { Services } from "../../services/services.ts";
 import { clusterMs, type NodeHealth, timeAt } from "../health/health.ts";
 import { unixMillis } from "../runtime.ts";
 import {
@@ -16,7 +15,7 @@ import { grantWarnings } from "../security/credentials/grant_warnings.ts";
 import { parseCredential, parseCredentials, parseName } from "../security/credentials/parse.ts";
 import { type Credential, type CredentialTerms, subjectName } from "../security/credentials/record.ts";
 import { hashOf, newToken } from "../security/credentials/secret.ts";
-import { type CredentialStore, formatOf } from "../security/credentials/store.ts";
+import type { CredentialStore } from "../security/credentials/store.ts";
 import { parse } from "../util/schema.ts";
 import type { Platform } from "../util/timer.ts";
 import type { CreatedToken, ImportOptions, ImportResult, RevokeOptions } from "./api.ts";
@@ -30,8 +29,6 @@ export interface CredentialSources {
   readonly tokens: { readonly none: boolean };
   readonly now: () => Now;
   readonly health?: NodeHealth;
-  /** Whether all nodes have a command level. If absent, they have. */
-  readonly supports?: Services["supports"] | undefined;
 }
 
 /** Validates the terms of a new token, and turns `validMs` into a time. */
@@ -90,26 +87,8 @@ export async function revokeCredential(
   return { existed: await credentials.change(change, { signal, dryRun, effects: effectsOf(options) }) };
 }
 
-const newerFeatures = [{
-  level: 5,
-  feature: "required claims",
-  isUsedBy: (credential: Credential): boolean => formatOf([credential]) > 1,
-}, {
-  level: 5,
-  feature: "grants with the right erase",
-  isUsedBy: ({ grants }: Credential): boolean =>
-    grants.some(({ rights }) => rights.some((right) => right === "erase")),
-}, {
-  // An earlier release would take `place` or `purge` for the right to read, and a placeholder for one prefix of all subjects.
-  level: 4,
-  feature: "the rights place and purge, and claims in grants,",
-  isUsedBy: ({ grants, issuer }: Credential): boolean =>
-    issuer?.claims !== undefined ||
-    grants.some(({ rights }) => rights.some((right) => right === "place" || right === "purge")),
-}] as const;
-
 async function store(
-  { credentials, tokens, supports }: CredentialSources,
+  { credentials, tokens }: CredentialSources,
   added: readonly Credential[],
   change: CredentialChange,
   options: TokenOptions,
@@ -134,16 +113,6 @@ async function store(
       text: mistake.replace(/^credential "[^"]+"/, "it"),
       remark: ". Nothing was changed; if you mean it, add insist (on the command line, --insist)",
     }, { facts: { credential: credential.name, option: "insist" } });
-  }
-  for (const { level, feature, isUsedBy } of newerFeatures) {
-    const newer = added.find(isUsedBy);
-    if (newer === undefined || await supports?.(level) !== false) continue;
-    throw errorFrom("joining", {
-      action: `add credential "${newer.name}"`,
-      text: `${feature} need all nodes to be upgraded`,
-      remark: ". Nothing was changed",
-      next: "carillon status",
-    }, { retryable: true, retryAfterMs: 1_000 });
   }
   await credentials.change(change, {
     signal: options.signal,

@@ -1,4 +1,4 @@
-/** Turns the status of a node of any release into its report for the diagnosis of a loss. */
+/** Turns the status of a node into its report for the diagnosis of a loss. */
 import type { ClusterStatus } from "../../services/api.ts";
 import { fewRanges } from "../cluster/document/range_lists.ts";
 import type { NodeReport } from "../cluster/recovery/evidence.ts";

@@ -4,7 +4,6 @@ import { errorFrom } from "../../core/reasons.ts";
 import { effectsOf } from "../../services/call/effects.ts";
 import { parsePattern } from "../../services/call/quotas/rules.ts";
 import { slipIn } from "../../services/call/quotas/slips.ts";
-import type { Services } from "../../services/services.ts";
 import type { StoreCallOptions } from "../security/credentials/store.ts";
 import type { QuotaStore } from "../security/quota_store.ts";
 import type { AdminService, ChangeOptions } from "./api.ts";
@@ -13,11 +12,10 @@ import { quotaLimits } from "./quota_schemas.ts";
 export interface QuotaSources {
   /** Absent without a configuration group. */
   readonly quotaStore?: QuotaStore | undefined;
-  readonly supports?: Services["supports"] | undefined;
 }
 
 export function quotaAdmin(
-  { quotaStore, supports }: QuotaSources,
+  { quotaStore }: QuotaSources,
 ): Pick<AdminService, "quotas" | "setQuota" | "deleteQuota"> {
   return {
     quotas: async ({ local = false, signal } = {}) => ({
@@ -47,14 +45,6 @@ export function quotaAdmin(
       }
       if (quotaStore === undefined) {
         throw new CarillonError("config", `Cannot ${action}: this cluster has no configuration group`);
-      }
-      // A node of an earlier release would accept every write.
-      if (await supports?.(5) === false) {
-        const text = "quotas need all nodes to be upgraded";
-        throw errorFrom("joining", { kind: "command-level", action, text, remark, next: "carillon status" }, {
-          retryable: true,
-          retryAfterMs: 1_000,
-        });
       }
       const rule = { pattern, ...Object.fromEntries(limits) };
       await quotaStore.change(pattern, rule, callOf(options), (old) => {

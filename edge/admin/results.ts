@@ -89,7 +89,7 @@ export const RecoveryStatus = object({
       groups: texts,
       next: maybe(text, "The command for that row. One with `--lose` is only for a permanent loss."),
     }),
-    "What is lost, according to this node and the peers that it reaches. Absent if nothing is, and before 0.4.0.",
+    "What is lost, according to this node and the peers that it reaches. Absent if nothing is.",
   ),
   forced: maybe(texts, "The groups that an unfinished recovery has already continued, if any."),
   contested: maybe(

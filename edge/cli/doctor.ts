@@ -131,7 +131,7 @@ async function clusterOf(admin: Admin): Promise<ClusterConfig | null> {
   try {
     return await admin.config();
   } catch (error) {
-    if (error instanceof CarillonError && ["not-found", "config"].includes(error.code)) return null;
+    if (error instanceof CarillonError && error.code === "config") return null;
     throw error;
   }
 }
@@ -227,12 +227,12 @@ async function ask(call: Call, carillon: CarillonWithAdmin, name: string, url: s
   };
 }
 
-/** Null for an earlier release, a token that may not see keys, or a node that sheds load. */
+/** Null for a token that may not see keys, or a node that sheds load. */
 async function writesOf(admin: Admin, options: AdminOptions): Promise<WriteReport | null> {
   try {
     return await admin.writes(options);
   } catch (error) {
-    if (error instanceof CarillonError && ["not-found", "forbidden", "overloaded"].includes(error.code)) {
+    if (error instanceof CarillonError && ["forbidden", "overloaded"].includes(error.code)) {
       return null;
     }
     throw error;

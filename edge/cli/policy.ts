@@ -13,7 +13,6 @@ export function policyIn(call: Call): RegionUpdate {
   };
 }
 
-/** The fields that earlier releases do not have. */
 export function shardingIn(call: Call): RegionUpdate {
   const [together, balance] = [call.all("together"), call.choice("balance", ["on", "off"])];
   return {

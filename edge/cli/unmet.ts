@@ -7,7 +7,7 @@ const timeoutMs = 4_000;
 /** More goals than this that differ only in their subject share a line. */
 const alikeMax = 3;
 
-/** Null if the node is older than 0.4.0, or fails. */
+/** Null if the node fails. */
 export function unmetAt(admin: Pick<Admin, "unmet">): Promise<UnmetList | null> {
   return admin.unmet({ timeoutMs }).catch((error: unknown) => {
     if (error instanceof CarillonError) return null;

@@ -29,7 +29,6 @@ import type { Platform } from "../util/timer.ts";
 import { backupChunks } from "./backup.ts";
 import { follow } from "./follow.ts";
 import { type Document, documentIn, documentsOf, malformed, numberOf, textOf, textsOf } from "./items.ts";
-import { explainMissingRoute } from "./missing_route.ts";
 import { type Call, type FullAnswer, Transport } from "./transport.ts";
 
 /** Long enough for a node to restart while its events are followed. */
@@ -76,8 +75,7 @@ export function remoteAdmin(transport: Transport): Admin {
     mergeKeys: call("mergeKeys", configOf),
     recoveryStatus: call("recoveryStatus", (document) => ({
       losses: documentsOf(document, "losses") as unknown as RecoveryStatus["losses"],
-      // Earlier releases do not report it.
-      silent: document.silent === undefined ? [] : textsOf(document, "silent"),
+      silent: textsOf(document, "silent"),
       ...document.diagnosis !== undefined &&
         { diagnosis: document.diagnosis as Required<RecoveryStatus>["diagnosis"] },
       ...document.forced !== undefined && { forced: textsOf(document, "forced") },
@@ -118,11 +116,9 @@ export function remoteAdmin(transport: Transport): Admin {
       (credentials) => ({ credentials }),
     ),
     revokeCredential: call("revokeCredential", ({ existed }) => ({ existed: existed === true })),
-    quotas: forQuotas(call("quotas", withLists<{ quotas: QuotaRule[] }>("quotas"))),
-    setQuota: forQuotas(
-      call("setQuota", (document) => ({ ...document, pattern: textOf(document, "pattern") })),
-    ),
-    deleteQuota: forQuotas(call("deleteQuota", ({ existed }) => ({ existed: existed === true }))),
+    quotas: call("quotas", withLists<{ quotas: QuotaRule[] }>("quotas")),
+    setQuota: call("setQuota", (document) => ({ ...document, pattern: textOf(document, "pattern") })),
+    deleteQuota: call("deleteQuota", ({ existed }) => ({ existed: existed === true })),
     checkBackups: call("checkBackups", (document) => ({
       node: textOf(document, "node"),
       to: document.to === null ? null : textOf(document, "to"),
@@ -183,13 +179,6 @@ export function inProcessAdmin(
   return remoteAdmin(
     new Transport({ platform, urls, send: sendBy(pass), pass, token: null, quietMs: Infinity }),
   );
-}
-
-function forQuotas<Args extends unknown[], T>(
-  call: (...args: Args) => Promise<T>,
-): (...args: Args) => Promise<T> {
-  return (...args) =>
-    call(...args).catch((error) => Promise.reject(explainMissingRoute(error, "use quotas", "joining")));
 }
 
 async function send<T>(

@@ -40,7 +40,7 @@ export interface BatchRequest {
   readonly onResult: (index: number, result: Document, bytes: number) => void;
 }
 
-/** How long a node gets no batches after one has failed, and after it has refused the route. It may be upgraded meanwhile. */
+/** How long a node gets no batches after one has failed, and after the route was refused. */
 const failedMs = 5_000;
 const refusedMs = 60_000;
 const checkMs = 5_000;
@@ -145,7 +145,7 @@ export function failureBy(url: string, error: unknown): BatchFailure {
 
 function refusalOf(url: string, answer: Answer, body: Uint8Array): BatchFailure {
   const { status } = answer;
-  // A node of an earlier release lacks the route, and a proxy may allow only some paths.
+  // A proxy may allow only some paths.
   if (status >= 400 && status < 500 && status !== 429 && status !== 408) {
     return { kind: "refused", isLasting: status !== 401 };
   }

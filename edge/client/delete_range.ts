@@ -16,12 +16,7 @@ export function remoteDeleteRange(
   keys: KeyRange,
   options: DeleteRangeOptions,
 ): Promise<RangeDeleted> {
-  const page = (settings: CallOptions): Promise<RangeDeleted> =>
-    request(transport, keys, settings, true).catch((error: unknown) => {
-      // Nodes before 0.4.0 refuse the parameter.
-      if (!(error instanceof CarillonError) || error.facts["parameter"] !== "paged") throw error;
-      return request(transport, keys, settings, false);
-    });
+  const page = (settings: CallOptions): Promise<RangeDeleted> => request(transport, keys, settings);
   if (options.paged) return page(options);
   const endsAt = transport.clock.mono() + Number(options.timeoutMs ?? Infinity);
   return deleteInPages(async (deleted) => {
@@ -37,12 +32,7 @@ export function remoteDeleteRange(
   });
 }
 
-function request(
-  transport: Transport,
-  { from, to }: KeyRange,
-  options: CallOptions,
-  paged: boolean,
-): Promise<RangeDeleted> {
+function request(transport: Transport, { from, to }: KeyRange, options: CallOptions): Promise<RangeDeleted> {
   return send(transport, kvOperations.deleteRange, options, {
     method: "DELETE",
     path: withQuery("/v1/kv", {
@@ -50,7 +40,7 @@ function request(
       ...to !== null && { end: binaryBytes(to) },
       everything: from === "" && to === null,
     }),
-    fields: { paged },
+    fields: { paged: true },
     lane: laneOf(from),
     key: from,
     result: (result) => ({

@@ -7,7 +7,6 @@ import { changeTimeoutMs } from "../admin/api.ts";
 import { checkedErase } from "../library/erase.ts";
 import { randomId } from "../util/timer.ts";
 import { documentIn, textOf } from "./items.ts";
-import { explainMissingRoute } from "./missing_route.ts";
 import type { Transport } from "./transport.ts";
 
 /** Long enough to begin between distant regions, and short enough that a frozen node leaves time for the others. */
@@ -47,8 +46,7 @@ async function erase(transport: Transport, prefix: string, options: EraseOptions
       const document = documentIn(await transport.callNow({ method: "POST", path, ...terms }));
       textOf(document, "prefix");
       return document as unknown as Erased;
-    } catch (thrown) {
-      const error = explainMissingRoute(thrown, `erase ${JSON.stringify(prefix)}`, "joining");
+    } catch (error) {
       if (!(error instanceof CarillonError)) throw error;
       const { code, outcome, facts } = error;
       if (facts["isErasing"] || outcome !== "none" && begun === undefined) begun = error;

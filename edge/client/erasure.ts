@@ -4,7 +4,6 @@ import type { Erasing, ErasureStatus } from "../../services/api.ts";
 import { sleep } from "../../services/call/activities.ts";
 import { checkErasure } from "../library/erasure.ts";
 import { documentIn, documentsOf } from "./items.ts";
-import { explainMissingRoute } from "./missing_route.ts";
 import type { Transport } from "./transport.ts";
 
 const pollMs = 15_000;
@@ -37,11 +36,8 @@ export function remoteErasing(transport: Transport): Erasing {
           hasResponse = true;
           if (status["complete"] === true || clock.mono() >= until) return status as unknown as ErasureStatus;
         } catch (error) {
-          if (
-            !hasResponse || !(error instanceof CarillonError) || !error.retryable || clock.mono() >= until
-          ) {
-            throw explainMissingRoute(error, "check this erasure", "joining");
-          }
+          const isRetryable = error instanceof CarillonError && error.retryable;
+          if (!hasResponse || !isRetryable || clock.mono() >= until) throw error;
           await sleep(platform.clock.after, retryMs, signal ?? new AbortController().signal);
         }
       }

@@ -1,5 +1,4 @@
 /** Listing and changing single jobs over HTTP. */
-import type { CarillonError } from "../../core/errors.ts";
 import type {
   CallOptions,
   JobChanged,
@@ -11,7 +10,6 @@ import type {
 import { parseJobKey } from "../../services/queue/job_key.ts";
 import { parseId } from "../../services/queue/times.ts";
 import { type Document, documentsOf, maybeNumber, numberOf, recordOf, textOf } from "./items.ts";
-import { explainMissingRoute } from "./missing_route.ts";
 import type { SendToLog } from "./schedules.ts";
 
 export async function jobs(send: SendToLog, log: string, options: JobsOptions): Promise<JobsPage> {
@@ -30,7 +28,7 @@ export async function jobs(send: SendToLog, log: string, options: JobsOptions): 
       ...textsIn(page, "cursor"),
       position: textOf(page, "position"),
     }),
-  }).catch(explain);
+  });
 }
 
 export async function changeJob(
@@ -48,7 +46,7 @@ export async function changeJob(
       ...textsIn(result, "state"),
       position: textOf(result, "position"),
     }),
-  }).catch(explain);
+  });
 }
 
 function infoOf(document: Document, log: string): JobInfo {
@@ -69,11 +67,4 @@ function textsIn(document: Document, ...names: string[]): object {
   return Object.fromEntries(
     names.filter((name) => name in document).map((name) => [name, textOf(document, name)]),
   );
-}
-
-/** A missing log is named in the facts. */
-function explain(error: CarillonError): never {
-  throw error.facts?.["log"] === undefined
-    ? explainMissingRoute(error, "list or change single jobs", "joining")
-    : error;
 }

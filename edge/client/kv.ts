@@ -242,7 +242,6 @@ class RemoteKv implements PurgingKv {
       result: (result) =>
         result.ok === false ? refusedResult(result) : {
           ok: true,
-          // Earlier releases do not send `renewed`.
           renewed: result.expiresAtMs !== undefined,
           position: textOf(result, "position"),
           ...maybeNumber(result, "expiresAtMs"),
@@ -324,7 +323,7 @@ class RemoteKv implements PurgingKv {
 
   async scan(options: ScanOptions = {}): Promise<Page> {
     if (options.live !== undefined) {
-      // A cursor without a position continues live, so no parameter is sent, which an earlier release would refuse.
+      // A cursor without a position continues live, so no parameter is sent, which a node of 0.5.0 would refuse.
       const { live: _, ...rest } = options;
       const [cursor] = isLive(options) ? splitCursor(options.cursor) : [options.cursor];
       options = cursor === undefined ? rest : { ...rest, cursor };
@@ -406,7 +405,7 @@ class RemoteKv implements PurgingKv {
     item[verb] = itemKey(key);
     if (ifVersion !== undefined) item.ifVersion = ifVersion;
     return this.#transport.run({
-      // An earlier release would refuse the field. It ignores the header, and removes the TTL too.
+      // A node of 0.5.0 would refuse the field. It ignores the header, and removes the TTL too.
       item: removesTtl ? null : withTtl(withContent(item, content), ttlMs),
       bytes: binary.length + content.bytes.byteLength,
       lane: laneOf(binary),

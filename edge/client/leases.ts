@@ -1,8 +1,6 @@
 /** The takes and settlements of a consumer over HTTP. */
-import type { CarillonError } from "../../core/errors.ts";
 import type { Job, Settled, Settlement, Taken, TakeOptions } from "../../services/api.ts";
 import { consumerOperations } from "../../services/operations/log.ts";
-import { needsLevel6, olderSettlement } from "../../services/queue/older_settlement.ts";
 import { takeRemotely } from "../../services/queue/remote_take.ts";
 import { type Batched, batchItem } from "./batch_item.ts";
 import { type Document, documentsOf, maybeNumber, numberOf, recordOf, textOf, textsOf } from "./items.ts";
@@ -71,24 +69,13 @@ export class RemoteLeases {
   }
 
   async settle(settlement: Settlement): Promise<Settled> {
-    try {
-      return await this.#settle(settlement);
-    } catch (error) {
-      // Nodes before 0.5.0 refuse the whole request.
-      const { stack, ...rest } = settlement;
-      if (!(stack || needsLevel6(rest)) || (error as CarillonError).code !== "bad-request") throw error;
-      return await this.#settle(olderSettlement(rest));
-    }
-  }
-
-  #settle(settlement: Settlement): Promise<Settled> {
     const { done, retry, postpone, afterMs, release, extend, start, leaseMs, fail, reason, failures } =
       settlement;
     const stack = settlement.stack || undefined;
     const jobs = { done, retry, postpone, release, extend, start, fail, reason, stack };
     // In a query or a batch, `start` is otherwise the bound of a range.
     const body = start || stack || withQuery("", jobs).length > queryLengthMax ? jsonBody(jobs) : null;
-    return this.#send(consumerOperations.settle, settlement, {
+    return await this.#send(consumerOperations.settle, settlement, {
       fields: body === null ? settlement : { afterMs, leaseMs, failures },
       method: "POST",
       path: "/settle",

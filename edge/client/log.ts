@@ -55,7 +55,6 @@ import {
   withContent,
 } from "./items.ts";
 import { laneOfAll, laneOfLog } from "./lanes.ts";
-import { explainMissingRoute } from "./missing_route.ts";
 import { iteratorIn, moduleOf, workerIn } from "./part.ts";
 import type { Parts } from "./parts.ts";
 import { consumerOf, hostOf, insisting, RemoteConsumer } from "./queue.ts";
@@ -315,9 +314,6 @@ class RemoteLog implements Queue {
         position: textOf(result, "position"),
         ...replayedOf(result),
       }),
-    }).catch((error) => {
-      // A missing log is named in the facts.
-      throw error?.facts?.log === undefined ? explainMissingRoute(error, "cancel a job", "joining") : error;
     });
   }
 

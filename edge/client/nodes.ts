@@ -18,7 +18,7 @@ const sharesOfRegion = 5;
 export interface Identity {
   /** Null if it is unknown, or differs from one response to the next, as behind a load balancer. */
   readonly name: string | null;
-  /** Includes the cluster, since a URL may lead to another. Null if it is unknown. Earlier releases do not report it. */
+  /** Includes the cluster, since a URL may lead to another. Null if it is unknown. */
   readonly region: string | null;
 }
 

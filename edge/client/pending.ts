@@ -74,8 +74,8 @@ export function resendOf({ attempts, operation }: Pending): string | undefined {
 }
 
 /**
- * Whether it may share a batch with resends. That has one token for all calls, in a header, because earlier releases would
- * refuse a new field. It must not mark a first attempt, and has no room for the proofs of many calls.
+ * Whether it may share a batch with resends. That has one token for all calls, in a header. It must not mark a first
+ * attempt, and has no room for the proofs of many calls.
  */
 export function joinsResends(call: Pending): boolean {
   return !isKeyed(call) || resendOf(call)?.includes(",") === false;

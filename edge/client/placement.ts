@@ -8,7 +8,6 @@ import { changeTimeoutMs } from "../admin/api.ts";
 import { checkedPlacement } from "../library/placement.ts";
 import { NoResponse } from "../requests/failure.ts";
 import { documentIn, documentsOf, textOf } from "./items.ts";
-import { explainMissingRoute } from "./missing_route.ts";
 import type { Transport } from "./transport.ts";
 
 /** The longest time that a node waits in one request. */
@@ -43,18 +42,15 @@ async function place(
   };
   const path = `/v1/placement?${new URLSearchParams({ prefix, region, ...flags })}`;
   const what = `place ${JSON.stringify(prefix)} in ${JSON.stringify(region)}`;
-  // An earlier release would only warn.
+  // A node of 0.5.0 would only warn.
   refuseNeighbours(what, { prefix }, { insist });
-  const isResumed = job !== undefined;
   let pollMs = Math.min(pollMsMax, Math.max(pollMsMin, Math.ceil(timeoutMs / 4)));
   const learnsLastJob = !dryRun && lastJob === undefined && !job;
   let isLearning = learnsLastJob;
-  let knowsJobs = true;
   /** From the first poll. A later one sees only what has yet to move. */
   let origin: object | undefined;
   for (;;) {
     const waitMs = Math.min(pollMs, Math.max(1, Math.ceil(until - clock.mono())));
-    const namesJob = knowsJobs && job !== undefined;
     const condition = isLearning
       ? "&dry-run=1&last-job=0"
       : lastJob === undefined
@@ -64,7 +60,7 @@ async function place(
       const document = documentIn(
         await transport.callNow({
           method: "PUT",
-          path: `${path}&wait=${waitMs}ms${namesJob ? `&job=${job}` : ""}${condition}`,
+          path: `${path}&wait=${waitMs}ms${job === undefined ? "" : `&job=${job}`}${condition}`,
           waitMs,
           ...waitMs === pollMs && { timeoutMs: Math.ceil(pollMs / 2) },
           signal,
@@ -79,29 +75,18 @@ async function place(
         continue;
       }
       return { ...document, ...origin } as unknown as Placed;
-    } catch (thrown) {
-      const error = explainMissingRoute(thrown, what, "joining");
+    } catch (error) {
       if (!(error instanceof CarillonError)) throw error;
       const { code, outcome, facts: { job: begun, from, endsHistory } } = error;
-      if (learnsLastJob && condition !== "" && code === "bad-request" && outcome === "none") {
-        // A node before 0.5.0 refuses the parameter.
-        [isLearning, lastJob] = [false, undefined];
-        continue;
-      }
       if (learnsLastJob && typeof error.facts["lastJob"] === "number") {
         if (job !== undefined) throw perhapsFollowed(what, error);
         // No request of this call has started that job.
         lastJob = error.facts["lastJob"];
         if (clock.mono() < until) continue;
       }
-      if (namesJob && !isResumed && code === "bad-request" && outcome === "none") {
-        // A node before 0.4.0 refuses the parameter.
-        knowsJobs = false;
-        continue;
-      }
       if (outcome !== "none") job ??= 0;
       if (typeof begun === "number") job = begun;
-      // The move may need longer to start. At an older node, each repetition could start another.
+      // The move may need longer to start.
       else if (code === "timeout" && !(error instanceof NoResponse)) pollMs = waitMsMax;
       if (Array.isArray(from)) origin ??= { from, endsHistory };
       const continues = code === "timeout" || outcome !== "none" && ["unreachable", "closed"].includes(code);
@@ -139,12 +124,7 @@ async function locate(
   { signal, timeoutMs, local }: LocateOptions,
 ): Promise<Located> {
   const path = `/v1/placement?${new URLSearchParams({ prefix, ...local && { local: "1" } })}`;
-  const response = await transport.callNow({ method: "GET", path, signal, timeoutMs }).catch(
-    (error: unknown) => {
-      throw explainMissingRoute(error, `locate ${JSON.stringify(prefix)}`, "joining");
-    },
-  );
-  const document = documentIn(response);
+  const document = documentIn(await transport.callNow({ method: "GET", path, signal, timeoutMs }));
   documentsOf(document, "homes");
   return document as unknown as Located;
 }

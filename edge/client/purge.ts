@@ -6,7 +6,6 @@ import { parseErased } from "../../services/machines/keys.ts";
 import { kvOperations } from "../../services/operations/kv.ts";
 import { textOf } from "./items.ts";
 import { laneOf } from "./lanes.ts";
-import { explainMissingRoute } from "./missing_route.ts";
 import { rangeQuery, send, withQuery } from "./request.ts";
 import type { Transport } from "./transport.ts";
 
@@ -26,7 +25,5 @@ export async function remotePurge(
       ...Array.isArray(result["unconfirmed"]) && { unconfirmed: result["unconfirmed"] },
       ..."erasure" in result && { erasure: textOf(result, "erasure") },
     }),
-  }).catch((error: unknown) => {
-    throw explainMissingRoute(error, "purge these keys", "joining");
   });
 }

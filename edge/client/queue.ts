@@ -135,8 +135,7 @@ export function consumerOf(document: Document): ConsumerInfo {
     log: textOf(document, "log"),
     name: textOf(document, "name"),
     waiting: numberOf(document, "waiting"),
-    // Nodes of an earlier release do not report it.
-    delayed: document.delayed === undefined ? 0 : numberOf(document, "delayed"),
+    delayed: numberOf(document, "delayed"),
     leased: numberOf(document, "leased"),
     done: numberOf(document, "done"),
     retried: numberOf(document, "retried"),

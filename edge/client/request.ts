@@ -130,7 +130,6 @@ const inQuery: Readonly<Record<string, Place>> = {
 
 const inHeaders: Readonly<Record<string, Place>> = {
   after: ["carillon-position", String],
-  // Earlier releases ignore these headers, and read linearizably. They would refuse a query parameter.
   maxStalenessMs: ["carillon-max-staleness", stalenessText],
   session: ["carillon-session", String],
   generation: ["carillon-generation", String],

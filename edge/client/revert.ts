@@ -8,7 +8,6 @@ import { defaultServiceLimits } from "../../services/limits.ts";
 import { inSteps, parseReverted } from "../../services/revert/steps.ts";
 import { type Document, documentsOf, keyIn, maybeNumber, numberOf, textOf } from "./items.ts";
 import { laneOf } from "./lanes.ts";
-import { explainMissingRoute } from "./missing_route.ts";
 import { callOf, rangeQuery, withQuery } from "./request.ts";
 import type { Transport } from "./transport.ts";
 
@@ -31,9 +30,7 @@ export async function remoteRevert(
         settings: carrying(callOf(options), new Effects()),
         request: () => ({ method: "POST", path, onlyReads: Boolean(dryRun) }),
         fromResult: revertedOf,
-      })).catch((error: unknown) => {
-        throw explainMissingRoute(error, "revert these keys", "bad-request");
-      });
+      }));
   });
 }
 

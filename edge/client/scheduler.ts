@@ -413,7 +413,7 @@ export class Scheduler {
       if (result.error !== undefined) {
         const error = errorOfProblem(asDocument(result.error), operation.writes) ??
           malformed("it has an unknown error");
-        // A load balancer has chosen a node of an earlier release.
+        // A load balancer has chosen a node that lacks the verb.
         if (error.code === "bad-request" && error.outcome === "none" && !isListed(operation, batch.verbs)) {
           return this.#sendAlone(call);
         }

@@ -1,5 +1,4 @@
 /** The schedules of a log over HTTP, and its other rare calls on jobs. */
-import { CarillonError } from "../../core/errors.ts";
 import type {
   CallOptions,
   JobLog,
@@ -12,7 +11,6 @@ import type {
 } from "../../services/api.ts";
 import { parseConsumer, parseScheduleName } from "../../services/log/names.ts";
 import type { logOperations } from "../../services/operations/log.ts";
-import { dialectWarning } from "../../services/queue/schedule/dialects.ts";
 import { newRuleOf } from "../../services/queue/schedule/timing.ts";
 import {
   contentOf,
@@ -24,8 +22,6 @@ import {
   textOf,
   typeHeader,
 } from "./items.ts";
-import { explainMissingRoute } from "./missing_route.ts";
-import { explainName } from "./older_schedules.ts";
 import type { DataRequest } from "./request.ts";
 
 /** Sends a request whose path follows that of the log. Importing the operations here would split a page's first download. */
@@ -49,22 +45,17 @@ export async function schedule(
     path: `/schedules/${encodeURIComponent(parseScheduleName(name))}?${query}`,
     content: () => ({ headers: typeHeader(content), body: content.bytes }),
     result: scheduleOf,
-  }).catch(explainName).catch(explain);
+  });
 }
 
 export async function schedules(send: SendToLog, options: ReadOptions): Promise<readonly Schedule[]> {
   const result = (list: Document): Schedule[] => documentsOf(list, "schedules").map(scheduleOf);
-  return await send("schedules", options, { method: "GET", path: "/schedules", result }).catch(
-    explain,
-  );
+  return await send("schedules", options, { method: "GET", path: "/schedules", result });
 }
 
 export async function unschedule(send: SendToLog, name: string, options: CallOptions): Promise<LogDeleted> {
   const path = `/schedules/${encodeURIComponent(parseScheduleName(name))}`;
-  return await send("unschedule", options, { method: "DELETE", path, result: deletedOf }).catch(explainName)
-    .catch(
-      explain,
-    );
+  return await send("unschedule", options, { method: "DELETE", path, result: deletedOf });
 }
 
 export async function replay(send: SendToLog, consumer: string, options: ReplayOptions): Promise<Replayed> {
@@ -76,10 +67,6 @@ export async function replay(send: SendToLog, consumer: string, options: ReplayO
       skipped: numberOf(result, "skipped"),
       position: textOf(result, "position"),
     }),
-  }).catch((error: CarillonError) => {
-    throw error.facts?.["log"] === undefined
-      ? explainMissingRoute(error, "replay dead letters", "joining")
-      : error;
   });
 }
 
@@ -101,8 +88,6 @@ export async function restoreJobs(
 }
 
 function scheduleOf(document: Document): Schedule {
-  // Nodes before 0.5.0 send none.
-  const warning = document.cron === undefined ? undefined : dialectWarning(textOf(document, "cron"));
   return {
     name: textOf(document, "name"),
     ...maybeNumber(document, "everyMs"),
@@ -110,12 +95,7 @@ function scheduleOf(document: Document): Schedule {
       { cron: textOf(document, "cron"), timeZone: textOf(document, "timeZone") },
     nextAtMs: numberOf(document, "nextAtMs"),
     ...maybeNumber(document, "lastAtMs"),
-    ...warning !== undefined && { warning },
+    ...document.warning !== undefined && { warning: textOf(document, "warning") },
     position: textOf(document, "position"),
   };
-}
-
-function explain(error: unknown): never {
-  const isOfLog = error instanceof CarillonError && error.facts["log"] !== undefined;
-  throw isOfLog ? error : explainMissingRoute(error, "use schedules", "joining");
 }

@@ -4,7 +4,7 @@ import { formatPosition, type Position } from "../../core/position.ts";
 import type { CallOptions, IdempotentOptions, TxnOutcome, TxnResult } from "../../services/api.ts";
 import type { SnapshotRequest, TakenSnapshot } from "../../services/dispatch/gather/snapshot.ts";
 import { widestServiceLimits } from "../../services/limits.ts";
-import { isOnJob, isOnLog } from "../../services/machines/txn/kinds.ts";
+import { isOnLog } from "../../services/machines/txn/kinds.ts";
 import { binaryString } from "../../services/memory/bytes.ts";
 import type { Content } from "../../services/memory/content.ts";
 import { carillonOperations } from "../../services/operations/carillon.ts";
@@ -56,7 +56,7 @@ export class RemoteTransaction extends Steps {
     const [isReading, isWriting] = [reads(steps), writes(steps)];
     const batched = batchItem(carillonOperations.commit, bodyOf(({ type, bytes }) => ({ type, bytes })), {});
     const [first, ...others] = steps.map((step) => isOnLog(step) ? { log: step.key } : { key: step.key });
-    const result = this.#transport.run<TxnResult>({
+    return this.#transport.run<TxnResult>({
       ...first,
       others,
       verb: batched.verb,
@@ -76,17 +76,7 @@ export class RemoteTransaction extends Steps {
         expected: [412],
       }),
     });
-    return steps.some(isOnJob) ? result.catch(explainUnknownField) : result;
   }
-}
-
-/** These fields have been validated here, so a node that refuses one does not know it. */
-function explainUnknownField(error: CarillonError): never {
-  if (
-    error.code !== "bad-request" || !["done", "delay", "dueAt", "id"].includes(error.facts["field"] as string)
-  ) throw error;
-  const why = "the node runs an earlier release; upgrade all nodes";
-  throw new CarillonError("joining", `Cannot use jobs in a transaction: ${why}`, { cause: error });
 }
 
 export async function takeSnapshot(

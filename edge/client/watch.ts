@@ -1,5 +1,5 @@
 /** A watch over HTTP. It resumes when its connection breaks, and reconnects to report its progress. */
-import { CarillonError } from "../../core/errors.ts";
+import type { CarillonError } from "../../core/errors.ts";
 import type { Change, Renewal, RenewalWatchOptions, Stall, Watch } from "../../services/api.ts";
 import { momentText } from "../../services/call/arguments/moment.ts";
 import { eventsFrom } from "./follow.ts";
@@ -99,10 +99,7 @@ export function remoteWatch(
             }
           }
         } catch (error) {
-          // Nodes of earlier releases refuse these parameters.
-          const refused = error instanceof CarillonError ? error.facts["parameter"] : undefined;
-          if ((refused === "stalls" || refused === "renewals") && query.has(refused)) query.delete(refused);
-          else if (signal?.aborted || !connection.signal.aborted) throw error;
+          if (signal?.aborted || !connection.signal.aborted) throw error;
         } finally {
           // This also ends its turn.
           cancel();

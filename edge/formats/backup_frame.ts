@@ -12,5 +12,5 @@ export const lineFeed = 10;
 export const brace = 0x7b;
 /** How far ahead the time of a part may be. */
 export const backupAheadMsMax = 60_000;
-/** With this request header, a client names the kinds of blocks that it reads besides those of 0.3.0. */
+/** Nodes of 0.5.0 write `J` blocks only for a client that sends this request header. */
 export const blocksHeader = "carillon-backup-blocks";

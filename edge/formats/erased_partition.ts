@@ -1,6 +1,6 @@
 /**
  * The record by which `erase` tells a state machine's partition that one of its partners is gone
- * (docs/reference/state-machine-logs.md). Replicas before 0.5.0 take it for a value that no command awaits.
+ * (docs/reference/state-machine-logs.md).
  */
 
 /** In place of the name of a command, which always contains "@". */

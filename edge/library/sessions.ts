@@ -7,7 +7,7 @@ import type * as api from "../../services/api.ts";
 import type { ClientOrder } from "../../services/call/ordering/client_order.ts";
 import { parseAfter } from "../../services/call/arguments/parse.ts";
 import type { Pausing } from "../../services/call/pacing/rate_pacer.ts";
-import { isStrictRead, tightened } from "../../services/call/arguments/strict_read.ts";
+import { isStrictRead } from "../../services/call/arguments/strict_read.ts";
 import type { TakeSnapshot } from "../../services/dispatch/gather/snapshot.ts";
 import { getTogether } from "../../services/kv/get_many.ts";
 import { list } from "../../services/kv/list.ts";
@@ -192,9 +192,9 @@ class Tracker implements Invoker {
     const options = optionsIn<api.KvReadOptions>(operation, args);
     if (effect !== "read") return this.#state.write(() => this.#call(operation, args), options) as Result;
     if (isOutside(options)) return this.#call(operation, args) as Result;
-    // Nodes before 0.4.0 would serve a strict read from the session.
-    if (isStrictRead(options)) args[parameters.length] = tightened(options);
-    else if (this.#state.covers(options)) args[parameters.length] = this.#state.optionsFor(options);
+    if (!isStrictRead(options) && this.#state.covers(options)) {
+      args[parameters.length] = this.#state.optionsFor(options);
+    }
     return this.#call(operation, args).then(this.#state.observe) as Result;
   }
 

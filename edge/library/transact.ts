@@ -282,7 +282,7 @@ class Run implements api.JobTransaction, Scope {
     return entries;
   }
 
-  /** Null if snapshots are refused: by an earlier release, the merge `rr`, or a proxy. */
+  /** Null if snapshots are refused: by the merge `rr`, or by a proxy. */
   #positionOf(range: KeyRange): Promise<api.Version | null> {
     return this.#read((options) => this.#store.snapshot({ ranges: [range], optional: [] }, options))
       .then(({ position }) => position, (error: unknown) => {

@@ -1,8 +1,6 @@
 /** Turns failed requests into CarillonErrors that report whether a write may have been applied. */
 import { CarillonError, type ErrorCode, errorCodes, type Outcome, unknownAdvice } from "../../core/errors.ts";
-import { lacksRoomForResponse } from "../../core/older_messages.ts";
 import { errorFrom, factsFrom, messageFrom } from "../../core/reasons.ts";
-import { withOutcome } from "../../services/call/effects.ts";
 import { inBrowser } from "./platform.ts";
 import type { Answer } from "./send.ts";
 import { tlsFailureOf, tlsReasons } from "./tls_failure.ts";
@@ -53,7 +51,7 @@ export function errorOfProblem(
   const { code, detail, outcome, retryable, retryAfterMs } = document;
   if (typeof code !== "string" || !errorCodes.includes(code as ErrorCode)) return null;
   const told: Outcome = outcome === "none" || outcome === "applied" ? outcome : write ? "unknown" : "none";
-  const error = new CarillonError(
+  return new CarillonError(
     code as ErrorCode,
     typeof detail === "string" ? detail : `Cannot complete this request: ${code}`,
     {
@@ -63,8 +61,6 @@ export function errorOfProblem(
       facts: Object.fromEntries(Object.entries(document).filter(([name]) => !fixed.includes(name))),
     },
   );
-  const isLate = write && code === "overloaded" && lacksRoomForResponse(error.message);
-  return isLate ? withOutcome(error, "unknown") : error;
 }
 
 function documentOf(text: string): Readonly<Record<string, unknown>> {

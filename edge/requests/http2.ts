@@ -72,7 +72,7 @@ class Origin {
     for (const session of this.#sessions) session.close();
   }
 
-  /** Earlier releases, which have no batches, reset streams on Node when large responses overlap. */
+  /** A response to a batch shows that the origin is a node. */
   async #batchByHttp1(url: string, outgoing: Outgoing): Promise<Answer> {
     const answer = await this.#http1(url, outgoing);
     if (answer.status === 200) this.#upgrade(url);

@@ -21,7 +21,6 @@ import { lengthHeader } from "./send_once.ts";
 const isDeno = "Deno" in globalThis;
 /** The routes on which a body without a type is a value, and may be empty. The others read it as JSON. */
 const valuePaths = /^\/v1\/(kv(\/.*)?|add|multicast|logs\/[^/]+\/(records|schedules\/[^/]+|jobs\/restore))$/;
-const proxyHeaders: readonly string[] = ["via", "forwarded", "x-forwarded-for", "x-forwarded-proto"];
 
 const retryAfterMs = 100;
 
@@ -50,10 +49,7 @@ export function checkWhole(request: Request, bytes: Uint8Array): Promise<void> |
   if (!served && !mayBeCopy(request)) return;
   // No DELETE has arguments in its body.
   if (bytes.byteLength === 0 ? request.method === "DELETE" : showsItsEnd(request, bytes)) return;
-  const showsReset = isOriginal(request) || followsSignal(originalOf(request));
-  if (!served || showsReset && isFromOlderClient(headers) || bytes.byteLength === 0 && isBodiless(request)) {
-    return checkNotReset(request);
-  }
+  if (!served || bytes.byteLength === 0 && isBodiless(request)) return checkNotReset(request);
   throw errorFrom("bad-request", {
     action: "accept this body without its length",
     text: "over HTTP/2, a server on Deno cannot tell it from a part of a cancelled upload",
@@ -114,16 +110,6 @@ function mayBeCopy(request: Request): boolean {
   const original = originalOf(request);
   // The servers of `node:http` report a broken body themselves.
   return isFromStream(original) && followsSignal(original) && connectionOf(original) === null;
-}
-
-/**
- * Up to 0.4.0, our client on Deno states no length, and has to keep working. Its `fetch` sends the whole body before any
- * reset. A proxy does not, and may not show itself.
- */
-function isFromOlderClient(headers: Headers): boolean {
-  return headers.get("user-agent")?.startsWith("Deno/") === true &&
-    (headers.has("carillon-timeout") || headers.get("accept-encoding") === "identity") &&
-    !proxyHeaders.some((name) => headers.has(name));
 }
 
 /** Whether a request that has delivered no bytes looks like one without a body. */

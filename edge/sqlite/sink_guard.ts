@@ -3,7 +3,7 @@
  *
  * A second row of `carillon_mirrors` has a copy of the cursor, and the number of rows in `writer`. Triggers on the table clear that
  * copy at every write, and only the sink sets it again. A new table lacks the triggers; if a migration has copied them, the number
- * of rows shows what is missing. Release 0.4.0 needs the table of mirrors to keep its three columns.
+ * of rows shows what is missing.
  */
 import { hasWitness } from "../mirror/cursor.ts";
 import { type Connection, quoted } from "./connection.ts";

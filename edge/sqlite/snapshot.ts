@@ -9,7 +9,7 @@ import { type Connection, quoted, unusable } from "./connection.ts";
 import { checkReadable, hasExternalContent, moduleOf, type SchemaObject, storedColumns } from "./schema.ts";
 
 /**
- * A replica of 0.4.0 stops unless it can serialize a restored snapshot to exactly the same items. So the header cannot
+ * A replica stops unless it can serialize a restored snapshot to exactly the same items. So the header cannot
  * gain fields, such as `user_version` or the order of the tables.
  */
 export interface Header {

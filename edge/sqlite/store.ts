@@ -30,7 +30,7 @@ interface Saved {
   readonly lastRowid?: string;
 }
 
-/** The numbers in the file's header, which a snapshot cannot have without becoming unreadable for 0.4.0. */
+/** The numbers in the file's header, which the format of snapshots lacks. */
 const headerFields = ["user_version", "application_id"];
 
 const unused: Saved = { v: 1, revision: 0, cursor: null, isPartial: false, migrated: 0, owned: [] };

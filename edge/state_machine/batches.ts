@@ -24,7 +24,7 @@ export function batchLength(records: readonly Text[]): number {
 }
 
 export function appendTexts(log: Log, batch: readonly Text[], given: AppendOptions): Promise<AppendResult> {
-  // Older nodes report no generation, and an append refuses one that is undefined.
+  // An append refuses a generation that is undefined.
   const { generation, ...rest } = given;
   const options = generation === undefined ? rest : given;
   // Over HTTP, a single record is not escaped, so even the largest fits.

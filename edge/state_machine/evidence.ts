@@ -1,7 +1,6 @@
 /**
  * The metadata of a result: the digest of the command's effects, and the build that completed the command. Both are
- * stored as parameters of the record's media type, because replicas of earlier releases compare the record's text,
- * which must not change.
+ * stored as parameters of the record's media type, because replicas compare the record's text.
  */
 import { digestOf } from "./records.ts";
 

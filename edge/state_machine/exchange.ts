@@ -239,7 +239,7 @@ export class Exchanger {
     absent: Set<string>,
   ): Promise<void> {
     const { commands } = logsOf(this.#context.carillon, to);
-    // The key includes the stamp, because a replica of 0.4.0 sends the same value without it. With the same key, those
+    // The key includes the stamp, because a value is sent without one if its command has none. With the same key, those
     // two different requests would fail with `key-reused`.
     const name = twin === undefined
       ? of

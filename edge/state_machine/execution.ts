@@ -388,8 +388,8 @@ export class Execution {
       pending: 0,
       exchanged: null,
     };
-    // Without a version, such a record is passed to `apply`, because replicas of 0.3.0 do that, and the results must
-    // match.
+    // Without a version, such a record is passed to `apply`, because the results that 0.3.0 has stored
+    // must match.
     if (version > 0 && (record.command === undefined || !partitions.includes(partition))) {
       return this.#results.add(resultRecord(open, "error", '"malformed"'));
     }

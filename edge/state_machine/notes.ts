@@ -50,11 +50,7 @@ export type Note =
    */
   | { readonly note: "switch"; readonly version: number; readonly at?: number };
 
-/**
- * Encodes a note. Release 0.3.0 has no notes, so a note is disguised as an exchanged value that no command waits for,
- * which its replicas ignore. The exception is a `switch` to a version above 0: they must stop there, so it has format
- * 2.
- */
+/** A note is stored as an exchanged value that no command waits for. A `switch` to a version above 0 has format 2 instead. */
 export function noteRecord(note: Note): string {
   const isFence = note.note === "switch" && note.version > 0;
   return JSON.stringify({ ...note, ...isFence ? { v: 2 } : { kind: "value", of: "", round: 0, from: "-" } });

@@ -81,7 +81,7 @@ export interface Notice {
   /** The offset in the command log that the notice is about, usually the first without a result. */
   readonly offset: number;
   readonly message: string;
-  /** Replicas of 0.3.0 write neither this field nor the following ones. */
+  /** The notices that 0.3.0 has stored have neither this field nor the following ones. */
   readonly reason?: NoticeReason;
   /** The version of the replica that posted the notice. */
   readonly version?: number;
@@ -131,7 +131,7 @@ export function exchangeRecord(
 }
 
 /**
- * For version 0, the text must stay exactly as release 0.3.0 writes it, because replicas compare their results as text.
+ * For version 0, the text must stay exactly as it is stored since 0.3.0, because replicas compare their results as text.
  */
 export function resultRecord(
   { id, version, sent }: { readonly id: string; readonly version: number; readonly sent: string },

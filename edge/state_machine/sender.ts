@@ -6,7 +6,6 @@ import { CarillonError } from "../../core/errors.ts";
 import type { Appended, IdempotentOptions, Log, Txn, TxnResult, Version } from "../../services/api.ts";
 import { Resends, withResends } from "../../services/call/idempotency/resends.ts";
 import { isTemporary } from "../../services/call/retry.ts";
-import { hasCode } from "../util/errors.ts";
 import { type Platform, randomId, sleep } from "../util/timer.ts";
 import type { Logs } from "./api.ts";
 import type { Call } from "./call.ts";
@@ -76,7 +75,7 @@ export class Sender {
   }
 
   async #transact(call: Call, texts: Texts): Promise<void> {
-    const { terms, terms: { id: plainId, partitions, idempotencyKey } } = call;
+    const { terms, terms: { partitions, idempotencyKey } } = call;
     if (idempotencyKey !== undefined && !this.#hasTimes) await this.#makeUnique(call);
     if (call.isOver) return;
     const commit = (options: IdempotentOptions): Promise<TxnResult> => {
@@ -84,13 +83,7 @@ export class Sender {
       texts(terms.id).forEach((text, index) => txn.append(this.#logOf(partitions[index]!).name, text));
       return txn.commit(options);
     };
-    const stored = await this.#once([call], (options) =>
-      commit(options).catch((error: unknown) => {
-        if (terms.id === plainId || !hasCode(error, "key-reused")) throw error;
-        // A release before 0.5.0, which does not extend the id, may have made the first attempt. Repeat that request.
-        terms.id = plainId;
-        return commit(options);
-      }));
+    const stored = await this.#once([call], commit);
     if (!stored?.ok) return;
     stored.results.forEach((result, index) => {
       if (result.kind === "append") this.#onStored(call, partitions[index]!, result.offset, stored.position);

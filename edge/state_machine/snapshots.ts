@@ -199,8 +199,8 @@ export class SnapshotWriter {
 }
 
 /**
- * Encodes a record. A state with a version gets format 2, which replicas of 0.3.0 refuse, so they never continue from
- * such a state. For a chunk, `state` is the snapshot being written; otherwise it is the newest complete one.
+ * Encodes a record. A state with a version gets format 2.
+ * For a chunk, `state` is the snapshot being written; otherwise it is the newest complete one.
  */
 export function snapshotRecord(
   header: Header,

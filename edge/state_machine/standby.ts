@@ -23,10 +23,7 @@ const [takeoverMs, blockedTakeoverMs] = [3_000, 30_000];
 /** A replica that has diverged waits this much longer for a snapshot before it stops. */
 const disagreementMs = 10_000;
 const [askEveryMsMin, askEveryMsMax] = [1_000, 60_000];
-/**
- * How long old replicas that still make progress get to act on a handover request, before the wait is reported.
- * Replicas of 0.3.0 ignore the request.
- */
+/** How long old replicas that still make progress get to act on a handover request, before the wait is reported. */
 const handoverMsMax = 30_000;
 const reportEveryMs = 60_000;
 

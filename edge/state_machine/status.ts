@@ -9,7 +9,7 @@ import { hasCode } from "../util/errors.ts";
 import { checkOptions } from "../util/check_options.ts";
 import type { Logs } from "./api.ts";
 import { isNatural } from "./notes.ts";
-import { olderFieldsOf } from "./older_notices.ts";
+import { fieldsOfMessage } from "./legacy/notices.ts";
 import { parseOutcome } from "./outcomes.ts";
 import { isPartitionName, logsOf, parseObject, parseRecord } from "./records.ts";
 
@@ -207,8 +207,8 @@ interface Snapshots {
   readonly offset: number | null;
   readonly version: number | null;
   /**
-   * How many writers have begun a snapshot since the last complete one, counted up to 2. Replicas of 0.3.0 leave no
-   * other trace of a failed snapshot.
+   * How many writers have begun a snapshot since the last complete one, counted up to 2. A replica that crashes leaves
+   * no other trace of a failed snapshot.
    */
   readonly attempts: number;
 }
@@ -244,7 +244,7 @@ function noticeOf(record: LogRecord): PartitionNotice[] {
   if (!isNatural(offset) || typeof message !== "string") return [];
   const { reason, partitions, needs, threwAt } = typeof fields["reason"] === "string"
     ? fields
-    : olderFieldsOf(message);
+    : fieldsOfMessage(message);
   return [{
     offset,
     reason: reason as string,

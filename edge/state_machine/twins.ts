@@ -3,7 +3,7 @@
  * command with the same idempotency key at the same time. Normally the timestamp of a command's transaction (its stamp)
  * identifies it. If records have no timestamps, the sender makes the ids unique instead.
  *
- * Releases before 0.5.0 send no stamp, and a command that was restored from a backup has none. For those cases, twins
+ * Values that were stored before 0.5.0 have no stamp, and a command that was restored from a backup has none. For those cases, twins
  * are also numbered. Two partitions have their common commands in the same order, so both give each twin the same
  * number. Only recent commands are counted: a counter of all common commands would need no bound, but two partitions
  * that once counted differently could never exchange again.
@@ -18,7 +18,7 @@ import { timeOfMajor } from "../../services/machines/log/time.ts";
  */
 export type Twins = readonly (readonly [partition: string, timeMs: number, ids: string])[];
 
-/** Limits the size of a cursor. Releases before 0.5.0 use the same limit, and all replicas must count alike. */
+/** Limits the size of a cursor. All replicas must count alike. */
 const rememberedMax = 100;
 /** A position's major part below this value is a counter that started at 0, not a timestamp. */
 const timestampMin = 30 * 86_400_000_000;

@@ -96,7 +96,7 @@ export function dataTables(under: Under): Tables {
     idempotency: [
       ["Idempotency key", `${services.count("idempotencyKeyMax")} printable ASCII characters`, refused],
       ["Idempotency records per group", `${count("idempotencyKeys")}, for ${formatTime(services.number("ageMicrosMax") / 1_000)}`, "the largest [holder's](../building/tenants.md#what-tenants-share) oldest are evicted; those of others move to the reserve"],
-      ["Reserve per group", `${formatCount(reserveRecords)} records; none in spanning groups, or below command level 6`, "the holder with the most records there loses its oldest"],
+      ["Reserve per group", `${formatCount(reserveRecords)} records; none in spanning groups`, "the holder with the most records there loses its oldest"],
     ],
   };
 }

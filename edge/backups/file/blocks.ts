@@ -86,7 +86,10 @@ export async function* readBlocks(chunks: AsyncIterable<Uint8Array>, name: strin
 async function* blocksIn(input: Input, name: string): AsyncGenerator<Block> {
   const begin = await input.take(firstLine.length);
   if (begin === null || ![firstLine, partialLine].includes(new TextDecoder().decode(begin))) {
-    throw noBackup(name, begin ?? input.rest);
+    throw new CarillonError(
+      "corrupt",
+      `Cannot read ${name}: it is not a backup in a format that this release reads`,
+    );
   }
   let sum = runtime.crc32(begin);
   for (;;) {
@@ -116,7 +119,7 @@ async function* blocksIn(input: Input, name: string): AsyncGenerator<Block> {
 class Input {
   /** File offset of the next byte. */
   at = 0;
-  rest: Uint8Array = new Uint8Array(0);
+  #rest: Uint8Array = new Uint8Array(0);
   readonly #chunks: AsyncIterator<Uint8Array>;
 
   constructor(chunks: AsyncIterable<Uint8Array>) {
@@ -125,21 +128,21 @@ class Input {
 
   /** Null at the end. */
   async peek(): Promise<number | null> {
-    return await this.#have(1) ? this.rest[0]! : null;
+    return await this.#have(1) ? this.#rest[0]! : null;
   }
 
   /** Returns null if fewer bytes remain. The result is valid until the next call. */
   async take(count: number): Promise<Uint8Array | null> {
     if (!await this.#have(count)) return null;
-    const taken = this.rest.subarray(0, count);
-    this.rest = this.rest.subarray(count);
+    const taken = this.#rest.subarray(0, count);
+    this.#rest = this.#rest.subarray(count);
     this.at += count;
     return taken;
   }
 
   async all(): Promise<Uint8Array> {
     await this.#have(contentBytesMax);
-    return this.rest;
+    return this.#rest;
   }
 
   async close(): Promise<void> {
@@ -147,16 +150,16 @@ class Input {
   }
 
   async #have(count: number): Promise<boolean> {
-    if (this.rest.byteLength >= count) return true;
-    const pieces = [this.rest];
-    for (let have = this.rest.byteLength; have < count;) {
+    if (this.#rest.byteLength >= count) return true;
+    const pieces = [this.#rest];
+    for (let have = this.#rest.byteLength; have < count;) {
       const next = await this.#next();
       if (next === null) break;
       pieces.push(next);
       have += next.byteLength;
     }
     const all = joined(pieces);
-    this.rest = all;
+    this.#rest = all;
     return all.byteLength >= count;
   }
 
@@ -178,27 +181,6 @@ export function tooShort(name: string): CarillonError {
     "corrupt",
     `Cannot read ${name}: its end is missing; writing it was interrupted, so use another backup`,
   );
-}
-
-/** Names the usual reasons why a file does not begin like a backup. */
-function noBackup(name: string, begin: Uint8Array): CarillonError {
-  const text = new TextDecoder().decode(begin);
-  const why = begin.byteLength === 0
-    ? "it is empty"
-    : firstLine.startsWith(text) || partialLine.startsWith(text)
-    ? "its end is missing"
-    : /^(\ufeff|\ufffd\ufffd|c\0)/.test(text)
-    ? 'it was re-encoded as text, as PowerShell does with >; give a file name to "backup save" instead of -'
-    : begin[0] === 0x1f && begin[1] === 0x8b
-    ? "it is compressed; unpack it first, as in: gunzip -c FILE | carillon backup inspect -"
-    : /^carillon backup \d/.test(text)
-    ? /^carillon backup [12]\r/.test(text)
-      ? "its line endings were converted, as if it were text"
-      : "it was made by a newer version of Carillon"
-    : /^\s*\{/.test(text)
-    ? 'it is JSON; "carillon kv import" and "carillon log import" read the output of "kv ls" and "log read"'
-    : "it is not a Carillon backup";
-  return new CarillonError("corrupt", `Cannot read ${name}: ${why}`);
 }
 
 /** Decodes the error with which a node aborted the backup. */

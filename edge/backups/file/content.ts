@@ -9,10 +9,7 @@ import { timeOfMajor } from "../../../services/machines/log/time.ts";
 import type { BackedUpConsumer, BackedUpQueue, JobPage } from "../../../services/queue/backup.ts";
 import { BlockWriter, readBlocks, tooShort } from "./blocks.ts";
 import type { Settings } from "./layout.ts";
-import { type Carrier, carriersOf, isCarrier, pageIn } from "./older_readers.ts";
-
-/** `older`: see older_readers.ts. */
-export type BackupForm = "current" | "older";
+import { type Carrier, isCarrier, pageIn } from "./legacy/carriers.ts";
 
 /** A snapshot that is ready to be written. */
 export interface BackupFile {
@@ -20,7 +17,7 @@ export interface BackupFile {
   /** True if groups without a quorum were omitted. */
   readonly isPartial: boolean;
   /** The bytes of the file. May be called once. */
-  chunks(form?: BackupForm): AsyncIterable<Uint8Array>;
+  chunks(): AsyncIterable<Uint8Array>;
   /** Releases the snapshot. Needed only if `chunks` is not iterated. */
   close(): void;
 }
@@ -113,7 +110,6 @@ export async function* writeBackup(
   at: string,
   end: () => void = () => backup.close(),
   settings: Settings = {},
-  form: BackupForm = "current",
 ): AsyncGenerator<Uint8Array> {
   const writer = new BlockWriter(backup.missing !== undefined);
   let keys = 0;
@@ -166,10 +162,7 @@ export async function* writeBackup(
         yield writer.block("records", content);
       }
       for (const consumer of consumers) yield writer.block("consumer", [consumer satisfies SavedConsumer]);
-      if (jobs === undefined) continue;
-      if (form === "older") {
-        for await (const one of carriersOf(jobs.call(log), consumers)) yield writer.block("consumer", [one]);
-      } else for await (const page of jobs.call(log)) yield writer.block("jobs", [page]);
+      for await (const page of jobs?.call(log) ?? []) yield writer.block("jobs", [page]);
     }
     yield writer.block("end", [{ keys, logs: backup.logCount, records, bytes } satisfies Totals]);
   } finally {

@@ -14,8 +14,6 @@ export interface RestoredConsumer {
   readonly jobs: number;
   /** If it is kept: the backup's jobs whose offsets the log has used and trimmed, although it was shorter than the backup's. */
   readonly unverified?: number;
-  /** Only below command level 6: the jobs that were appended after the backup run again. */
-  readonly isSought?: true;
 }
 
 const linesMax = 20;
@@ -47,12 +45,6 @@ export function describeConsumers(all: readonly RestoredConsumer[], isDry = fals
         count(unverified!, "job")
       } that consumer "${consumer}" has in the backup. ` +
         "If the log was deleted and created again, these are missing: restore it again with --existing replace",
-    );
-  }
-  if (all.some(({ isSought }) => isSought)) {
-    lines.push(
-      "! The cluster is below command level 6, so consumers were only moved: jobs that were appended after the backup run again, " +
-        "and those that were cancelled since stay cancelled. To restore each job's state, finish the upgrade to 0.5.0 and restore again",
     );
   }
   return lines;

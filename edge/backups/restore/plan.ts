@@ -246,7 +246,6 @@ class Planner {
       replicas: typeof policy.replicas === "string" ? policy.replicas : listed.length > 0 ? listed : "home",
     };
     const { survive, replicas, localReads } = possible;
-    // A node of an earlier release refuses `localReads`.
     const update = {
       survive,
       replicas,

@@ -3,7 +3,8 @@
  *
  * Retention spares only what a consumer needs, and consumers can be placed only after the records. Until then a temporary
  * consumer at the start of the log holds retention back. It is part of the cluster's state, so it also protects the
- * records between an interrupted restore and the next one. From command level 6, `QueueRestore` places the jobs. Below, seeks do.
+ * records between an interrupted restore and the next one. `QueueRestore` places the jobs. With the merge `rr`, which has none,
+ * seeks place the consumers.
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type {
@@ -20,11 +21,10 @@ import { sameRetention } from "../../../services/machines/log/retention.ts";
 import { timeOfMajor } from "../../../services/machines/log/time.ts";
 import { readRows } from "../../../services/machines/queue/tables.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
-import { fromBase64 } from "../../../services/memory/text.ts";
 import { anyLog, type JobPage } from "../../../services/queue/backup.ts";
 import { count } from "../../util/units.ts";
 import type { SavedConsumer, SavedLog, SavedRecord } from "../file/content.ts";
-import { witness } from "../file/older_readers.ts";
+import { witness } from "../file/legacy/carriers.ts";
 import type { RestoredConsumer } from "./consumer_report.ts";
 import { QueueRestore, type QueueRestoreOptions } from "./restore_queue.ts";
 import { SavedJobs } from "./saved_jobs.ts";
@@ -52,14 +52,13 @@ export class LogRestore {
   #before: readonly ConsumerInfo[] | null = null;
   /** The log's next offset before the restore. */
   #known = 0;
-  /** Undefined until the log turns out to be a queue, and null below command level 6. */
+  /** Undefined until the log turns out to be a queue, and null with the merge `rr`. */
   #queue: QueueRestore | null | undefined;
   /** The trimmed records that a consumer may need again. */
   #trimmed = { from: Infinity, to: 0 };
   /** The records before this offset may be those of another log with this name. */
   #uncompared = 0;
   #areConsumersPlaced = false;
-  #missingJobs = 0;
   readonly #consumers: { readonly saved: SavedConsumer; isPlaced: boolean }[] = [];
   /** What could not be restored, although the rest of the log was. */
   readonly problems: string[] = [];
@@ -108,7 +107,6 @@ export class LogRestore {
     await this.#writer!.write(records);
     const { from, to } = this.#trimmed;
     await this.#queue?.keepAside(records.filter(({ offset }) => offset >= from && offset < to));
-    if (!this.#queue && records.at(-1)?.offset === this.#saved.next - 1) await this.#delay();
   }
 
   async place(saved: SavedConsumer): Promise<void> {
@@ -116,9 +114,6 @@ export class LogRestore {
     if (this.#queue === undefined) await this.#hold();
     this.#jobs.addConsumer(saved);
     this.#consumers.push({ saved, isPlaced: await (this.#queue?.place(saved) ?? this.#seek(saved)) });
-    if (saved.letters !== undefined && !this.#queue) {
-      await this.#writePage({ consumer: saved.name, bytes: fromBase64(saved.letters)! });
-    }
   }
 
   async writeJobs(page: JobPage): Promise<void> {
@@ -166,7 +161,7 @@ export class LogRestore {
     let other: JobInfo | undefined;
     let cursor: string | undefined;
     do {
-      const page = await withRetries(() => this.#log.jobs({ ...call, limit: 1_000, cursor }).catch(ifOlder));
+      const page = await withRetries(() => this.#log.jobs({ ...call, limit: 1_000, cursor }).catch(ifAbsent));
       other = page?.jobs.find(({ offset, state, appendedAtMs = 0 }) =>
         offset < first && state !== "dead" && appendedAtMs > timeOfMajor(savedAt)
       );
@@ -218,6 +213,11 @@ export class LogRestore {
     const { call, withRetries } = this.#options;
     this.#queue = await QueueRestore.begin(this.#log, this.#saved, this.#known, this.#options);
     if (this.#queue === null) await withRetries(() => this.#log.consumer(restoreConsumer).seek(0, call));
+    if (this.#queue === null && (this.#saved.hasJobs || this.#saved.delays)) {
+      this.problems.push(
+        `Cannot restore the jobs and delays of log "${this.name}": this cluster has the merge rr, whose positions have no timestamps`,
+      );
+    }
     this.#isHeld = true;
   }
 
@@ -255,7 +255,7 @@ export class LogRestore {
   #isInUse(consumer?: string): boolean {
     const owners = this.#consumers.filter(({ saved }) => saved.name === (consumer ?? saved.name));
     return !this.#isIncomplete && owners.length > 0 &&
-      owners.every(({ saved, isPlaced }) => !isPlaced && (this.#queue || hasWorked(this.#was(saved.name))));
+      owners.every(({ isPlaced }) => !isPlaced);
   }
 
   async #afterConsumers(): Promise<void> {
@@ -265,20 +265,7 @@ export class LogRestore {
     if (!this.#isInUse()) await this.#queue.delay();
   }
 
-  async #delay(): Promise<void> {
-    const { call, withRetries } = this.#options;
-    const { delays } = this.#saved;
-    if (delays === undefined) return;
-    try {
-      await withRetries(() => this.#log.delay(delays, call));
-    } catch (error) {
-      if (!(error instanceof CarillonError) || error.code !== "bad-request") throw error;
-      this.problems.push(`Cannot restore the delays of log "${this.name}" (${error.message})`);
-    }
-  }
-
   async #writePage({ consumer, bytes }: JobPage): Promise<void> {
-    const { call, withRetries } = this.#options;
     const read = readRows(new Reader().reset(bytes), anyLog);
     if (read === null) {
       throw new CarillonError(
@@ -291,26 +278,13 @@ export class LogRestore {
     const isWanted = read[0]?.kind === "schedules" &&
       this.#consumers.some(({ saved }) => !hasWorked(this.#was(saved.name)));
     if (temporary.includes(consumer ?? "") || this.#isInUse(consumer) && !isWanted) return;
-    if (this.#queue) return await this.#queue.writePage(rows);
-    const { missing } = await withRetries(() => this.#log.restoreJobs(bytes, call)).catch(
-      (error: unknown) => {
-        if (!(error instanceof CarillonError) || error.code !== "not-found" || "log" in error.facts) {
-          throw error;
-        }
-        const why =
-          "the node runs a release before 0.4.0; upgrade all nodes, and restore again with --existing replace";
-        throw new CarillonError("bad-request", `Cannot restore all jobs of log "${this.name}": ${why}`, {
-          cause: error,
-        });
-      },
-    );
-    this.#missingJobs += missing;
+    await this.#queue?.writePage(rows);
   }
 
   #verifyJobs(info: LogInfo, consumers: readonly ConsumerInfo[]): void {
     const { keep } = this.#options;
     const { name: log, first, next } = this.#saved;
-    const missing = this.#missingJobs + (this.#queue?.missing ?? 0);
+    const missing = this.#queue?.missing ?? 0;
     if (missing > 0) {
       this.problems.push(
         `Cannot restore ${missing} waiting jobs of log "${log}": their records are trimmed; delete the log, and restore again`,
@@ -345,7 +319,6 @@ export class LogRestore {
         saved,
         jobs,
         ...unverified > 0 && { unverified },
-        ...action === "replaced" && !this.#queue && { isSought: true },
       });
     }
   }
@@ -406,15 +379,6 @@ export class LogRestore {
 
 function hasWorked(consumer: ConsumerInfo | undefined): boolean {
   return consumer !== undefined && consumer.done + consumer.failed > 0;
-}
-
-/** Nodes before 0.5.0 list no jobs. The client reports their refusal as the cause of `joining`. */
-function ifOlder(error: unknown): null {
-  const cause = error instanceof CarillonError && error.code === "joining" ? error.cause : undefined;
-  if (cause instanceof CarillonError && (cause.code === "bad-request" || cause.code === "not-found")) {
-    return null;
-  }
-  return ifAbsent(error);
 }
 
 export function ifAbsent(error: unknown): null {

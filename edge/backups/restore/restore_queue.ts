@@ -1,4 +1,4 @@
-/** Restores the jobs of one log with the steps of command level 6; see services/machines/queue/restore.ts. */
+/** Restores the jobs of one log in steps; see services/machines/queue/restore.ts. */
 import { CarillonError } from "../../../core/errors.ts";
 import { start } from "../../../core/position.ts";
 import type { JobLog, JobsRestored } from "../../../services/api.ts";
@@ -47,7 +47,7 @@ export class QueueRestore {
     this.#options = options;
   }
 
-  /** Suspends retention, and also the takes unless the queue may stay as it is. Null if the cluster has no such steps. */
+  /** Suspends retention, and also the takes unless the queue may stay as it is. Null with the merge `rr`, which has no jobs. */
   static async begin(
     log: JobLog,
     saved: SavedLog,
@@ -60,7 +60,7 @@ export class QueueRestore {
       await queue.#begin(options.keep && known >= saved.next ? "hold" : "pause");
       return queue;
     } catch (error) {
-      if (error instanceof CarillonError && ["bad-request", "not-found"].includes(error.code)) return null;
+      if (error instanceof CarillonError && error.code === "bad-request") return null;
       throw error;
     }
   }

@@ -16,7 +16,7 @@ export function shardFor(saved: RegionConfig, group: string, now: RegionConfig):
   return shards[shardNames(saved).indexOf(group) % shards.length];
 }
 
-/** The options of a move to `group` after which the balancer may move the data again. Earlier releases refuse them. */
+/** The options of a move to `group` after which the balancer may move the data again. */
 export function unpinned(now: Layout, group: string): { readonly pin?: false } {
   return regionOfGroup(now, group)?.policy?.shards === undefined ? {} : { pin: false };
 }

@@ -86,7 +86,7 @@ function isShed(error: unknown): boolean {
   return error instanceof CarillonError && error.code === "overloaded" && "written" in error.facts;
 }
 
-/** Returns null if no node supports this: each may replicate only some groups, or run an older version. */
+/** Returns null if the node lacks a replica of one of the groups. */
 async function writeTogether(
   carillon: Carillon,
   body: Uint8Array,
@@ -110,7 +110,7 @@ async function writeTogether(
     const response = await carillon.fetch(lendToken(request));
     const bytes = new Uint8Array(await response.arrayBuffer());
     if (response.status === 200) return JSON.parse(new TextDecoder().decode(bytes)) as Written;
-    if (response.status === 405 || response.status === 502) return null;
+    if (response.status === 502) return null;
     throw failureOf({ status: response.status, header: (name) => response.headers.get(name) }, bytes, true);
   } catch (error) {
     if (!signal.aborted) throw error;

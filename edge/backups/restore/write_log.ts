@@ -34,12 +34,10 @@ export interface RecordCounts {
   existing: number;
   /** Records that were skipped because the log starts after them. */
   trimmed: number;
-  /** Records that were written without their original timestamp. */
-  undated: number;
 }
 
 export function noRecords(): RecordCounts {
-  return { records: 0, existing: 0, trimmed: 0, undated: 0 };
+  return { records: 0, existing: 0, trimmed: 0 };
 }
 
 export interface WriterOptions {
@@ -57,7 +55,6 @@ export class LogWriter {
   /** The oldest offset that the log keeps, and the one that its next record gets. */
   readonly #first: number;
   #next: number;
-  #takesTimes = true;
   /** The offset of the first record that this writer has appended. */
   firstWritten = Infinity;
 
@@ -102,22 +99,12 @@ export class LogWriter {
     counts.trimmed += trimmed;
     counts.existing += known.length - trimmed;
     counts.records += fresh.length;
-    if (!this.#takesTimes) counts.undated += fresh.filter((one) => one.appendedAtMs !== undefined).length;
   }
 
-  async #appendAtTail(records: readonly NumberedRecord[]): Promise<AppendResult> {
-    const options = { expect: this.#next, ...this.#call };
+  #appendAtTail(records: readonly NumberedRecord[]): Promise<AppendResult> {
     const values = records.map(({ type, bytes }) => ({ type, bytes }));
-    if (this.#takesTimes) {
-      try {
-        const appendedAtMs = records.map((record) => record.appendedAtMs);
-        return await this.#log.appendAll(values, { ...options, appendedAtMs });
-      } catch (error) {
-        if (!refusesTimes(error)) throw error;
-        this.#takesTimes = false;
-      }
-    }
-    return await this.#log.appendAll(values, options);
+    const appendedAtMs = records.map((record) => record.appendedAtMs);
+    return this.#log.appendAll(values, { expect: this.#next, ...this.#call, appendedAtMs });
   }
 
   async #compare(records: readonly NumberedRecord[]): Promise<void> {
@@ -155,12 +142,6 @@ export function checkReaches(info: LogInfo, { name, first }: Pick<LogInfo, "name
     "exists-differently",
     `Cannot write record ${first} of log "${name}": it has other records, and its next offset is ${info.next}`,
   );
-}
-
-/** Whether the node runs an earlier version, or reports that other nodes may. */
-function refusesTimes(error: unknown): boolean {
-  return error instanceof CarillonError && error.outcome === "none" &&
-    (error.code === "joining" ? "nodes" in error.facts : error.facts["field"] === "appendedAtMs");
 }
 
 function isSame({ type, bytes }: NumberedRecord, record: LogRecord): boolean {

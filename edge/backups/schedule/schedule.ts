@@ -54,7 +54,7 @@ export interface ScheduleOptions {
   readonly nowMs: () => number;
   /** How far that is ahead of the cluster's time, which once was wrong (docs/operating/clocks.md). */
   readonly shiftMs: () => number;
-  readonly commandLevel: () => Promise<number>;
+  readonly commandLevel?: unknown;
   readonly tell: (event: Happening) => void;
   /** `plan.ca`, as PEM. */
   readonly ca: string | undefined;
@@ -432,8 +432,7 @@ export class Schedule {
     const series = this.#series = await this.#ledger.series(this.#series);
     this.#searching ??= this.#warnOfOtherSeries();
     const restores = everyMs > soonMs ? restoresIn(topology) : null;
-    // Nodes of earlier releases would not store their parts.
-    if (restores !== null && await this.#options.commandLevel() >= 5) {
+    if (restores !== null) {
       this.#afterRestoreMs = await this.#ledger.dueAfter(
         restores,
         Math.ceil(nowMs() / 1_000) * 1_000 + noticeMs,

@@ -49,7 +49,7 @@ export function checkDestinations(call: Call, { nodes }: ClusterStatus): Promise
         );
         const body = await response.json();
         if (response.ok) return body as BackupCheck;
-        throw new Error(response.status === 404 ? "the node is older than 0.3.0" : body.detail);
+        throw new Error(body.detail);
       } catch (error) {
         return { node, reason: (error as Error).message };
       }

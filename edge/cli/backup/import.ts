@@ -144,26 +144,16 @@ export async function importRecords(call: Call): Promise<number> {
         await writer.write(records);
       },
     });
-    const { records: written, existing, trimmed, undated } = counts;
+    const { records: written, existing, trimmed } = counts;
     if (call.output.format !== "text") {
-      const others = Object.entries({ trimmed, undated }).filter(([, number]) => number > 0);
-      await call.output.json({ written, existing, ...Object.fromEntries(others) });
+      await call.output.json({ written, existing, ...trimmed > 0 && { trimmed } });
     } else {
       const left = existing === 0 ? "" : `; ${existing} already existed`;
       const deleted = trimmed === 0 ? "" : `; skipped ${trimmed} that retention has deleted`;
-      await call.output.note(`imported ${count(written, "record")}${left}${deleted}${undatedNote(undated)}`);
+      await call.output.note(`imported ${count(written, "record")}${left}${deleted}`);
     }
     return exits.fine;
   });
-}
-
-/** Returns a suffix for the summary; empty if all records kept their timestamps. */
-export function undatedNote(records: number): string {
-  if (records === 0) return "";
-  const have = records === 1 ? "has" : "have";
-  return `; ${
-    count(records, "record")
-  } ${have} a new timestamp, because some nodes are not upgraded or cannot be reached`;
 }
 
 /** Creates the log if there is none, so that its first record gets the offset `first`. */

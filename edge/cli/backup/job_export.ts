@@ -39,22 +39,19 @@ export function exportJobs(call: Call): Promise<number> {
   });
 }
 
-/** The merge `rr` refuses `groups`, and nodes before 0.5.0 refuse `log`. */
+/** The merge `rr` refuses `groups`. */
 async function* backupOf(
   call: Call,
   { admin }: CarillonWithAdmin,
   log: string,
   group: string,
 ): AsyncGenerator<Uint8Array> {
-  const attempts = [{ groups: [group], log }, { log }, { groups: [group] }, {}];
-  for (const options of attempts) {
-    try {
-      return yield* admin.backup({ ...timeoutOf(call), ...options });
-    } catch (error) {
-      // A stream that has begun never ends with this code.
-      const isRefused = error instanceof CarillonError && error.code === "bad-request";
-      if (!isRefused || options === attempts.at(-1)) throw error;
-    }
+  try {
+    yield* admin.backup({ ...timeoutOf(call), groups: [group], log });
+  } catch (error) {
+    // A stream that has begun never ends with this code.
+    if (!(error instanceof CarillonError) || error.code !== "bad-request") throw error;
+    yield* admin.backup({ ...timeoutOf(call), log });
   }
 }
 

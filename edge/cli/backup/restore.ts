@@ -27,7 +27,6 @@ import { type Call, exits } from "../command.ts";
 import { timeoutOf, withRestoringNode } from "../connect.ts";
 import { interruptible } from "../io/interruptible.ts";
 import { Progress } from "../io/progress.ts";
-import { undatedNote } from "./import.ts";
 import { type Input, withInput } from "./locations.ts";
 import { announceRestore, checkCluster } from "./restore_check.ts";
 import { type CredentialsMode, hasRevoked, neverHad, restoreCredentials } from "./restore_credentials.ts";
@@ -433,7 +432,7 @@ async function report(
 ): Promise<number> {
   const [{ output }, isDry] = [call, call.on("dry-run")];
   const [restored, skipped] = isDry ? ["would restore", "would skip"] : ["restored", "skipped"];
-  const { keys, records, logs, existing, ended, trimmed, undated } = counts;
+  const { keys, records, logs, existing, ended, trimmed } = counts;
   const written = `${count(keys, "key")}, and ${count(records, "record")}`;
   for (const line of describeConsumers(consumers, isDry)) await output.note(line);
   const changed = consumers.length > 0 && { consumers };
@@ -450,7 +449,7 @@ async function report(
     });
   }
   if (output.format !== "text") {
-    const others = Object.entries({ overwrites, ended, trimmed, undated }).filter(([, number]) => number > 0);
+    const others = Object.entries({ overwrites, ended, trimmed }).filter(([, number]) => number > 0);
     await output.json({
       ...isDry && { dryRun: true },
       keys,
@@ -471,7 +470,6 @@ async function report(
       : `; ${existing === 1 ? "1 key or record" : `${existing} keys and records`} already existed`,
     ended === 0 ? "" : `; ${skipped} ${count(ended, "expired key")}`,
     trimmed === 0 ? "" : `; ${skipped} ${count(trimmed, "record")} that retention has deleted`,
-    undatedNote(undated),
   ].join(""));
   if (isDry) await output.note("Nothing was changed (dry run)");
   return exits.fine;

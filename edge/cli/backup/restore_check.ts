@@ -1,4 +1,4 @@
-/** The calls with which a restore begins and ends. A token without the right, an older node or another group prevents no restore. */
+/** The calls with which a restore begins and ends. A token without the right or another group prevents no restore. */
 import { CarillonError } from "../../../core/errors.ts";
 import { formatPosition, parsePosition, start } from "../../../core/position.ts";
 import { errorFrom, withoutNext } from "../../../core/reasons.ts";
@@ -19,9 +19,9 @@ export async function announceRestore(
 ): Promise<void> {
   const replaces = isEmpty && await isOfAnotherCluster(call, kv, head);
   const reason = await admin.announceRestore({ ...timeoutOf(call), ...replaces && { replaces } })
-    .then(({ announced }) => announced ? null : "some nodes are not upgraded", (error) => {
+    .then(() => null, (error) => {
       // Every group has just responded, so the failure is temporary, and the restore can be repeated as it is.
-      if (isEmpty && error?.code !== "forbidden" && error?.code !== "not-found") throw error;
+      if (isEmpty && error?.code !== "forbidden") throw error;
       return reasonOf(error);
     });
   if (reason === null) return;
@@ -82,5 +82,5 @@ export async function checkCluster(
 
 function reasonOf(error: unknown): string {
   if (!(error instanceof CarillonError) || error.code === "cancelled") throw error;
-  return error.code === "not-found" ? "the node runs an earlier release" : withoutNext(error);
+  return withoutNext(error);
 }

@@ -19,7 +19,7 @@ export interface CredentialsResult {
 export const noCredentials: string =
   "! This backup has no credentials, because the node could not read them. A restore brings back no tokens or issuers";
 
-const refusals: readonly string[] = ["bad-request", "forbidden", "too-large", "not-found"];
+const refusals: readonly string[] = ["bad-request", "forbidden", "too-large"];
 
 /** Whether the audit trail shows that one of these was revoked here. A cluster may have lost only its data. */
 export async function hasRevoked(call: Call, admin: Admin, saved: readonly Credential[]): Promise<boolean> {

@@ -36,17 +36,15 @@ const pollMs = 100;
 const pollMsMax = 400;
 const logsAtOnce = 32;
 /**
- * `batch` moves are started, `atOnce` at a time, once at most `openMax` are left. A move takes seconds between regions, so many
- * must overlap. A cluster allows 1024 unfinished jobs, and an earlier release 256 moves.
+ * Moves are started `batch` at a time, once at most `openMax` are left. A move takes seconds between regions, so many must
+ * overlap. A cluster allows 1024 unfinished jobs.
  */
-const pacing = {
-  concurrent: { atOnce: 384, batch: 384, openMax: 512 },
-  serial: { atOnce: 1, batch: 64, openMax: 128 },
-} as const;
+const batch = 384;
+const openMax = 512;
 /** Later changes are only counted. */
 const notesMax = 100;
-/** The cluster will not make this change, however often it is asked. The last two come from earlier releases. */
-const refusals: readonly string[] = ["bad-request", "forbidden", "config", "not-found"];
+/** The cluster will not make this change, however often it is asked. */
+const refusals: readonly string[] = ["bad-request", "forbidden", "config"];
 
 export async function restoreLayout(
   call: Call,
@@ -98,7 +96,7 @@ export async function restoreLayout(
     try {
       const { version } = await retriesOn(call.runtime)(() =>
         step.run(admin, timeoutOf(call)).catch((error) => {
-          // Only now, since nodes of earlier releases neither need nor know the option.
+          // Only now, since the option also exempts the move from the quota of ranges.
           if (!step.isMove || reasonOf(error)?.kind !== "closed-target") throw error;
           const options = { ...timeoutOf(call), restores: true };
           return step.run(admin, options);
@@ -110,17 +108,13 @@ export async function restoreLayout(
       return version;
     } catch (error) {
       if (!isRefusal(error)) throw unfinished(error);
-      const why = "allowed" in error.facts ? "the node runs an earlier release" : error.message;
-      failures.push(`could not ${step.text}: ${why}`);
+      failures.push(`could not ${step.text}: ${error.message}`);
       return 0;
     }
   };
   const commit = async (steps: readonly Step[]): Promise<ClusterConfig> => {
-    // Nodes of earlier releases commit each change by itself, so concurrent ones would conflict.
-    const { atOnce, batch, openMax } =
-      steps.length > notesMax && ((await carillon.status(timeoutOf(call))).commandLevel ?? 0) >= 4
-        ? pacing.concurrent
-        : pacing.serial;
+    // Concurrent changes would be noted in any order.
+    const atOnce = steps.length > notesMax ? batch : 1;
     const before = config;
     return await withoutLists(call, async (admin, polled) => {
       let { version } = before;

@@ -54,7 +54,7 @@ export async function restoreQuotas(
       if (mode === "report" || mode === "add" && stored.has(pattern)) continue;
       const set = (more = {}): Promise<unknown> =>
         retry(() => admin.setQuota(pattern, quota, { ...timeoutOf(call), dryRun, ...more }));
-      // Only after a refusal, since nodes of earlier releases do not know these options.
+      // Only after a refusal, since nodes of 0.5.0 do not know these options.
       await set().catch((error) =>
         error?.facts?.option ? set({ replace: true, insist: true }) : Promise.reject(error)
       );
@@ -62,7 +62,7 @@ export async function restoreQuotas(
     }
   } catch (error) {
     if (!(error instanceof CarillonError)) throw error;
-    if (!["bad-request", "forbidden", "too-large", "joining"].includes(error.code)) {
+    if (!["bad-request", "forbidden", "too-large"].includes(error.code)) {
       const remark = "; the data was restored, but the quotas and credentials may not be";
       throw extended(error, { remark }, { outcome: "unknown" });
     }

@@ -180,6 +180,6 @@ export async function finishRestore(
 
 function ifRefused(error: unknown): undefined {
   const isRefusal = error instanceof CarillonError &&
-    ["bad-request", "forbidden", "config", "not-found"].includes(error.code);
+    ["bad-request", "forbidden", "config"].includes(error.code);
   if (!isRefusal) throw error;
 }

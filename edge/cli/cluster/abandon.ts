@@ -1,7 +1,4 @@
 /** carillon recover --abandon: keeps the history of the nodes that an unfinished recovery took for lost. */
-import { CarillonError } from "../../../core/errors.ts";
-import { errorFrom } from "../../../core/reasons.ts";
-import { abandonLevel } from "../../cluster/recovery/abandon.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 
@@ -9,31 +6,16 @@ export function abandon(call: Call): Promise<number> {
   const other = ["lose", "give-up", "restoring"].find((flag) => call.text(flag) !== undefined) ??
     ["force", "repair"].find((flag) => call.on(flag));
   if (other !== undefined) call.fail(`--abandon cannot be combined with --${other}`);
-  return withNode(call, async (node) => {
-    const { admin } = node;
-    // Below that level, a node may not report a contest. It refuses the call instead.
-    const { commandLevel = 0 } = await node.status(timeoutOf(call));
+  return withNode(call, async ({ admin }) => {
     const before = await admin.recoveryStatus(timeoutOf(call));
-    if (
-      commandLevel >= abandonLevel && before.silent.length + before.losses.length === 0 && !before.forced &&
-      !before.contested
-    ) {
+    if (before.silent.length + before.losses.length === 0 && !before.forced && !before.contested) {
       if (call.output.format !== "text") await call.output.json(await admin.config(timeoutOf(call)));
       else {await call.output.line(
           "There is nothing to abandon: all nodes are up, and no recovery is unfinished",
         );}
       return exits.fine;
     }
-    const config = await admin.abandonRecovery(timeoutOf(call)).catch((error: unknown): never => {
-      if (!(error instanceof CarillonError) || error.code !== "not-found") throw error;
-      throw errorFrom("config", {
-        action: "abandon the recovery",
-        text: "this node runs an earlier release",
-        remark:
-          ". Nothing was changed. Stop the survivor, move all but node.key out of its data directory, " +
-          "and start it",
-      });
-    });
+    const config = await admin.abandonRecovery(timeoutOf(call));
     if (call.output.format !== "text") await call.output.json(config);
     else {
       await call.output.line(

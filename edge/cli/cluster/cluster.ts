@@ -108,12 +108,9 @@ export async function remove(call: Call): Promise<number> {
   );
 }
 
-/** Throws if the node would take several names for that of one unknown node. Warns of a name that a host has too. */
+/** Warns of a name that a host has too. */
 export async function configForNames(call: Call): Promise<ClusterConfig> {
   const config = await withFewRanges(call, ({ admin }) => admin.config(timeoutOf(call)));
-  if (config.pendingReasons === undefined && call.operands.length > 1) {
-    call.fail("nodes before 0.4.0 take one name at a time");
-  }
   for (const { name, region } of config.nodes.filter(({ name }) => call.operands.includes(name))) {
     const others = config.nodes.filter((node) => node.region === region && node.host === name)
       .map((node) => node.name).filter((other) => !call.operands.includes(other));
@@ -321,9 +318,9 @@ export function warnOfHistory({ output }: Call): Promise<void> {
 
 /** A move may be stuck for as long as a region is down. */
 export function pendingButMoves(config: ClusterConfig): readonly string[] {
-  // The earliest releases have one move at a time, and list it only here.
-  const ignored = config.moves === undefined ? [] : ["move", "shard-stuck"];
-  return pendingReasonsOf(config).filter(({ kind }) => !ignored.includes(kind)).map(({ text }) => text);
+  return pendingReasonsOf(config).filter(({ kind }) => kind !== "move" && kind !== "shard-stuck").map((
+    { text },
+  ) => text);
 }
 
 /** What is pending, but of the moves only those from and to these groups. */

@@ -1,6 +1,5 @@
 /** carillon nodes drain: takes nodes out of service, and asks whether they may stop. */
 import { CarillonError } from "../../../core/errors.ts";
-import { errorFrom } from "../../../core/reasons.ts";
 import type { Admin, StopAnswer } from "../../admin/api.ts";
 import { sleep } from "../../util/timer.ts";
 import { type Call, exits } from "../command.ts";
@@ -40,7 +39,7 @@ export async function drain(call: Call): Promise<number> {
     await output.note(textOf(first));
     return exitCodes[first.answer];
   }
-  const isOlder = !asks && (await configForNames(call)).pendingReasons === undefined;
+  if (!asks) await configForNames(call);
   if (call.on("undo")) {
     return await change(
       call,
@@ -59,7 +58,7 @@ export async function drain(call: Call): Promise<number> {
       return nodeDrained(now, nodes, led.map((group) => group.name));
     },
   );
-  if (code !== exits.fine || isOlder) return code;
+  if (code !== exits.fine) return code;
   // Without --wait, scripts take the exit code for that of the drain alone.
   const found = await answerWithin(call, name, leftMs).catch((error) => {
     if (asks || !(error instanceof CarillonError)) throw error;
@@ -80,7 +79,6 @@ function answerWithin(
   const poll = async (admin: Admin): Promise<StopAnswer> => {
     for (let told = "";; await sleep(call.clock, pollMs)) {
       const found = await admin.mayStop(name, timeoutOf(call)).catch((error: CarillonError) => {
-        if (error.code === "not-found") throw unsupported();
         if (!error.retryable || call.clock.mono() >= end) throw error;
         return null;
       });
@@ -101,13 +99,4 @@ function textOf({ answer, nodes, reasons }: StopAnswer): string {
     ...reasons.map(({ text }) => `  ${text}`),
     ...new Set(reasons.flatMap(({ next }) => next === undefined ? [] : `  → ${next}`)),
   ].join("\n");
-}
-
-function unsupported(): CarillonError {
-  return errorFrom("config", {
-    action: "tell whether nodes may stop",
-    text: "the node that was asked runs a release before 0.4.0",
-    remark: ". Nothing was changed",
-    next: "carillon doctor",
-  });
 }

@@ -16,7 +16,6 @@ import { keyLine, section } from "../../config/toml_text.ts";
 export function exportConfig(call: Call): Promise<number> {
   return withNode(call, async (carillon) => {
     const config = await carillon.admin.config(timeoutOf(call));
-    // A node has an id only once no release that would refuse the setting can return.
     const { clusterId } = await carillon.status(timeoutOf(call));
     if (call.output.format !== "text") await call.output.json({ ...config, clusterId });
     else {await call.output.line(
@@ -26,12 +25,12 @@ export function exportConfig(call: Call): Promise<number> {
   });
 }
 
-/** The `[[tokens]]` of the node that is asked. Only administrators may read them, and earlier releases have none. */
+/** The `[[tokens]]` of the node that is asked. Only administrators may read them. */
 async function tokenEntries(admin: Admin): Promise<readonly string[]> {
   try {
     return (await admin.credentials({ local: true })).configured.map(tokenEntry);
   } catch (error) {
-    if (error instanceof CarillonError && ["forbidden", "not-found", "config"].includes(error.code)) {
+    if (error instanceof CarillonError && ["forbidden", "config"].includes(error.code)) {
       return [];
     }
     throw error;

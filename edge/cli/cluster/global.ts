@@ -1,5 +1,4 @@
 /** carillon global …: the prefixes that survive any region, and are read locally in all. */
-import type { CarillonError } from "../../../core/errors.ts";
 import type { ClusterConfig, GlobalConfig } from "../../admin/api.ts";
 import { prefixOf, prefixRange } from "../../cluster/document/prefixes.ts";
 import { contains, overlap } from "../../cluster/document/ranges.ts";
@@ -37,11 +36,7 @@ export function addGlobal(call: Call): Promise<number> {
   };
   return change(
     call,
-    (admin, options) =>
-      admin.addGlobal(prefix, { group: call.text("group") }, options).catch((error: CarillonError) => {
-        if (error.code !== "not-found") throw error;
-        return call.fail("the node runs an earlier release, which has no global data; upgrade all nodes");
-      }),
+    (admin, options) => admin.addGlobal(prefix, { group: call.text("group") }, options),
     judge,
     showGlobal,
     (now, asked) => pendingWithMoves(now, asked.global ? [asked.global.group] : []),

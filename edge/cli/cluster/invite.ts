@@ -1,5 +1,4 @@
 /** carillon nodes invite: prints the commands that join new machines to the cluster. */
-import type { CarillonError } from "../../../core/errors.ts";
 import type { Admin } from "../../admin/api.ts";
 import { quoted } from "../../cluster/document/refusals.ts";
 import { isLoopback } from "../../config/read.ts";
@@ -134,11 +133,7 @@ async function showInvitation(call: Call, joining: Joining): Promise<void> {
 async function rootTokenWord(call: Call, admin: Admin): Promise<string | undefined> {
   const token = tokenOf(call);
   if (token === undefined) return undefined;
-  const { name } = await admin.whoami().catch((error: CarillonError) => {
-    // Earlier releases have only root tokens.
-    if (error.code !== "not-found") throw error;
-    return { name: rootName };
-  });
+  const { name } = await admin.whoami();
   const isRoot = name === rootName || name === anonymousName;
   // `$(…)` keeps quotes as they are, so the padding of base64 must not cause any.
   if (isRoot) return /^[\w+/-]+=+$/.test(token) ? token : quoted(token);

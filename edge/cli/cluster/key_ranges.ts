@@ -1,5 +1,4 @@
 /** carillon keys …: which group orders which keys, and the commands that change it. */
-import { normalized } from "../../../core/key_ranges.ts";
 import type { KeyRange } from "../../../core/topology.ts";
 import { rangesShownMax, rangesWithin } from "../../cluster/document/range_lists.ts";
 import { overlap } from "../../cluster/document/ranges.ts";
@@ -35,9 +34,7 @@ export function keys(call: Call): Promise<number> {
       call.fail(`there is no group ${JSON.stringify(only)}; carillon groups ls lists them`);
     }
     const limit = call.output.human && !call.on("all") ? rangesShownMax : Infinity;
-    // Earlier releases list the ranges of a configuration file in its order.
-    const sorted = groups.map(({ name, keys }) => ({ name, keys: normalized(keys) }));
-    const { first, count } = rangesWithin(sorted, prefixRange(prefix), limit);
+    const { first, count } = rangesWithin(groups, prefixRange(prefix), limit);
     const ranges = first.map(({ group, range }) => ({ ...range, group: group.name }));
     if (call.output.format !== "text") await call.output.json(ranges);
     else {
@@ -126,10 +123,8 @@ function changeKeys(
   jobsOf: (config: ClusterConfig) => readonly MoveJobStatus[] = () => [],
 ): Promise<number> {
   const awaited = (now: ClusterConfig, asked: ClusterConfig): readonly string[] => {
-    const { moves, pending } = now;
-    // An earlier release has one move at a time.
-    if (moves === undefined || asked.moves === undefined) return pending;
-    const numbers = asked.moves.filter((move) => isOwn(move, asked)).map(({ number }) => number);
+    const { moves = [] } = now;
+    const numbers = (asked.moves ?? []).filter((move) => isOwn(move, asked)).map(({ number }) => number);
     const jobs: (number | undefined)[] = jobsOf(asked).map(({ number }) => number);
     const own = pendingMoves({
       moves: moves.filter(({ number, job }) => numbers.includes(number) || jobs.includes(job)),

@@ -1,5 +1,4 @@
 /** carillon keys stats and keys top: the size and load of key ranges, and the hottest prefixes. */
-import { CarillonError } from "../../../core/errors.ts";
 import type { UsageReport } from "../../admin/api.ts";
 import { hottestPrefixes, prefixText, rangeTotals } from "../../admin/cluster_usage.ts";
 import { bytesText } from "../../util/units.ts";
@@ -49,11 +48,7 @@ async function finish({ output }: Call): Promise<number> {
 /** Each node counts its own clients. The first forwards the question, since the others' ports may be out of reach. */
 function reportsOf(call: Call): Promise<UsageReport[]> {
   return withNode(call, async (carillon) => {
-    const first = await carillon.admin.usage(timeoutOf(call)).catch((error: unknown) => {
-      if (!(error instanceof CarillonError) || error.code !== "not-found") throw error;
-      const why = "this node runs an earlier release; upgrade it, or ask another one";
-      throw new CarillonError("config", `Cannot report the usage of keys: ${why}`, { cause: error });
-    });
+    const first = await carillon.admin.usage(timeoutOf(call));
     const { nodes } = await carillon.status(timeoutOf(call));
     const others = nodes.filter(({ name }) => name !== first.node).map(async ({ name }) => {
       try {
@@ -62,7 +57,7 @@ function reportsOf(call: Call): Promise<UsageReport[]> {
         const response = await carillon.fetch(new Request(`http://node/v1/usage?${query}`, { headers }));
         const body = await response.json();
         if (response.ok) return [body as UsageReport];
-        throw new Error(response.status === 404 ? "it runs an earlier release" : body.detail);
+        throw new Error(body.detail);
       } catch (error) {
         await call.output.note(`The clients of node ${name} are not counted: ${(error as Error).message}`);
         return [];

@@ -2,9 +2,8 @@
 import { CarillonError, restated } from "../../../core/errors.ts";
 import { errorFrom, extended, partsOf, reworded } from "../../../core/reasons.ts";
 import { policies, retry } from "../../../services/call/retry.ts";
-import type { Admin, CheckReport, ClusterConfig, RecoveryResult, RecoveryStatus } from "../../admin/api.ts";
+import type { Admin, ClusterConfig, RecoveryResult, RecoveryStatus } from "../../admin/api.ts";
 import { pendingReasonsOf } from "../../admin/older_reasons.ts";
-import { checkCanClose } from "../../cluster/changes/restoring.ts";
 import { repairCommand } from "../../cluster/check/report.ts";
 import { quote, quoted } from "../../cluster/document/refusals.ts";
 import {
@@ -44,7 +43,6 @@ import {
   noteUnchecked,
   showLosses,
 } from "./recover/notes.ts";
-import { withCommandsCompleted } from "./recover/older_commands.ts";
 
 const pollMs = 300;
 const withinMs = 60_000;
@@ -62,8 +60,7 @@ export function recover(call: Call): Promise<number> {
       });
     }
     const { next, note } = partsOf(error);
-    if (next !== undefined) throw reworded(error, { next: completed(call, next), note });
-    throw withCommandsCompleted(error, (command) => completed(call, command));
+    throw next === undefined ? error : reworded(error, { next: completed(call, next), note });
   });
 }
 
@@ -81,9 +78,8 @@ function recoverLost(call: Call): Promise<number> {
     const { admin } = node;
     const lost = namesIn(call, "lose");
     const giveUp = namesIn(call, "give-up");
-    if (call.text("restoring") !== undefined) {
-      if (giveUp === undefined) call.fail("--restoring needs --give-up");
-      checkCanClose((await node.status(timeoutOf(call))).commandLevel ?? 0);
+    if (call.text("restoring") !== undefined && giveUp === undefined) {
+      call.fail("--restoring needs --give-up");
     }
     const config = await admin.config(timeoutOf(call)).catch(async (error) => {
       if (!isSilence(error)) throw error;
@@ -171,7 +167,6 @@ async function carryOut(
   return result;
 }
 
-/** Rollouts of earlier releases look for the words "every group has a quorum". */
 async function nothingToRecover(call: Call, admin: Admin, evidence: Evidence): Promise<CarillonError> {
   const split = twoHistories(evidence);
   if (split !== null) {
@@ -186,7 +181,7 @@ async function nothingToRecover(call: Call, admin: Admin, evidence: Evidence): P
   }
   const stalled = noCoordinator(evidence);
   // An earlier recovery may have been interrupted before its repair, or have had none.
-  const damage = stalled === null ? await damageOf(call, admin) : [];
+  const damage = stalled === null ? (await admin.check(timeoutOf(call))).findings : [];
   const diagnosis = diagnose(evidence, damage);
   const step = firstSteps[diagnosis.kind];
   const reason = stalled !== null
@@ -247,7 +242,7 @@ function checkLost(lost: readonly string[], { nodes }: ClusterConfig, status: Re
   const live = nodes.find(({ name, state }) =>
     lost.includes(name) && !missing.includes(name) && state !== "invited"
   );
-  // A wiped node looks healthy once its groups are forced, which an older node does not report.
+  // A wiped node looks healthy once its groups are forced.
   const mayBeRepeat = (forced !== undefined || removed === undefined) &&
     silent.every((name) => lost.includes(name));
   if (live !== undefined && !mayBeRepeat) refuseReachable([live.name], { next });
@@ -262,7 +257,7 @@ function repair(call: Call): Promise<number> {
   }
   return withNode(call, async ({ admin }) => {
     const { output } = call;
-    const run = () => persistently(call, () => admin.repair(timeoutOf(call))).catch(explainOldNode);
+    const run = () => persistently(call, () => admin.repair(timeoutOf(call)));
     const report = await interruptible(call, "the repair", run, "", at(call, repairCommand));
     const { repaired, findings, unchecked } = report;
     const isFine = findings.length + unchecked.length === 0;
@@ -277,24 +272,6 @@ function repair(call: Call): Promise<number> {
     await noteUnchecked(call, unchecked);
     return isFine ? exits.fine : exits.failed;
   });
-}
-
-function explainOldNode(error: unknown): never {
-  if (!(error instanceof CarillonError) || error.code !== "not-found") throw error;
-  throw errorFrom("config", {
-    action: "repair the cluster",
-    text: "upgrade all nodes to 0.3.0 first",
-    remark: ". Nothing was changed",
-    next: "carillon rollout up --help",
-  });
-}
-
-/** A node before 0.3.0 cannot check the cluster. */
-async function damageOf(call: Call, admin: Admin): Promise<CheckReport["findings"]> {
-  const report = await admin.check(timeoutOf(call)).catch((error) => {
-    if (!(error instanceof CarillonError) || error.code !== "not-found") throw error;
-  });
-  return report?.findings ?? [];
 }
 
 /** Throws a retryable error while commands may still wait for a group that was given up. */

@@ -33,9 +33,6 @@ const joinMs = 60_000;
 export function regions(call: Call): Promise<number> {
   return (call.output.human ? withFewRanges : withNode)(call, async (carillon) => {
     const config = await carillon.admin.config(timeoutOf(call));
-    if (config.regions === undefined) {
-      call.fail("the node runs an earlier release, which has no regions; upgrade it");
-    }
     if (call.output.format !== "text") await call.output.json(config.regions);
     else {
       await showRegions(call, config);

@@ -27,15 +27,9 @@ export function erasure(call: Call): Promise<number> {
 /** Waits for the erasure if the command has --wait, and otherwise tells how to. It writes only to stderr. */
 export async function reportErasure(call: Call, carillon: Erasing, id: string | undefined): Promise<void> {
   const { output } = call;
+  if (id === undefined) return;
   if (!call.on("wait")) {
-    if (id !== undefined) {
-      await output.note(`To wait until no node has the old values: carillon erasure ${id} --wait`);
-    }
-    return;
-  }
-  if (id === undefined) {
-    const why = "the node runs a release before 0.4.0. The command itself has succeeded";
-    throw new CarillonError("joining", `Cannot wait for the erasure: ${why}`, { outcome: "applied" });
+    return await output.note(`To wait until no node has the old values: carillon erasure ${id} --wait`);
   }
   const { elsewhere } = await untilErased(call, carillon, id);
   await output.note(

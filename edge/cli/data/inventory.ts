@@ -147,7 +147,7 @@ function counts({ name, waiting, leased, done, retried, failed, needed }: Consum
 async function finish({ output }: Call, unavailable: readonly string[]): Promise<number> {
   if (unavailable.length === 0) return exits.fine;
   await output.note(
-    `The list lacks these groups, which are unavailable or run an earlier release: ${unavailable.join(", ")}`,
+    `The list lacks these groups, which are unavailable: ${unavailable.join(", ")}`,
   );
   return exits.failed;
 }

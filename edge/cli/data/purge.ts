@@ -1,5 +1,4 @@
 /** carillon kv purge and log purge: erase deleted and replaced values. */
-import { CarillonError } from "../../../core/errors.ts";
 import type { Purged, PurgingKv } from "../../../services/api.ts";
 import { parseLogName } from "../../../services/log/names.ts";
 import { reportErasure } from "./erasure.ts";
@@ -30,10 +29,6 @@ export async function purgeLog(connected: Connected): Promise<void> {
     timeoutMs === undefined ? {} : { timeoutMs },
   );
   await output.note(`This has also purged the old values of the key ${JSON.stringify(name)}, if it had any`);
-  if (result.erasure === undefined) {
-    const why = "the node runs a release before 0.4.0; upgrade all nodes, and repeat the command";
-    throw new CarillonError("joining", `Cannot erase the records of log "${name}": ${why}`);
-  }
   await report(connected, result);
 }
 

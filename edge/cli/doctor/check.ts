@@ -16,7 +16,6 @@ export async function checkFindings(admin: Pick<Admin, "check">, urlFlag: string
     return problems.length > 0 ? problems : [fine(what, "agree with each other and the configuration")];
   } catch (error) {
     if (!(error instanceof CarillonError)) throw error;
-    const reason = error.code === "not-found" ? "the node is older than 0.3.0" : error.message;
-    return [warning(what, `are unchecked: ${reason}`, null)];
+    return [warning(what, `are unchecked: ${error.message}`, null)];
   }
 }

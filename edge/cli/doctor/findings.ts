@@ -10,7 +10,6 @@ import { exactBytes } from "../../network/link/udp/mtu.ts";
 import { shellWord } from "../../util/escape.ts";
 import { span } from "../../util/units.ts";
 import { startCommand } from "./deployed.ts";
-import { causeAndSteps } from "./older_releases.ts";
 import type { Quantiles } from "./samples.ts";
 import { deploymentOf, type Setup } from "./setup.ts";
 import type { RecordTurnover } from "./idempotency.ts";
@@ -37,7 +36,6 @@ export interface Report {
   /** Latency of journal syncs. */
   readonly syncs: Quantiles | null;
   readonly diskFull: boolean;
-  /** Null for an older release. */
   readonly listener?: Listener | null;
   /** In Unix time; null without TLS. */
   readonly certificateExpiresAtMs?: number | null;
@@ -49,7 +47,6 @@ export interface Report {
   readonly states?: States;
   readonly shares?: readonly SharedResource[];
   readonly turnovers?: readonly RecordTurnover[];
-  /** Absent for an older release. */
   readonly memory?: MemoryStatus;
   readonly history?: readonly HistoryStatus[];
   readonly writes?: WriteReport | null;
@@ -135,7 +132,11 @@ function ofReleases(reports: readonly Report[]): Finding[] {
   const byNode = new Map(
     reports.flatMap(({ refusals = [] }) => refusals.map((one) => [one.name, one.refusal])),
   );
-  return [...byNode.values()].map((refusal) => wrong("release", ...causeAndSteps(refusal)));
+  // A refusal is one sentence with the cause, and then the steps.
+  return [...byNode.values()].map((refusal) => {
+    const [cause, ...steps] = refusal.split(". ");
+    return wrong("release", cause!, steps.join(". "));
+  });
 }
 
 function ofBlocked(reports: readonly Report[]): Finding[] {

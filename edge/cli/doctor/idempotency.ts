@@ -15,7 +15,6 @@ export interface RecordTurnover extends Named {
 /** Records may last for a day. Below this, the retry after an ordinary outage would find none. */
 const keptMsMin = 10 * 60_000;
 
-/** None for an earlier release. */
 export function turnoversIn(metrics: string): RecordTurnover[] {
   const pattern =
     /^carillon_idempotency_largest\{(group="([^"]+)",merges="[^"]*"),credential="([\w.-]*)",kind="(\w+)",subject="((?:[^"\\]|\\.)*)"\} (\d+)$/gm;

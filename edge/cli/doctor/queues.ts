@@ -8,7 +8,7 @@ import { type Finding, fine, warning } from "./findings.ts";
 
 const shownMax = 5;
 
-/** None for an earlier release, or a token that may not read logs. */
+/** None for a token that may not read logs. */
 export async function queueFindings(carillon: Pick<Inventory, "queues">): Promise<Finding[]> {
   const page = await carillon.queues({ timeoutMs: 2_000 }).catch((error: unknown) => {
     if (error instanceof CarillonError) return null;

@@ -15,7 +15,7 @@ export async function patternFindings(admin: Pick<Admin, "quotas">, urlFlag: str
     });
   } catch (error) {
     if (!(error instanceof CarillonError)) throw error;
-    // The node is of an earlier release or cut off, or the token may not read the rules.
+    // The node is cut off, or the token may not read the rules.
     return [];
   }
 }

@@ -32,7 +32,7 @@ export function certificateExpiryIn(metrics: string): number | null {
   return seconds === undefined ? null : Number(seconds) * 1_000;
 }
 
-/** See `Times`. Both are 0 for an older release. */
+/** See `Times`. */
 export function timeIn(metrics: string): { readonly errorMs: number; readonly shiftMs: number } {
   const ms = (name: string): number =>
     Number(new RegExp(`^carillon_clock_${name}_seconds (\\S+)$`, "m").exec(metrics)?.[1] ?? 0) * 1_000;

@@ -9,9 +9,7 @@ import { type Finding, fine, warning } from "./findings.ts";
 import { failingTogether } from "../../cluster/document/survival.ts";
 import { configuredSurvival, idsIn } from "../../cluster/regions/view.ts";
 
-type Status = Pick<ClusterStatus, "nodes" | "commandLevel">;
-
-const shardsLevel = 4;
+type Status = Pick<ClusterStatus, "nodes">;
 
 export function shardFindings(
   cluster: ClusterConfig,
@@ -21,9 +19,7 @@ export function shardFindings(
   const regions = (cluster.regions ?? []).filter(({ policy }) => policy?.state !== "leaving");
   return [
     ...regions.flatMap((region) => {
-      if (region.policy?.shards === undefined) {
-        return ofUnsharded(cluster, region, status);
-      }
+      if (region.policy?.shards === undefined) return ofUnsharded(cluster, region);
       const missing = missingShards(cluster, region);
       const findings = [
         ...ofLent(cluster, region),
@@ -64,15 +60,10 @@ export function missingShards(
 }
 
 /** Suggests shards for a region whose only group is on all its nodes. One that was split by hand gets no advice. */
-function ofUnsharded(cluster: ClusterConfig, region: RegionConfig, { commandLevel = 0 }: Status): Finding[] {
+function ofUnsharded(cluster: ClusterConfig, region: RegionConfig): Finding[] {
   const { name, policy, groups: [group, ...others] } = region;
   const members = cluster.nodes.filter((node) => node.region === name && node.state === "member");
-  if (
-    group === undefined || members.length <= nodesPerShard || cluster.merge !== "ts" ||
-    commandLevel < shardsLevel
-  ) {
-    return [];
-  }
+  if (group === undefined || members.length <= nodesPerShard || cluster.merge !== "ts") return [];
   const replicas = homeReplicas(cluster, region, group);
   const isElsewhere = policy === null && region.storedIn.length > 1;
   if (others.length > 0 || isElsewhere || members.some((node) => !replicas.includes(node.name))) return [];

@@ -4,7 +4,7 @@ import { isThere, readTextIfThere, readTextNow, replacePrivateText } from "../..
 import { every } from "../../util/timer.ts";
 import type { Call } from "../command.ts";
 
-/** The image sets it. Earlier releases would warn of a name that begins with `CARILLON_`. */
+/** The image sets it. It is no setting, so its name does not begin with `CARILLON_`. */
 export const readyFileVariable = "IMAGE_READY_FILE";
 /** Where the volume of a node is mounted. It has the node's key, and the data below `data`. */
 export const volume = "/var/lib/carillon";

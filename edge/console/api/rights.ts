@@ -78,7 +78,5 @@ export function useCaller(isAccepted: boolean): Caller {
   const hasToken = token() !== "";
   const { value, problem } = usePoll<Identity>(isAccepted && hasToken ? "/v1/whoami" : null, pollMs);
   const granted = useMemo(() => value === null ? null : new Permissions(value.grants), [value]);
-  // During an upgrade, a proxy may reach a node of an older release. Those have only root tokens.
-  const isUnrestricted = !hasToken || problem?.status === 404;
-  return { identity: value, permissions: granted ?? (isUnrestricted ? everything : null), problem };
+  return { identity: value, permissions: granted ?? (hasToken ? null : everything), problem };
 }

@@ -73,14 +73,7 @@ export function listingsOf(
     ),
     reachable: new Set(status.nodes.filter(({ connected }) => connected).map(({ name }) => name)),
   };
-  // During an upgrade, a proxy may reach a node of an older release, which reports no regions.
-  return [
-    ...config.regions ? [regions(state)] : [],
-    ...shards(state, balance),
-    members(state),
-    groups(state),
-    ranges(state, search),
-  ];
+  return [regions(state), ...shards(state, balance), members(state), groups(state), ranges(state, search)];
 }
 
 function regions(state: State): Listing {

@@ -4,7 +4,6 @@ import { useLayoutEffect, useRef } from "preact/hooks";
 import type { JobChanged, JobState } from "../../../services/api.ts";
 import { asProblem, requestJson } from "../api/request.ts";
 import { type Job, jobsPath, stateNames } from "./listing.ts";
-import { explained } from "./older_nodes.ts";
 
 export type Action = "Run now" | "Replay" | "Cancel" | "Discard";
 
@@ -40,7 +39,7 @@ export async function apply(log: string, { job, action }: Change): Promise<Outco
     );
     return { job, isChanged: changed, text: changed ? applied(action, state) : refused(state) };
   } catch (error) {
-    const { message, facts } = explained(asProblem(error))!;
+    const { message, facts } = asProblem(error);
     // Only the node's own error response can rule out that the change was applied.
     const doubt = (facts["outcome"] ?? "unknown") === "unknown"
       ? ". The change may have been applied: check the job's state before you repeat it."

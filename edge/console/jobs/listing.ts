@@ -3,7 +3,6 @@ import type { JobInfo, JobState } from "../../../services/api.ts";
 import { parseJobKey } from "../../../services/queue/job_key.ts";
 import { type Polled, usePoll } from "../api/live.ts";
 import { type Selection, withoutEmpty } from "../data/job_selection.ts";
-import { explained } from "./older_nodes.ts";
 
 /** A job as JSON. */
 export interface Job extends Omit<JobInfo, "log" | "bytes" | "text" | "json" | "value"> {
@@ -44,7 +43,7 @@ export function useJobs(selection: Required<Selection>, again: unknown): Listing
   const keyPath = cursor === "" && isKey(find.trim()) ? pathWith({ key: find.trim() }) : null;
   const page = usePoll<JobPage>(path, pollMs, again);
   const byKey = usePoll<JobPage>(keyPath, pollMs, again);
-  const problem = explained(page.problem ?? byKey.problem);
+  const problem = page.problem ?? byKey.problem;
   if (keyPath === null) return { value: page.value, problem, path };
   if (page.value === null || byKey.value === null) return { value: null, problem, path: keyPath };
   const found = byKey.value.jobs;

@@ -321,8 +321,8 @@ function reusing<T extends Credential>(before: readonly T[], next: readonly T[])
   });
 }
 
-/** A release that knows only format 1 would ignore `requires`, and accept the JWTs that it excludes. */
-export function formatOf(credentials: readonly Credential[]): 1 | 2 {
+/** Format 2 has `requires`. A reader that ignored it would accept the JWTs that it excludes. */
+function formatOf(credentials: readonly Credential[]): 1 | 2 {
   return credentials.some(({ issuer }) => issuer?.requires !== undefined) ? 2 : 1;
 }
 

@@ -8,7 +8,6 @@
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
-import { causeOfCompaction } from "../../../core/older_messages.ts";
 import { formatPosition, latest } from "../../../core/position.ts";
 import { errorFrom, reasonOf, reworded } from "../../../core/reasons.ts";
 import { groupById } from "../../../core/topology.ts";
@@ -108,10 +107,9 @@ async function begin(context: Context, target: Target, to: Version, options: Cal
     if (isDry || oldestIn(error) !== "") release(context, keys, name);
     if (oldestIn(error) === "") throw error;
     const reason = reasonOf(error);
-    const cause = reason?.kind === "history-ended"
+    const text = reason?.kind === "history-ended"
       ? reason.text
-      : causeOfCompaction((error as Error).message);
-    const text = cause ?? `their history reaches back only to ${oldestIn(error)}`;
+      : `their history reaches back only to ${oldestIn(error)}`;
     throw withReach(
       context,
       reworded(error as CarillonError, {

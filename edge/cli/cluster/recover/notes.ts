@@ -100,7 +100,7 @@ export async function noteResult(
   result: RecoveryResult,
 ): Promise<void> {
   const { output } = call;
-  const { repaired = [], unchecked } = result;
+  const { repaired = [], unchecked = [] } = result;
   if (output.format === "text") {
     const kept = lost.filter((name) => result.nodes.some((one) => one.name === name));
     const parts = lost.filter((name) => !kept.includes(name));
@@ -121,12 +121,7 @@ export async function noteResult(
       }`,
     );
   }
-  if (unchecked === undefined) {
-    const command = at(call, repairCommand);
-    await output.note(
-      `The groups are unchecked, because the node is older than 0.3.0. After upgrading, run: ${command}`,
-    );
-  } else await noteUnchecked(call, unchecked);
+  await noteUnchecked(call, unchecked);
 }
 
 /** Also for the groups that earlier commands have given up, since those may have failed before they said so. */

@@ -5,7 +5,6 @@
 import { CarillonError } from "../../../../core/errors.ts";
 import type { NodeId } from "../../../../core/ids.ts";
 import { mark } from "../../../../core/mark.ts";
-import { attemptOfMove } from "../../../../core/older_messages.ts";
 import { groupName, type GroupSpec } from "../../../../core/topology.ts";
 import type { NodeView } from "../../../../core/view.ts";
 import type { FailedMove } from "../../document/config_view.ts";
@@ -109,7 +108,10 @@ export function emptyingProblem(document: ClusterDocument, policy: RegionPolicy)
   if (failure === undefined || isMoving(document, policy.emptying!)) return null;
   if (nextTarget(document, policy, []) !== undefined) return null;
   const { attempt, message } = failure;
-  const reason = attempt ? `${attempt.action}: ${attempt.cause}` : attemptOfMove(message);
+  // The failures that 0.3.0 has stored have only a message.
+  const reason = attempt
+    ? `${attempt.action}: ${attempt.cause}`
+    : /^Cannot (.*)\. The move was cancelled/s.exec(message)?.[1];
   return `shard ${groupName(document, policy.emptying!)} is not being emptied: it cannot ${
     reason ?? "move its data"
   }. ` +

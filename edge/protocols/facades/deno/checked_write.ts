@@ -1,7 +1,6 @@
 /**
- * Arithmetic without updates, which need command level 3: reads the entries, computes here, and checks their versions.
- * Later it serves only writes that compute a number and then delete it or set another kind of value, and those
- * whose operands are invalid.
+ * Arithmetic without updates: reads the entries, computes here, and checks their versions. It serves writes that compute
+ * a number and then delete it or set another kind of value, and those whose operands are invalid.
  */
 import { CarillonError } from "../../../../core/errors.ts";
 import { errorFrom } from "../../../../core/reasons.ts";

@@ -11,7 +11,7 @@ import type { Service } from "../../../access/service.ts";
 import { type Platform, randomId, sleep } from "../../../util/timer.ts";
 import type { KeyChange } from "./mutations.ts";
 
-export type Writer = Pick<Service, "kv" | "txn" | "supports">;
+export type Writer = Pick<Service, "kv" | "txn">;
 
 export interface Write {
   readonly platform: Platform;

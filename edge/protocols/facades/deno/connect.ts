@@ -43,8 +43,7 @@ export async function answer(platform: Platform, service: Service, call: Call): 
   const type = "application/x-protobuf";
   switch (method) {
     case undefined:
-      // The client may reach any node through a load balancer, and earlier releases lack the eventual endpoint.
-      return { type: "application/json", body: metadata(call, await hasLevel3(service)) };
+      return { type: "application/json", body: metadata(call) };
     case "snapshot_read":
       return { type, body: await snapshotRead(service, prefix, body, isEventual) };
     case "atomic_write":
@@ -60,15 +59,7 @@ export async function answer(platform: Platform, service: Service, call: Call): 
   }
 }
 
-async function hasLevel3(service: Service): Promise<boolean> {
-  try {
-    return await service.supports(3, { timeoutMs: 1_000 });
-  } catch {
-    return false;
-  }
-}
-
-function metadata({ database, token, body, nowMs }: Call, hasEventual: boolean): string {
+function metadata({ database, token, body, nowMs }: Call): string {
   let offered: unknown;
   try {
     offered = JSON.parse(new TextDecoder().decode(body))?.supportedVersions;
@@ -85,7 +76,7 @@ function metadata({ database, token, body, nowMs }: Call, hasEventual: boolean):
     databaseId: digits.replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-"),
     endpoints: [
       { url: `./${database}`, consistency: "strong" },
-      ...hasEventual ? [{ url: `./${database}${eventualSuffix}`, consistency: "eventual" }] : [],
+      { url: `./${database}${eventualSuffix}`, consistency: "eventual" },
     ],
     // Clients refuse an empty token.
     token: token || "none",

@@ -99,11 +99,6 @@ export function noU64(how: string): string {
   return `Failed to perform '${how}' mutation on a non-U64 value in the database`;
 }
 
-/** Whether the change reads or writes a `KvU64`. */
-export function counts({ steps }: KeyChange): boolean {
-  return steps.some((step) => step !== null && ("how" in step || u64Of(step) !== null));
-}
-
 /** An update has a number as its result, so it cannot test the entry and then write something else. */
 export function fitsUpdate(change: KeyChange, written: Written): boolean {
   return !readsEntry(change) || written !== null && u64Of(written) !== null;

@@ -9,7 +9,7 @@ import { applyChecked } from "./checked_write.ts";
 import { commitOnce, type Write, type Writer } from "./commit.ts";
 import { checkCount, storedKey } from "./keys.ts";
 import { AtomicWrite, AtomicWriteOutput, checkFailure, success } from "./messages.ts";
-import { addUpdate, changesOf, counts, fitsUpdate, isArithmetic, noU64, resultOf } from "./mutations.ts";
+import { addUpdate, changesOf, fitsUpdate, isArithmetic, noU64, resultOf } from "./mutations.ts";
 import { stampOf, versionOf } from "./values.ts";
 
 /** Deno's limits. */
@@ -68,8 +68,7 @@ async function apply(service: Writer, write: Write): Promise<TxnResult> {
   const results = changes.map((change) => resultOf(change, null));
   if (
     !results.every((result) => typeof result !== "string") ||
-    !changes.every((change, at) => fitsUpdate(change, results[at]!)) ||
-    changes.some(counts) && !await service.supports(3)
+    !changes.every((change, at) => fitsUpdate(change, results[at]!))
   ) return await applyChecked(service, write);
   const build = (): Txn => {
     const txn = service.txn();

@@ -209,7 +209,7 @@ async function revokeInSteps(
     if (endsFirst) {
       await authorizeEnd(call, snapshot, id, txn);
       txn.put(grantedKey, { json: { ttl: 0 } });
-    } else if (isLast && conflicts < conflictsMax && call.facade.revisions.isCounting) {
+    } else if (isLast && conflicts < conflictsMax) {
       const [attached, spared]: [string[], string[]] = [[], []];
       for await (const { key, version, isAttached } of attachments(call, snapshot, id, batch)) {
         if (version !== null) (isAttached ? attached : spared).push(key);

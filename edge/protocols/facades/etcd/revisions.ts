@@ -1,6 +1,6 @@
 /**
  * Converts between etcd's revisions and positions (docs/design/adapters.md). The revision at a position is the value that the
- * counter's entry had there. Until the cluster has command level 3 there is no counter, and it is the timestamp.
+ * counter's entry had there. Before the counter began, as in the history that 0.1.x has stored, it is the timestamp.
  */
 import { CarillonError } from "../../../../core/errors.ts";
 import type { GroupId, Micros } from "../../../../core/ids.ts";
@@ -41,7 +41,6 @@ export class Revisions {
   readonly #host: Host;
   /** The latest counter that has been seen, and the last position at which it is known to be current. */
   #latest: { readonly counter: Counter; until: Version } | null = null;
-  #isCounting = false;
   /** The group in which the counter was found. One that replaces a lost group has none. */
   #countedIn: GroupId = 0;
   #preparing: Promise<void> | null = null;
@@ -51,14 +50,9 @@ export class Revisions {
     this.#host = host;
   }
 
-  /** Whether the replicas count, and apply etcd's writes themselves. */
-  get isCounting(): boolean {
-    return this.#isCounting;
-  }
-
   /** Whether `prepare` has nothing to do. */
   get isPrepared(): boolean {
-    return this.#isCounting && this.#countedIn === this.#host.home();
+    return this.#countedIn === this.#host.home();
   }
 
   /** The revision to which the counter last jumped, after a restore or a recovery; otherwise at most 1. */
@@ -67,7 +61,7 @@ export class Revisions {
     return counter === undefined || counter.first === counter.beganAt ? 0 : counter.first;
   }
 
-  /** Makes the replicas count if the cluster can. Call it before a client gets a revision. */
+  /** Makes the replicas count. Call it before a client gets a revision. */
   prepare(call: { options(): CallOptions }): Promise<void> {
     // The callers have not been admitted yet, so they share one attempt.
     return this.#preparing ??= this.#prepare(call).finally(() => this.#preparing = null);
@@ -75,9 +69,9 @@ export class Revisions {
 
   async #prepare(call: { options(): CallOptions }): Promise<void> {
     const { service } = this.#host.own;
-    while (!this.isPrepared && await this.#canCount(call)) {
+    while (!this.isPrepared) {
       const home = this.#host.home();
-      const found = (): void => void ([this.#isCounting, this.#countedIn] = [true, home]);
+      const found = (): void => void (this.#countedIn = home);
       const { entry, position } = await service.kv.read(counterKey, {
         consistency: "local",
         ...call.options(),
@@ -89,19 +83,6 @@ export class Revisions {
       if (!result.ok) await sleep(this.#host.clock, beginRetryMs);
       else if (await this.#counterAt(result.position, call.options()).catch(nullIfCompacted) !== null) {
         found();
-      }
-    }
-  }
-
-  /** Waits while a new cluster is starting: that begins at 1, so it must not hand out a timestamp before. */
-  async #canCount(call: { options(): CallOptions }): Promise<boolean> {
-    for (let starting: unknown;; await sleep(this.#host.clock, beginRetryMs)) {
-      try {
-        return await this.#host.own.service.supports(3, call.options(), true);
-      } catch (error) {
-        // Unlike the timeout, that error names the missing nodes.
-        if (!hasCode(error, "joining")) throw hasCode(error, "timeout") ? starting ?? error : error;
-        starting = error;
       }
     }
   }

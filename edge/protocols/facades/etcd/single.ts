@@ -32,7 +32,7 @@ export async function put(call: Call, request: m.PutRequest): Promise<Response<"
   const { key, value, lease } = request;
   const isPlain = key.length > 0 && lease === 0n && !request.ignore_value && !request.ignore_lease &&
     !request.prev_kv;
-  if (isPlain && call.facade.revisions.isCounting) {
+  if (isPlain) {
     const result = await call.txn().etcd(asKey(storedKey(key)), { name: "put", lease: "", value }).commit(
       call.writeOptions(),
     );

@@ -18,7 +18,6 @@ import {
   attachedKey,
   boundsOf,
   compactedKey,
-  contentOf,
   grantedPrefix,
   leaseName,
   noBytes,
@@ -51,9 +50,8 @@ export function transact(call: Call, request: m.TxnRequest): Promise<m.TxnRespon
   call.authorize(needs);
   const written = needs.filter(({ right }) => right === "write").map(({ from }) => from);
   if (written.length === 0) return attempts(call, request, isSerializable ? local : linearizable, false);
-  return call.facade.revisions.isCounting && !needsChecks
-    ? attempts(call, request, local, true)
-    : call.facade.inTurn(written, () => attempts(call, request, local, true));
+  const run = (): Promise<m.TxnResponse> => attempts(call, request, local, true);
+  return needsChecks ? call.facade.inTurn(written, run) : run();
 }
 
 /** `isTentative`: the first snapshot may be stale. */
@@ -151,8 +149,6 @@ class Attempt {
   readonly #call: Call;
   readonly #snapshot: Snapshot;
   readonly #budget = new ReadBudget();
-  /** Otherwise, the replicas do not know etcd's operations, and every write checks what it replaces. */
-  readonly #isCounting: boolean;
   readonly #entries = new Map<string, Entry | null>();
   /** The keys whose versions are checked, and the compares that the replicas repeat. */
   readonly #checkedKeys = new Set<string>();
@@ -167,7 +163,6 @@ class Attempt {
   constructor(call: Call, snapshot: Snapshot) {
     this.#call = call;
     this.#snapshot = snapshot;
-    this.#isCounting = call.facade.revisions.isCounting;
   }
 
   get hasWrites(): boolean {
@@ -183,10 +178,7 @@ class Attempt {
     for (const read of this.#historicalReads) await read();
     return async (committed) => {
       if (committed !== null) {
-        const header = this.#isCounting
-          ? this.#call.facade.header(numberIn(committed.results.at(-1)!))
-          : await this.#call.headerAt(committed.position);
-        return await respond(header, committed);
+        return await respond(this.#call.facade.header(numberIn(committed.results.at(-1)!)), committed);
       }
       // The position is known only after the first read, so the header is completed afterwards.
       const header = { ...this.#call.facade.header(0) };
@@ -200,7 +192,7 @@ class Attempt {
     if (usesReserve) this.#txn.check(reserveKey, null);
     for (const key of this.#checkedKeys) this.#txn.check(asKey(key), this.#entries.get(key)!);
     for (const [key, compare] of this.#compares) this.#txn.etcd(asKey(key), compare);
-    if (this.#isCounting) this.#txn.etcd(asKey(this.#writes[0]!.from), { name: "revision" });
+    this.#txn.etcd(asKey(this.#writes[0]!.from), { name: "revision" });
     return this.#txn.commit(this.#call.writeOptions());
   }
 
@@ -220,7 +212,7 @@ class Attempt {
   async #operation(op: m.RequestOp): Promise<Respond<m.ResponseOp>> {
     if (op.request_put) return await this.#put(op.request_put);
     if (op.request_range) return this.#range(op.request_range);
-    if (op.request_delete_range) return await this.#delete(op.request_delete_range);
+    if (op.request_delete_range) return this.#delete(op.request_delete_range);
     const respond = await this.#branch(op.request_txn!);
     return async (header, committed) => ({ response_txn: await respond(header, committed) });
   }
@@ -229,7 +221,7 @@ class Attempt {
     const name = compareFields[compare.target]!, orders = satisfying[compare.result]!;
     const isSatisfied = (kv: m.KeyValue): boolean =>
       (orders & 1 << Math.sign(compareValues(kv[name], compare[name])) + 1) !== 0;
-    const field = this.#isCounting ? comparedField(compare) : null;
+    const field = comparedField(compare);
     if (field === null) {
       const kvs = await this.#checked(compare);
       return kvs.length === 0 ? name !== "value" && isSatisfied(absent) : kvs.every(isSatisfied);
@@ -244,7 +236,7 @@ class Attempt {
   async #put(request: m.PutRequest): Promise<Respond<m.ResponseOp>> {
     const { key, ignore_value: keepsValue, ignore_lease: keepsLease } = request;
     const span = { key, range_end: noBytes }, keys = storedRange(span);
-    const [previous] = keepsValue || !this.#isCounting ? await this.#checked(span) : [];
+    const [previous] = keepsValue ? await this.#checked(span) : [];
     const exists = { ...absent, ...span, target: 0, result: 1 };
     if ((keepsValue || keepsLease) && !await this.#holds(exists)) throw etcdError("keyNotFound");
     if (request.lease !== 0n) {
@@ -257,13 +249,8 @@ class Attempt {
       if (ttlOf(await this.#entry(granted)) === 0) throw etcdError("leaseNotFound");
     }
     const value = keepsValue ? previous!.value : request.value;
-    if (this.#isCounting) {
-      const lease = keepsLease ? null : optionalLeaseName(request.lease);
-      this.#next().etcd(asKey(keys.from), { name: "put", lease, value });
-    } else {
-      const lease = keepsLease ? previous!.lease : request.lease;
-      this.#putChecked({ key, value, lease }, previous ?? absent);
-    }
+    const lease = keepsLease ? null : optionalLeaseName(request.lease);
+    this.#next().etcd(asKey(keys.from), { name: "put", lease, value });
     const replaced = this.#replaced(request.prev_kv ? span : null);
     this.#writes.push({ ...keys, isPut: true });
     return async (header, committed) => ({
@@ -271,27 +258,13 @@ class Attempt {
     });
   }
 
-  /** Only for a cluster below command level 3. */
-  #putChecked({ key, value, lease }: Pick<m.KeyValue, "key" | "value" | "lease">, before: m.KeyValue): void {
-    this.#next().put(
-      asKey(storedKey(key)),
-      contentOf({ ...before, value, lease, version: before.version + 1 }),
-    );
-    if (lease === before.lease) return;
-    if (before.lease !== 0n) this.#next().delete(attachedKey(before.lease, key));
-    if (lease !== 0n) this.#next().put(attachedKey(lease, key), noBytes);
-  }
-
-  async #delete(request: m.DeleteRequest): Promise<Respond<m.ResponseOp>> {
+  #delete(request: m.DeleteRequest): Respond<m.ResponseOp> {
     const keys = storedRange(request), index = this.#operations;
-    let count = (_outcome: TxnOutcome): number => 1;
+    let count = numberIn;
     if (request.range_end.length > 0) {
       if (keys.from < keys.to) this.#next().deleteRange(boundsOf(keys));
       count = (outcome) => (outcome as TxnOutcome & { readonly kind: "deleteRange" }).deleted;
-    } else if (this.#isCounting) {
-      this.#next().etcd(asKey(keys.from), { name: "delete" });
-      count = numberIn;
-    } else await this.#deleteChecked(request);
+    } else this.#next().etcd(asKey(keys.from), { name: "delete" });
     if (this.#operations === index) {
       return (header) => ({ response_delete_range: { header, deleted: 0, prev_kvs: [] } });
     }
@@ -304,14 +277,6 @@ class Attempt {
         prev_kvs: await replaced(committed),
       },
     });
-  }
-
-  /** Only for a cluster below command level 3. */
-  async #deleteChecked(request: m.DeleteRequest): Promise<void> {
-    const [found] = await this.#checked(request);
-    if (found === undefined || isWritten(this.#writes, found)) return;
-    this.#next().delete(asKey(storedKey(found.key)));
-    if (found.lease !== 0n) this.#next().delete(attachedKey(found.lease, found.key));
   }
 
   /** For adding one operation. */

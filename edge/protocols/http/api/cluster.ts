@@ -129,7 +129,7 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     id: "announceRestore",
     summary: "Announce that a backup is about to be restored",
     details: "Reads and watches from before the cluster's first write then get `compacted`.",
-    answers: { 200: { description: "False until all nodes are upgraded.", body: { json: "Announced" } } },
+    answers: { 200: { description: "The restore is announced.", body: { json: "Announced" } } },
     errors,
     curl: "curl -X POST localhost:4100/v1/restores",
   },

@@ -239,7 +239,7 @@ export const clusterSchemas = {
     restoring: ClusterConfig.entries.restoring,
     clusterId: maybe(
       text,
-      "The value for the setting `cluster.id`. Absent below command level 5, and with `memory`.",
+      "The value for the setting `cluster.id`. Absent with `memory`.",
     ),
     heldLevel: maybe(count, "During a held upgrade, the level above which `commandLevel` does not rise."),
     commandLevel: maybe(
@@ -247,7 +247,7 @@ export const clusterSchemas = {
       "The newest command level that all nodes support. It rises when the last node is upgraded.",
     ),
     notReady: texts,
-    notReadyReasons: maybe(list(reason), "`notReady` as data, in the same order. Absent before 0.4.0."),
+    notReadyReasons: maybe(list(reason), "`notReady` as data, in the same order."),
   }),
   Link: LinkStatus,
   Links: LinkReport,

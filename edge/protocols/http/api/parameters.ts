@@ -368,10 +368,7 @@ export function ttl(description: string): Parsed<number> & { readonly fills: "tt
   );
 }
 
-/**
- * The generation of a log distinguishes it from a deleted one of the same name. Clients send it as a header, which nodes
- * of earlier versions ignore; they refuse an unknown parameter.
- */
+/** The generation of a log distinguishes it from a deleted one of the same name. */
 export function generation(description: string): Parsed<number> & { readonly fills: "generation" } {
   return filling(
     "generation",

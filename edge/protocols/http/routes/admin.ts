@@ -1,5 +1,4 @@
 /** The routes of the cluster's configuration, its credentials and its audit trail. Every node serves them itself. */
-import { reasonOf } from "../../../../core/reasons.ts";
 import { carrying } from "../../../../services/call/effects.ts";
 import { adminCalls, type AdminMethod, fieldsOf, methodOf, optionsAt } from "../../../admin/calls.ts";
 import { rangesMaxHeader } from "../../../cluster/document/range_lists.ts";
@@ -17,7 +16,6 @@ import type { ServerContext } from "../context.ts";
 import { duration, type Query } from "../params.ts";
 import { route, type RouteCall, type Routes } from "../route.ts";
 import { admittedOf } from "../sessions.ts";
-import { mayBeOlderRestore } from "./older_restores.ts";
 
 /** An operator needs these on an overloaded node too. */
 const exempt: readonly AdminMethod[] = ["config", "recoveryStatus", "unmet", "whoami", "revokeCredential"];
@@ -59,13 +57,7 @@ async function run(call: RouteCall<Fields>, method: AdminMethod): Promise<object
   if (!route!.startsWith("GET")) given[optionsAt(method)] = carrying(options, admittedOf(request)?.effects);
   if (hasBody) Object.assign(given, await argumentsInBody(server, request, query, method));
   if (method === "addGroups") given[0] = parse(parameters["groups"]!, given[0], "groups");
-  const send = (): Promise<object> => (admin as unknown as Methods)[method](...given);
-  const result = await send().catch(async (error) => {
-    const isClosed = method === "moveKeys" && reasonOf(error)?.kind === "closed-target";
-    if (!isClosed || !await mayBeOlderRestore(call.service.kv, call.given)) throw error;
-    (given[optionsAt(method)] as Fields)["restores"] = true;
-    return await send();
-  });
+  const result = await (admin as unknown as Methods)[method](...given);
   // Every body is an object, so that it can gain fields.
   return method === "balance" ? { regions: result } : result;
 }

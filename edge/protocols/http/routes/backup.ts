@@ -2,8 +2,6 @@
 import type { BackupOptions } from "../../../../services/backup/backup.ts";
 import { toSave } from "../../../access/intents.ts";
 import { backupType } from "../../../backups/file/blocks.ts";
-import type { BackupForm } from "../../../backups/file/content.ts";
-import { blocksHeader } from "../../../formats/backup_frame.ts";
 import { guarded } from "../api/failures.ts";
 import * as parameter from "../api/parameters.ts";
 import { callOptions } from "../params.ts";
@@ -31,13 +29,7 @@ export const backupRoutes: Routes = {
         "audit",
       ),
     },
-    headers: {
-      ...parameter.timeoutHeader,
-      [blocksHeader]: parameter.plain(
-        "`J`: the client reads `J` blocks. A request with `Carillon-Timeout` and without this header gets the form that 0.3.0 can save.",
-        "J",
-      ),
-    },
+    headers: parameter.timeoutHeader,
     answers: { 200: { description: "A backup.", headers: ["Carillon-Partial"], body: { bytes: null } } },
     errors: [...guarded, "not-found", "timeout", "disk-full"],
     curl: "curl localhost:4100/v1/backup -o backup.carillon",
@@ -60,7 +52,7 @@ async function backup(
       // The backup format allows NDJSON heartbeats between blocks, and a problem document after them.
       format: "ndjson",
       position: file.position,
-      open: () => file.chunks(formFor(request)),
+      open: () => file.chunks(),
     });
     return {
       ...reply,
@@ -70,9 +62,4 @@ async function backup(
     file.close();
     throw error;
   }
-}
-
-/** Every release's client sends its timeout. Other programs, such as curl, store the file without reading it. */
-function formFor({ headers }: Request): BackupForm {
-  return headers.has("carillon-timeout") && !headers.get(blocksHeader)?.includes("J") ? "older" : "current";
 }

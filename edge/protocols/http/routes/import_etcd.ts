@@ -101,7 +101,6 @@ export async function countAbove(
 }
 
 async function begin(service: Service, origin: number, options: () => CallOptions): Promise<void> {
-  if (!await service.supports(3, options())) return;
   const { ok } = await service.txn().etcd(counterKey, { name: "begin", origin }).commit(options());
   if (ok) return;
   throw new CarillonError(

@@ -131,13 +131,11 @@ async function streamLog(
   isEndless: boolean,
   seen: string | null,
 ): Promise<Reply> {
-  const { server, service, request, format, log } = call;
+  const { server, request, format, log } = call;
   // Browsers send the last id back as it is, so each event can be followed by an id with the generation. Other clients
-  // may do arithmetic on it, as earlier releases of the library do.
+  // may do arithmetic on it.
   const echoesIds = format === "sse" && (isEventSource(request) || seen?.includes("@") === true);
-  // Nodes of earlier releases refuse an id with a position.
-  const hasPositions = echoesIds && (isEventSource(request) || /@.*@/.test(seen!)) &&
-    await service.supports(4);
+  const hasPositions = echoesIds && (isEventSource(request) || /@.*@/.test(seen!));
   const limit = options.limit ?? Infinity;
   const hasOffset = typeof options.from === "number";
   if (options.from === undefined && isEndless) options.from = "tail-0";

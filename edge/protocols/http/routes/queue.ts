@@ -4,7 +4,6 @@ import type { Delay, Job, Settlement, TakeOptions } from "../../../../services/a
 import { consumerOperations, logOperations } from "../../../../services/operations/log.ts";
 import { jobPageBytesMax } from "../../../../services/queue/backup.ts";
 import { whyLost } from "../../../../services/queue/times.ts";
-import { noSeek } from "../../../backups/file/older_readers.ts";
 import { jobData } from "../../../formats/documents.ts";
 import { isArray, spansOf } from "../../../formats/json.ts";
 import { JsonObject, refuseField } from "../../../formats/json_object.ts";
@@ -16,7 +15,6 @@ import { problemReply, type Reply } from "../reply.ts";
 import { route, type RouteCall, type Routes } from "../route.ts";
 import { jobRoutes } from "./jobs.ts";
 import { insist } from "./log.ts";
-import { forgetWitness, orNoSeek, restorePage, skipSeek } from "./older_restores.ts";
 import { pageReply } from "./pages.ts";
 import { scheduleRoutes } from "./schedules.ts";
 
@@ -188,9 +186,7 @@ export const queueRoutes: Routes = {
       "All its leases end. The consumer is created if it does not exist.",
     query: {
       from: {
-        ...orNoSeek(
-          parameter.from("An offset, or `tail-N` for the last N records. `tail-0` means only new ones."),
-        ),
+        ...parameter.from("An offset, or `tail-N` for the last N records. `tail-0` means only new ones."),
         required: true,
         missing: "Cannot seek without an offset: specify ?from=OFFSET, or ?from=tail-0 for new records",
       },
@@ -221,7 +217,6 @@ export const queueRoutes: Routes = {
     curl: "curl -X POST 'localhost:4100/v1/logs/audit/consumers/archiver/seek?from=tail-0'",
     async serve(call) {
       call.authorize();
-      if (call.given.from === noSeek) return call.answer(await skipSeek(call.log, call.options));
       const body = await readObject(call.request, ["unfinished", "delays"], offsetsBytesMax);
       const open = { unfinished: body.wholeNumbers("unfinished"), delays: delaysIn(body) };
       return call.answer(
@@ -272,7 +267,7 @@ export const queueRoutes: Routes = {
     async serve(call) {
       call.authorize();
       return call.answer(
-        await restorePage(call.log, await readBody(call.request, jobPageBytesMax), call.options),
+        await call.log.restoreJobs(await readBody(call.request, jobPageBytesMax), call.options),
       );
     },
   }),
@@ -323,7 +318,6 @@ export const queueRoutes: Routes = {
     errors: ["not-found"],
     curl: "curl -X DELETE localhost:4100/v1/logs/audit/consumers/mailer",
     async serve(call) {
-      await forgetWitness(call.log, call.consumer, call.options);
       return call.answer(await call.consumer.forget({ ...call.given, ...call.options }));
     },
   }),

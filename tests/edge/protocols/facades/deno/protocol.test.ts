@@ -39,7 +39,6 @@ function losingReply(
   let commits = 0;
   return {
     kv: node.kv as PurgingKv,
-    supports: () => true,
     txn() {
       const txn = node.txn();
       const commit = txn.commit.bind(txn);

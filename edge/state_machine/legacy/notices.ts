@@ -1,4 +1,4 @@
-/** The notices of 0.3.0 have only a message. This derives the fields that later releases add. */
+/** The notices that 0.3.0 has stored have only a message. This derives the fields that later releases add. */
 
 const reasons: readonly (readonly [RegExp, string])[] = [
   [/^Cannot continue the replica of "[^"]+": `(restore|commit)`/, "machine-failed"],
@@ -7,7 +7,7 @@ const reasons: readonly (readonly [RegExp, string])[] = [
   [/^Cannot [^:]+: a newer release has written it/, "newer-format"],
 ];
 
-export function olderFieldsOf(message: string): Readonly<Record<string, unknown>> {
+export function fieldsOfMessage(message: string): Readonly<Record<string, unknown>> {
   const names = /^The command at offset \d+ of "[^"]+" waits for an exchange with ((?:"[^"]+", )*)/.exec(
     message,
   )?.[1];
