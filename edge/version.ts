@@ -1,2 +1,2 @@
 /** The version of everything here. A test compares it with package.json and deno.json. */
-export const version: string = "0.5.0";
+export const version: string = "0.6.0";

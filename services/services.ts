@@ -2,6 +2,7 @@
  * The KV store, logs and multicast of one node, on top of any `Orderer`. This is the part of a Carillon that
  * needs neither sockets nor a disk; the edge adds `status` and `fetch`.
  */
+import { metaId } from "../core/topology.ts";
 import { CarillonError } from "../core/errors.ts";
 import type { GroupId, Micros, Millis, NodeId, Now } from "../core/ids.ts";
 import { formatPosition } from "../core/position.ts";
@@ -186,9 +187,7 @@ export interface Services
   /** The command level that all nodes are known to support. */
   commandLevel(): Level;
   /** Whether all nodes have this level. Right after startup, it waits to find out. See `Upgraded.supports`. */
-  supports(level: Level, options?: CallOptions, isStrict?: boolean): boolean | Promise<boolean>;
-  /** Calls `listener` with each command level that all nodes have, including those that are down. */
-  onCommandLevel(listener: (level: Level) => void): void;
+  supports(level: number, options?: CallOptions, isStrict?: boolean): boolean | Promise<boolean>;
   /** The commands at this node's replicas that are blocked by other groups. */
   blocked(): readonly Blocked[];
   stats(): ServiceStats;
@@ -299,13 +298,19 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
   const peers: Peers = new Peers(context, options.peers, kinds);
   const anywhere: Anywhere = anywhereFor(context);
   const cluster = clusterKv(context);
-  const upgraded = new Upgraded(orderer, cluster, options.after, options.levelHold);
-  upgraded.onLevel((level) => level >= 3 && replicas.storeHistory());
-  upgraded.onLevel((level) => level >= 4 && replicas.storeScopes());
-  upgraded.onLevel((level) => level >= 4 && replicas.storeMessages());
-  upgraded.onLevel((level) => level >= 5 && replicas.storeSpans());
-  upgraded.onLevel((level) => level >= 5 && replicas.storeMetadata());
-  upgraded.onLevel((level) => level >= 6 && replicas.storeEvictions());
+  const upgraded = new Upgraded({
+    orderer,
+    cluster,
+    has: (key) => (replicas.kvs.get(metaId)?.machine.versionOf(key) ?? null) !== null,
+    after: options.after,
+    hold: options.levelHold,
+  });
+  replicas.storeHistory();
+  replicas.storeScopes();
+  replicas.storeMessages();
+  replicas.storeSpans();
+  replicas.storeMetadata();
+  replicas.storeEvictions();
   replicas.withdrawals = withdrawalsOf(context);
   const restoreGate = new RestoreGate();
   restoreGate.adopt(orderer.topology, replicas.all);
@@ -389,7 +394,6 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     position: () => formatPosition(replicas.position()),
     commandLevel: () => upgraded.level,
     supports: (...args) => upgraded.supports(...args),
-    onCommandLevel: (listener) => upgraded.onLevel(listener),
     blocked: () => blockedAt(context),
     stats: () => ({
       waiting: requests.count,

@@ -3,7 +3,6 @@ import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { metaId, replaceTopology } from "../../core/topology.ts";
 import type { ReadOptions } from "../../services/api.ts";
-import { currentLevel } from "../../services/call/levels/command_levels.ts";
 import { counterKey } from "../../services/machines/kv/etcd_layout.ts";
 import { closedSuccessor } from "../../services/call/restore/restoring.ts";
 import { untilStored } from "../../services/call/levels/stored_level.ts";
@@ -152,12 +151,10 @@ export class ClusterAgent {
       keys: () => this.#keys,
       view,
       commandLevel: () => services.commandLevel(),
-      learnLevel: (call) => services.context.upgraded.supports(currentLevel, call),
       // The etcd ports may be on other nodes.
       usesEtcd: async (call) => options.servesEtcd || await services.kv.get(counterKey, call) !== null,
       startedEmpty: services.context.orderer.startedEmpty,
       checkFile: async (call) => await this.editedFile?.checkMayStore(call),
-      isUnmixed: () => node.releases.clusterLevel > 0,
       complete: (next, before = next) => {
         const level = services.commandLevel();
         const lost = next.moveJobs?.length ? lostIn(view()) : [];
@@ -293,12 +290,15 @@ export class ClusterAgent {
 
   start(): void {
     const { resolved, checkpoints, services, node } = this.#options;
-    services.onCommandLevel((level) => {
-      node.releases.raise(level);
-      node.cluster.onLevel(level, services.cluster);
-      this.#followLevel(level);
-      this.#mendFile(level);
-    });
+    services.context.upgraded.onFinished(() => node.releases.finish());
+    node.cluster.start(services.cluster);
+    this.#mendFile();
+    const leased = withLeaseHolders(resolved.topology, services.commandLevel());
+    if (resolved.document === null && leased !== resolved.topology) {
+      replaceTopology(resolved.topology, leased);
+      node.configure();
+      services.remap();
+    }
     // This node may have exited before freeing the space of a group that it no longer replicates.
     if (resolved.document !== null) void checkpoints.forgetOthers();
     watchNewLogs(services.context, (name, home) => void this.#placer?.checkNewLog(name, home));
@@ -397,24 +397,13 @@ export class ClusterAgent {
     );
   }
 
-  #mendFile(level: number): void {
+  #mendFile(): void {
     const { log, node: { checkpointing: { disk } } } = this.#options;
-    this.#file?.mend(level).then(
+    this.#file?.mend().then(
       (files) =>
         files.forEach((file) => log(`The file "${disk!.root}/${file}" was damaged, and is repaired`)),
       (error: Error) => log(`Cannot keep two copies of the cluster configuration: ${error.message}`),
     );
-  }
-
-  /** A configuration file may ask for local reads while some nodes still run a release without leases. */
-  #followLevel(level: number): void {
-    if (this.#configStore?.document) return this.#reconciler?.wake();
-    const { resolved: { topology }, node, services } = this.#options;
-    const leased = withLeaseHolders(topology, level);
-    if (leased === topology) return;
-    replaceTopology(topology, leased);
-    node.configure();
-    services.remap();
   }
 
   /** See `Context.adopters`. */

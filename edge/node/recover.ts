@@ -1,5 +1,6 @@
 /** Opens a node's data directory and restores the core from its journal. */
 import { CarillonError } from "../../core/errors.ts";
+import { baseLevel, currentLevel } from "../../services/call/levels/command_levels.ts";
 import type { Hold } from "../../services/call/levels/upgraded.ts";
 import type { NodeId } from "../../core/ids.ts";
 import { defaultLimits, type Limits } from "../../core/limits.ts";
@@ -71,6 +72,8 @@ export async function recoverNode(options: RecoverOptions, events: JournalEvents
       throw withoutData(disk!.root, clusterId);
     }
     await membership?.save((group) => journal.oldest(group) > 1);
+    // Otherwise the release gate marks the directory, before the first peer can help to write a command.
+    if (journal.level < baseLevel && writesAlone(options)) await journal.markLevel(currentLevel);
     if (distrustsEmpty(options) && await isUnconfirmed(disk, recovery)) core.distrust();
     if (recovery.rejoining) core.forget(recovery.lost);
     for (const { id } of allGroups(topology)) {
@@ -90,6 +93,13 @@ export async function recoverNode(options: RecoverOptions, events: JournalEvents
     await journal.close();
     throw error;
   }
+}
+
+/** Whether this node can become a coordinator, or decide, without another acceptor. */
+function writesAlone({ topology, self }: RecoverOptions): boolean {
+  return allGroups(topology).some(({ acceptors, q2 }) =>
+    acceptors.includes(self) && (q2 === 1 || q2 === acceptors.length)
+  );
 }
 
 function distrustsEmpty({ hasRegistry = false, topology }: RecoverOptions): boolean {

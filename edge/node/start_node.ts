@@ -35,6 +35,7 @@ import { EarlyEvents, type Recovered, recoverNode, type RecoverOptions } from ".
 import { removed } from "./resolve.ts";
 import { forUsers, withoutFormerNodes, withoutGone } from "./host/views.ts";
 import { mark } from "../../core/mark.ts";
+import { currentLevel } from "../../services/call/levels/command_levels.ts";
 
 /** How long a closing node waits for its leadership transfers. */
 const transferMs: Millis = 300;
@@ -156,12 +157,15 @@ export class RunningNode {
     this.releases = new ReleaseGate({
       topology,
       markedLevel: journal.level,
-      mark: (level) => {
-        if (!this.#host.stopped) journal.markLevel(level).catch((error) => this.#host.crash(error));
+      mark: async () => {
+        if (!this.#host.stopped) {
+          await journal.markLevel(currentLevel).catch((error) => this.#host.crash(error));
+        }
       },
       now: () => runtime.clock.now().mono,
       log: options.log,
     });
+    this.orderer.hasOlderPeer = () => this.releases.hasOlderPeer;
     this.aside = new Aside({
       ...parts,
       topology,
@@ -378,8 +382,6 @@ export class RunningNode {
     return {
       send: (envelope) => this.#link?.send(envelope),
       deliver: (delivery) => {
-        // A group with one acceptor decides this node's commands without any peer.
-        if (delivery.entry.batches[0]?.origin === orderer.origin) this.releases.onCommands();
         orderer.onDelivery(delivery);
         this.disks.delivered();
         this.#idleCollector.delivered(delivery.to - delivery.from);

@@ -3,10 +3,8 @@ import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { reworded } from "../../core/reasons.ts";
 import type { IdempotentOptions } from "../api.ts";
-import { currentLevel, levelOf } from "./levels/command_levels.ts";
 import type { Context } from "./context.ts";
 import { type Effects, effectsOf, withOutcome } from "./effects.ts";
-import { plainKey } from "../machines/idempotency/tenant.ts";
 import { inProgress, parseScopedKey } from "./idempotency/idempotency.ts";
 import { refuseBlocked, until } from "./reads/blocked.ts";
 import type { Parked } from "../machines/parking/parked.ts";
@@ -46,6 +44,8 @@ export interface Command {
   readonly isAdmitted?: boolean | undefined;
   /** For the quotas, in the second attempt of a transaction that frees room in another shard. */
   readonly elsewhere?: Elsewhere | undefined;
+  /** 0.5.0 cannot apply it, so it waits until all nodes are upgraded. */
+  readonly isNew?: boolean;
   readonly what: () => string;
   readonly options: IdempotentOptions | undefined;
 }
@@ -88,13 +88,10 @@ function propose<T extends Ordered>(context: Context, command: Command, parts: n
     else for (const group of command.groups) timer.onWrite(group);
   }
   const { upgraded } = context;
-  if (upgraded.reached(currentLevel)) return dispatch(context, command, parts);
+  const { what, options, isNew } = command;
   // Every command passes here, so none can reach a replica of an earlier release that would skip it.
-  const { what, options, service, bytes } = command;
-  return upgraded.check(what, options, levelOf(service, bytes))?.then(() =>
-    dispatch<T>(context, command, parts)
-  ) ??
-    dispatch(context, command, parts);
+  const waiting = isNew ? upgraded.check(what, options) : upgraded.checkBase(what, options);
+  return waiting?.then(() => dispatch<T>(context, command, parts)) ?? dispatch(context, command, parts);
 }
 
 function dispatch<T extends Ordered>(context: Context, command: Command, parts: number): Promise<T> {
@@ -122,8 +119,7 @@ async function strictly<T extends Ordered>(
 /** Allows one request per idempotency key at a time, so a pending command is not proposed again. */
 async function sendOnce<T>(context: Context, command: Command, parts: number): Promise<T> {
   const { what, options, service, group, bytes, partOf, identity = bytes } = command;
-  const scoped = parseScopedKey(options!.idempotencyKey);
-  const key = context.upgraded.reached(5) ? scoped : plainKey(scoped);
+  const key = parseScopedKey(options!.idempotencyKey);
   const name = `${group} ${key}`;
   if (context.running.has(name)) throw inProgress(what(), key);
   context.running.add(name);

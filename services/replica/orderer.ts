@@ -189,6 +189,8 @@ export interface Orderer {
   heardNodes(): readonly NodeId[];
   /** This node had never been a working member when it started, as far as its directory shows. */
   readonly startedEmpty: boolean;
+  /** Whether this node is linked with a node of 0.5.0. */
+  hasOlderPeer?(): boolean;
   /** Whether the node has yet to learn how the cluster has changed while it was away. */
   mayLackGroups?(): boolean;
   /** Logs an error in a callback that only reads, and so is no reason to stop the node. */

@@ -1,7 +1,6 @@
 /** carillon upgrade hold and finish. */
-import { CarillonError } from "../../../core/errors.ts";
 import { errorFrom } from "../../../core/reasons.ts";
-import { currentLevel, oldestPeerLevel } from "../../../services/call/levels/command_levels.ts";
+import { baseLevel, currentLevel } from "../../../services/call/levels/command_levels.ts";
 import { holdMarker } from "../../node/disk/markers.ts";
 import { isDirectory, joinPath, makeReadable } from "../../runtime/system.ts";
 import { peek } from "../../storage/journal/superblock.ts";
@@ -15,9 +14,9 @@ export async function hold(call: Call): Promise<number> {
   if (!await isDirectory(path)) call.fail(`there is no directory ${path}`);
   const disk = await runtime.openDisk(path);
   const { level = 0 } = (await peek({ disk, crc32: runtime.crc32 }, await disk.list())).state;
-  if (level < oldestPeerLevel || level >= currentLevel) {
-    const why = level < oldestPeerLevel
-      ? "does not have command level 3 yet; upgrade all nodes to 0.2.0 first"
+  if (level !== baseLevel) {
+    const why = level < baseLevel
+      ? `does not have command level ${baseLevel} yet; first upgrade all nodes to 0.5.0, and finish that upgrade`
       : `already has command level ${level}, the newest of this executable`;
     throw errorFrom("config", {
       action: "hold the upgrade",
@@ -38,16 +37,7 @@ export async function hold(call: Call): Promise<number> {
 export function finish(call: Call): Promise<number> {
   const lost = call.text("lost")?.split(",").map((name) => name.trim());
   return withNode(call, async ({ admin }) => {
-    const result = await admin.finishUpgrade({ ...timeoutOf(call), ...lost && { lost } }).catch(
-      (error: unknown): never => {
-        if (!(error instanceof CarillonError) || error.code !== "not-found") throw error;
-        throw errorFrom("config", {
-          action: "finish the upgrade",
-          text: "this node runs an earlier release; upgrade all nodes first",
-          remark: ". Nothing was changed",
-        });
-      },
-    );
+    const result = await admin.finishUpgrade({ ...timeoutOf(call), ...lost && { lost } });
     if (call.output.format !== "text") await call.output.json(result);
     else {await call.output.line(
         `The upgrade is finished: the cluster has command level ${result.commandLevel}`,

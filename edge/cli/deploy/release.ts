@@ -69,6 +69,7 @@ export function levelOfVersion(text: string): number | null {
     "0.2": 3,
     "0.3": 4,
     "0.4": 5,
+    "0.5": 6,
     [series(version)]: currentLevel,
   };
   return levels[series(text)] ?? null;

@@ -1,7 +1,7 @@
 /** The command level in a rollout: refuses a release that is too old for it, holds it during an upgrade, and lets it rise. */
 import { CarillonError } from "../../../core/errors.ts";
 import { errorFrom } from "../../../core/reasons.ts";
-import { currentLevel, oldestLevel, oldestPeerLevel } from "../../../services/call/levels/command_levels.ts";
+import { baseLevel, currentLevel } from "../../../services/call/levels/command_levels.ts";
 import { holdMarker } from "../../node/disk/markers.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { dataPath } from "../deploy/systemd.ts";
@@ -12,22 +12,20 @@ import { type Rollout, rolloutLine } from "./rollout.ts";
 import { isUnreachable, statusesIn, type Survey, troubleOf } from "./survey.ts";
 import { complaintOf } from "./workspace.ts";
 
-/** The level of the first release that has `upgrade finish`. */
-const finishingLevel = 4;
-
 /** Throws if the directory's release could not run in this cluster. Returns null if the release is unknown. */
 export async function checkRelease(rollout: Rollout, found: Survey): Promise<Release | null> {
   const [node] = [...found.responding, ...installed(rollout, found)];
   if (node === undefined) return null;
   const release = await releaseOf(rollout, node);
   if (release === null) return null;
-  const level = await levelOf(rollout, found);
-  if (release.level > oldestPeerLevel && level < oldestPeerLevel) refuseEarlierNodes(found, release);
+  const stored = await storedLevels(rollout, found);
+  const level = Math.max(baseLevel, highest(stored, found));
+  if (release.level > baseLevel) refuseEarlierNodes(stored, found, release);
   if (release.level >= level) return release;
   throw errorFrom("config", {
     action: `install ${release.name}`,
     text: `it is too old. It supports command level ${release.level}, ` +
-      `and the cluster's data has level ${level}, which cannot be lowered`,
+      `and this cluster needs level ${level}`,
     remark: ". Nothing was changed. Put back the release that the nodes run, or a later one",
   });
 }
@@ -59,18 +57,21 @@ export function announceRelease(
   );
 }
 
-/** In a cluster below level 3, the first restarted node would refuse the others. */
-function refuseEarlierNodes(found: Survey, release: Release): void {
-  const earlier = statusesIn(found).filter(({ version }) =>
-    (levelOfVersion(version) ?? Infinity) <= oldestPeerLevel
+/** A node whose directory is below the base level would refuse every node that is not upgraded yet. */
+function refuseEarlierNodes(stored: StoredLevels, found: Survey, release: Release): void {
+  const running = statusesIn(found).filter(({ version }) =>
+    (levelOfVersion(version) ?? Infinity) <= baseLevel
   );
-  if (earlier.length === 0) return;
+  const behind = new Set([
+    ...running.filter(({ version }) => levelOfVersion(version)! < baseLevel).map(({ node }) => node),
+    ...[...stored].filter(([, level]) => level < baseLevel).map(([name]) => name),
+  ]);
+  if (running.length === 0 || behind.size === 0) return;
   throw errorFrom("config", {
     action: `install ${release.name} node by node`,
-    text: `the cluster does not have command level ${oldestPeerLevel}, ` +
-      `and an earlier release runs on ${earlier.map(({ node }) => node).join(", ")}`,
-    remark:
-      ". Nothing was changed. Upgrade all nodes to 0.2.0 first, or stop all nodes and run this command again",
+    text: `the data of ${[...behind].sort().join(", ")} is below command level ${baseLevel}`,
+    remark: ". Nothing was changed. Stop all nodes, and run this command again. To avoid the outage, " +
+      "first upgrade all nodes with the carillon of 0.5.0, and end any hold with its rollout finish",
   });
 }
 
@@ -89,11 +90,12 @@ export async function hold(rollout: Rollout, found: Survey, release: Release | n
     );
     return null;
   }
-  if (level < oldestLevel) {
-    throw cannotHold("no node reports a command level; start the nodes with their present release first");
-  }
-  if (level < oldestPeerLevel && (release?.level ?? currentLevel) > oldestPeerLevel) {
-    throw cannotHold(`the cluster has command level ${level}; upgrade all nodes to 0.2.0 first`);
+  if (level < baseLevel) {
+    throw cannotHold(
+      level === 0
+        ? "no node reports a command level; start the nodes with their present release first"
+        : `the cluster has command level ${level}; first upgrade all nodes to 0.5.0, and finish that upgrade`,
+    );
   }
   if (!rollout.begins(`holding command level ${level}`, `hold command level ${level}`)) return null;
   const file = holdMarker.file(level);
@@ -148,7 +150,7 @@ export async function finish(rollout: Rollout, lost: readonly string[]): Promise
   const [node] = found.responding;
   const isHeld = statuses.some(({ heldLevel }) => heldLevel !== undefined);
   const release = isHeld || node === undefined ? null : await releaseOf(rollout, node);
-  const target = Math.max(...levels, release?.level ?? 0, finishingLevel);
+  const target = Math.max(...levels, release?.level ?? 0);
   const older = statuses.filter((_, index) => levels[index]! < target);
   if (older.length > 0) {
     const names = older.map(({ node }) => node).join(", ");
@@ -175,8 +177,10 @@ export async function finish(rollout: Rollout, lost: readonly string[]): Promise
   rollout.say(`the upgrade is finished: all nodes have command level ${commandLevel}`);
 }
 
-/** The highest level that a node reports or has on its disk, or 0. One that has just started reports too little. */
-export async function levelOf(rollout: Rollout, found: Survey): Promise<number> {
+/** By node. It omits those without a readable superblock. */
+type StoredLevels = ReadonlyMap<string, number>;
+
+async function storedLevels(rollout: Rollout, found: Survey): Promise<StoredLevels> {
   const stored = await allOf(
     installed(rollout, found).map(async (node) => {
       // The superblock's format is its level + 2. Of its four copies, two must agree.
@@ -185,10 +189,20 @@ export async function levelOf(rollout: Rollout, found: Survey): Promise<number> 
       }/superblock); done`;
       const formats: string[] =
         (await rollout.driver.exec(node, script)).stdout.match(/(?<=^format )\d+/gm) ?? [];
-      return formats.filter((one, index) => formats.indexOf(one) < index).map((format) => Number(format) - 2);
+      const agreed = formats.filter((one, index) => formats.indexOf(one) < index).map(Number);
+      return agreed.length === 0 ? [] : [[node.name, Math.max(...agreed) - 2] as const];
     }),
   );
-  return Math.max(0, ...stored.flat(), ...statusesIn(found).map(({ commandLevel = 0 }) => commandLevel));
+  return new Map(stored.flat());
+}
+
+/** The highest level that a node reports or has on its disk, or 0. One that has just started reports too little. */
+export async function levelOf(rollout: Rollout, found: Survey): Promise<number> {
+  return highest(await storedLevels(rollout, found), found);
+}
+
+function highest(stored: StoredLevels, found: Survey): number {
+  return Math.max(0, ...stored.values(), ...statusesIn(found).map(({ commandLevel = 0 }) => commandLevel));
 }
 
 /** The members that may have a data directory, on machines that can be reached. */

@@ -127,8 +127,6 @@ export interface ClusterDocument extends RegionalTopology {
   readonly format: typeof format;
   /** Incremented by every change; 0 before the first. */
   readonly version: number;
-  /** The last version whose author knew of no node of an earlier release. Those releases copy it unchanged. */
-  readonly unmixedVersion?: number;
   readonly nodes: readonly ClusterNode[];
   readonly meta: GroupSpec;
   /** A move that began below command level 2, which allows only one at a time. */

@@ -1,7 +1,7 @@
 /**
  * A node's local copy of the cluster configuration, so that it can start without reaching a peer. The configuration
  * group holds the original. Each layer of key ranges is a file that never changes, and is written before the
- * document that names it. From command level 5, each of these files has a second copy.
+ * document that names it. Each of these files has a second copy.
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { NodeId } from "../../../core/ids.ts";
@@ -13,8 +13,6 @@ import { isIntact, jsonOf, layersOf, outlineOf, type Stored, unpack } from "../d
 const clusterFile = "cluster";
 const layerPrefix = "cluster-";
 const copySuffix = ".mirror";
-/** An earlier release would change only the first copy, and so leave an outdated second one. */
-const copiesLevel = 5;
 /** Includes what an interrupted write leaves, but no file of an operator, such as a copy of `cluster`. */
 const layerFile = /^cluster-\d{12}-[0-9a-f]{8}(\.mirror)?(\.tmp)?$/;
 
@@ -33,7 +31,6 @@ export class ConfigFile {
   readonly #crc32: Crc32;
   /** The files of layers in the directory, including those that a crash has left. Null until it is listed. */
   #files: Set<string> | null = null;
-  #hasCopies = false;
   #last: Promise<unknown> = Promise.resolve();
 
   constructor(disk: Disk, crc32: Crc32) {
@@ -45,9 +42,9 @@ export class ConfigFile {
     return this.#inTurn(() => this.#save(saved));
   }
 
-  /** Rewrites the copies that are missing or differ, if the command level allows a second one. Returns those that were damaged. */
-  mend(level: number): Promise<readonly string[]> {
-    return level < copiesLevel ? Promise.resolve([]) : this.#inTurn(() => this.#mend());
+  /** Rewrites the copies that are missing or differ. Returns those that were damaged. */
+  mend(): Promise<readonly string[]> {
+    return this.#inTurn(() => this.#mend());
   }
 
   /** Resolves when nothing is being written. */
@@ -63,7 +60,7 @@ export class ConfigFile {
 
   async #save(saved: Saved): Promise<void> {
     const disk = this.#disk;
-    const files = this.#files ?? await this.#list();
+    const files = this.#files ?? new Set((await disk.list()).filter((file) => layerFile.test(file)));
     const needed = new Map(
       [...saved.contents ?? []].flatMap(([name, content]) =>
         this.#copiesOf(layerPrefix + name).map((file) => [file, content] as const)
@@ -78,16 +75,9 @@ export class ConfigFile {
     this.#files = new Set(needed.keys());
   }
 
-  async #list(): Promise<Set<string>> {
-    const names = await this.#disk.list();
-    // After a restart, the command level may not be known yet.
-    this.#hasCopies ||= names.includes(clusterFile + copySuffix);
-    return new Set(names.filter((file) => layerFile.test(file)));
-  }
-
   async #mend(): Promise<string[]> {
     const disk = this.#disk;
-    [this.#hasCopies, this.#files] = [true, null];
+    this.#files = null;
     const damaged: string[] = [];
     for (const { name, bytes, isValid } of (await load(disk, this.#crc32))?.files ?? []) {
       for (const file of this.#copiesOf(name)) {
@@ -102,7 +92,7 @@ export class ConfigFile {
 
   /** The second copy is written first, so it is never older than a configuration that the node has relied on. */
   #copiesOf(file: string): string[] {
-    return this.#hasCopies ? [file + copySuffix, file] : [file];
+    return [file + copySuffix, file];
   }
 }
 

@@ -64,8 +64,6 @@ export interface ConfigStoreOptions {
   readonly keys: () => PublicKeys;
   /** Includes the configuration group. */
   readonly view: () => NodeView;
-  /** Whether no node is older than 0.1.2, not even one that is down. Default false. */
-  readonly isUnmixed?: () => boolean;
   /** Default: that of this release. */
   readonly commandLevel?: () => number;
   /** Gives a node that has just started a moment to learn the level. */
@@ -119,10 +117,7 @@ export class ConfigStore {
       after: options.after,
       read: (signal) => this.#read(signal),
       load: (entry, signal) => this.#load(entry, { signal }),
-      stamp: (document) => {
-        const version = document.version + 1;
-        return { ...document, version, ...options.isUnmixed?.() && { unmixedVersion: version } };
-      },
+      stamp: (document) => ({ ...document, version: document.version + 1 }),
       write: (document, base, signal) => {
         assertKeys(base.document, document);
         return this.#write(document, base, { signal });

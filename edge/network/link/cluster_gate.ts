@@ -6,6 +6,7 @@
 import type { Millis, NodeId } from "../../../core/ids.ts";
 import type { Heartbeat } from "../../../core/message.ts";
 import { metaId } from "../../../core/topology.ts";
+import { baseLevel } from "../../../services/call/levels/command_levels.ts";
 
 /** From this command level on, a release knows cluster ids. */
 export const clusterIdLevel = 5;
@@ -60,7 +61,7 @@ export class ClusterGate {
     return this.#options.now() < lastAt + silentMs;
   }
 
-  /** Whether heartbeats to the peer may have the id. Earlier releases could not decode them. */
+  /** Whether heartbeats to the peer may have the id. A refused release must still decode them, to be told apart from a node that is down. */
   readsIds(peer: NodeId): boolean {
     return this.#claims.get(peer)?.readsIds === true;
   }
@@ -77,7 +78,7 @@ export class ClusterGate {
     const hasLog = beats.some(({ group, last }) => group === metaId && last > 0);
     const isNews = claim !== before || claim.hasLog !== hasLog;
     claim.hasLog = hasLog;
-    claim.readsIds = level >= clusterIdLevel;
+    claim.readsIds = level >= baseLevel;
     if (isNews || this.refuses(peer)) this.#options.onClaim();
   }
 

@@ -12,7 +12,6 @@ import { DecodeError } from "../../codec/bytes.ts";
 import type { Channel, ChannelListener } from "./channel.ts";
 import type { ClusterGate } from "./cluster_gate.ts";
 import type { Link, LinkCounts, LinkEvents, LinkOptions, PeerStats } from "./link.ts";
-import { fromLevel3, toLevel3 } from "./level_3_advisories.ts";
 import type { ReleaseGate } from "./release_gate.ts";
 
 /** Idleness is counted in checks and not in time, so that a stall of this process closes nothing. */
@@ -30,7 +29,7 @@ const pollMs: Millis = 4;
 
 export interface OnDemandEvents extends LinkEvents {
   /** Decides which messages pass. */
-  readonly gate: Pick<ReleaseGate, "maySend" | "mayReceive" | "clusterLevel">;
+  readonly gate: Pick<ReleaseGate, "maySend" | "mayReceive">;
   /** Peers of another cluster get only heartbeats, and nothing of theirs passes. */
   readonly clusters?: ClusterGate;
   /** The host sends messages or requests to this peer. Called about once a second while that lasts. */
@@ -122,8 +121,6 @@ export class OnDemandLink implements Link {
         level: currentLevel,
         ...clusters && envelope.to.every((peer) => clusters.readsIds(peer)) && { clusterId: clusters.own },
       }
-      : envelope.message.kind === "advisory" && gate.clusterLevel < 4
-      ? toLevel3(envelope.message)
       : envelope.message;
     const to = envelope.to.filter((peer) => {
       if (message.kind !== "heartbeat" && this.#isForeign(peer)) return false;
@@ -223,7 +220,7 @@ export class OnDemandLink implements Link {
     if (open !== undefined) open.quiet = 0;
     if (message.kind === "heartbeat") this.#events.clusters?.onHeartbeat(from, message);
     if (this.#isForeign(from)) return;
-    if (this.#events.gate.mayReceive(from, message)) this.#events.onMessage(from, fromLevel3(message));
+    if (this.#events.gate.mayReceive(from, message)) this.#events.onMessage(from, message);
   }
 
   /** Undefined for a node without an address. */

@@ -83,6 +83,7 @@ export class HostOrderer implements Orderer {
   readonly origin: Origin;
   readonly view: () => NodeView;
   startedEmpty = false;
+  hasOlderPeer: () => boolean = () => false;
   mayLackGroups = (): boolean => false;
   /** See `DiskRegistry.isFilled`. After a restart, the core would have to hear from a voter again. */
   isMetaFilled = (): boolean => false;

@@ -20,7 +20,7 @@ import { Backoff, policies } from "../../../services/call/retry.ts";
 import { newClusterId } from "../../codec/cluster_id.ts";
 import type { Happening } from "../../health/event.ts";
 import { nameOf } from "../../health/status.ts";
-import { ClusterGate, clusterIdLevel } from "../../network/link/cluster_gate.ts";
+import { ClusterGate } from "../../network/link/cluster_gate.ts";
 import type { Runtime } from "../../runtime.ts";
 import type { Journal } from "../../storage/journal/journal.ts";
 import { failureLog } from "../../util/failure_log.ts";
@@ -59,7 +59,6 @@ export class ClusterIdentity {
   readonly #invalid = new Set<GroupId>();
   #tell: ((event: Happening) => void) | null = null;
   #founded: Founded | null = null;
-  #isLearning = false;
   #hasWarned = false;
   /** It has no id, and has found that its peers have begun another cluster. It rolls nothing back, and is about to stop. */
   #isStranger = false;
@@ -105,13 +104,9 @@ export class ClusterIdentity {
     this.#review();
   }
 
-  /** Call with each command level that all nodes have. `kv`: the store of the configuration group. */
-  onLevel(level: number, kv: Kv | null): void {
-    if (level < clusterIdLevel || kv === null || this.#isLearning || this.#options.durability === "memory") {
-      return;
-    }
-    this.#isLearning = true;
-    void this.#learn(kv);
+  /** `kv`: the store of the configuration group. */
+  start(kv: Kv | null): void {
+    if (kv !== null && this.#options.durability !== "memory") void this.#learn(kv);
   }
 
   close(): void {
@@ -208,7 +203,7 @@ export class ClusterIdentity {
     if (this.#host.stopped || id === this.id) return;
     if (this.gate.own !== "" && this.gate.own !== id) return this.#host.crash(this.#mismatch(id));
     MARK: mark?.("identity: the id is decided, but not stored");
-    await this.#journal.markCluster(id, clusterIdLevel).catch((error) => this.#host.crash(error));
+    await this.#journal.markCluster(id).catch((error) => this.#host.crash(error));
     this.#review();
   }
 

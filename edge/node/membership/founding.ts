@@ -107,7 +107,7 @@ async function listen(options: PeerOptions): Promise<"history" | "unlisted" | "n
   };
   const ignore = (): void => {};
   // A history counts whichever release has it.
-  const gate = { maySend: () => false, mayReceive: () => true, clusterLevel: 0 };
+  const gate = { maySend: () => false, mayReceive: () => true };
   const link = await connectPeers(
     { ...options, identity: { self, cluster, roster, keys, onUnlisted } },
     { gate, onMessage, onUnreachable: ignore, onNotice: ignore, onUse: ignore, isBusy: () => false },

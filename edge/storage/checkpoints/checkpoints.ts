@@ -72,7 +72,8 @@ export interface CheckpointOptions extends Partial<Pick<LedgerOptions, "machines
   /** Whether history has been dropped for disk space. Compaction then proceeds as on a full disk. */
   readonly isReclaiming?: () => boolean;
   /** As in `Circumstances`. */
-  readonly awaitsLevel?: () => boolean;
+  /** A release that cannot read today's checkpoints may still return to the directory, so none becomes due. */
+  readonly isUnmarked?: () => boolean;
   /** Receives the events of state checks and erasures. */
   readonly tell?: (event: Happening) => void;
   /** Receives log messages for the operator. */
@@ -397,7 +398,8 @@ export class Checkpoints {
   }
 
   #isDue(tracked: TrackedReplica): boolean {
-    const { clock, node } = this.#options;
+    const { clock, node, isUnmarked } = this.#options;
+    if (isUnmarked?.()) return false;
     return this.#freesSpace(tracked) || isDue(tracked, this.#limits, {
       now: clock.now().mono,
       journalBytes: node.journalBytesWritten(),
@@ -405,7 +407,6 @@ export class Checkpoints {
       isLong: this.#journal.isLong,
       keepsUp: this.#data.keepsUp,
       isQuiet: this.#journal.isQuiet,
-      awaitsLevel: this.#options.awaitsLevel?.() === true,
     });
   }
 

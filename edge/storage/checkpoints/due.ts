@@ -5,8 +5,6 @@ import { type CheckpointLimits, dueBytes } from "./limits.ts";
 
 /** A checkpoint copies the open data file. Up to this size, the copy is cheap. */
 const cheapBytes = 2 << 20;
-/** A cluster that is being upgraded may stay at the level without history. */
-const levelWaitMs: Millis = 30_000;
 
 export interface Circumstances {
   readonly now: Millis;
@@ -20,8 +18,6 @@ export interface Circumstances {
   readonly keepsUp: boolean;
   /** Almost nothing has been written to the journal for a while. */
   readonly isQuiet: boolean;
-  /** The node began empty or has restarted, and has yet to learn the command level at which checkpoints include history. */
-  readonly awaitsLevel: boolean;
 }
 
 export function isDue(
@@ -29,9 +25,8 @@ export function isDue(
   limits: CheckpointLimits,
   circumstances: Circumstances,
 ): boolean {
-  const { now, journalBytes, isThrottled, isLong, keepsUp, isQuiet, awaitsLevel } = circumstances;
+  const { now, journalBytes, isThrottled, isLong, keepsUp, isQuiet } = circumstances;
   const restedMs = now - tracked.madeAt;
-  if (awaitsLevel && !isThrottled && restedMs < levelWaitMs) return false;
   const rested = restedMs >= limits.restMs || isQuiet && restedMs >= limits.reclaimMs;
   if (restedMs >= limits.everyMs || tracked.wanted && restedMs >= limits.wantedMs) return true;
   if (tracked.isStale && rested) return true;

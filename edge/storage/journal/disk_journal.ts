@@ -211,10 +211,8 @@ export class DiskJournal implements Journal {
     return this.#options.superblock.state.clusterId;
   }
 
-  async markCluster(clusterId: string, level: number): Promise<void> {
-    await this.#orFail(
-      this.#options.superblock.update(() => ({ clusterId, level: Math.max(this.level, level) })),
-    );
+  async markCluster(clusterId: string): Promise<void> {
+    await this.#orFail(this.#options.superblock.update(() => ({ clusterId })));
   }
 
   async markLevel(level: number): Promise<void> {

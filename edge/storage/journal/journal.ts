@@ -50,8 +50,8 @@ export interface Journal {
   markLevel(level: number): Promise<void>;
   /** The level that has been marked, or 0. Valid after `recover`. */
   readonly level: number;
-  /** Stores the id of the cluster, with the level of the first release that can read it. */
-  markCluster(id: string, level: number): Promise<void>;
+  /** Stores the id of the cluster. */
+  markCluster(id: string): Promise<void>;
   readonly clusterId?: string | undefined;
   /**
    * Appends the records in order. `done` is called once: when they are durable (`sync`), when they are written

@@ -6,6 +6,7 @@ import { assert } from "../../../core/assert.ts";
 import type { JournalRecord } from "../../../core/effects.ts";
 import { type Entry, entryBytes } from "../../../core/entry.ts";
 import type { GroupId, Instance } from "../../../core/ids.ts";
+import { baseLevel } from "../../../services/call/levels/command_levels.ts";
 import { Reader, Writer } from "../../codec/bytes.ts";
 import { readEntry, writeEntry } from "../../codec/entry.ts";
 import type { Journal, Recovery } from "./journal.ts";
@@ -50,7 +51,7 @@ export class MemoryJournal implements Journal {
     return this.recover();
   }
 
-  readonly level = 0;
+  readonly level: number = baseLevel;
   readonly queuedBytes = 0;
 
   markCluster(): Promise<void> {

@@ -7,6 +7,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { NodeId } from "../../../core/ids.ts";
 import { errorFrom } from "../../../core/reasons.ts";
+import { baseLevel } from "../../../services/call/levels/command_levels.ts";
 import type { Disk, DiskFile } from "../../runtime.ts";
 import { shellWord } from "../../util/escape.ts";
 import { type Crc32, sectorBytes } from "./frame.ts";
@@ -306,7 +307,7 @@ async function create(
   const half = `${superblockFile}.tmp`;
   if (names.includes(half)) await tools.disk.remove(half);
   const state = newState(cluster, node, tools.entropy(), tools.entropy());
-  return await write(tools, { ...state, rejoining: replicated }, true);
+  return await write(tools, { ...state, level: baseLevel, rejoining: replicated }, true);
 }
 
 function newState(cluster: string, node: NodeId, seed: number, directory: number): SuperblockState {

@@ -16,7 +16,7 @@ export interface SuperblockState {
   /** Incremented by every update. */
   readonly version: number;
   readonly cluster: string;
-  /** From level 5 on, once the node has learned it. It never changes. */
+  /** From format 7 on, once the node has learned it. It never changes. */
   readonly clusterId?: string;
   readonly node: NodeId;
   /** Random. Seeds the chain of frame checksums, so that a segment of another directory is rejected. */
@@ -55,7 +55,7 @@ export interface Run {
 export const format = 3;
 const oldFormat = 2;
 /** The same layout, which may end with `clusterId` from format 7 on; see `level`. */
-export const newestFormat = 8;
+export const newestFormat = 9;
 const magic = 0x4b424c43;
 const headBytes = 12;
 

@@ -1,15 +1,13 @@
 /**
- * The command level of the cluster: the newest commands that every node can apply. A replica that skips a
- * command diverges permanently, so `order.ts` proposes nothing above this level.
+ * The one switch of an upgrade: whether all nodes can apply the commands that this release adds. A replica that skips a
+ * command diverges permanently, so `order.ts` proposes none before.
  *
- * It starts at level 2. The link admits no release below 0.2.0 (edge/network/link/release_gate.ts), but that one passes commands
- * on to 0.1.2. Nodes poll each other until all have the current level. The configuration group then records it, so it
- * remains known while nodes are down. Where not all nodes are linked, only the coordinator of that group polls.
+ * Nodes poll each other until all have the current level. The configuration group then records it, so it remains known
+ * while nodes are down. Where not all nodes are linked, only the coordinator of that group polls. A new cluster does not
+ * wait for listed nodes that have never started, since they have nothing to upgrade.
  *
- * A new cluster does not wait for listed nodes that have never started, since they have nothing to upgrade.
- *
- * A node with a hold reports the held level instead of its own, so no node records a higher one. Every node that receives
- * such a note takes the hold too, so it outlasts any of them. Only `finish` records a level in spite of it.
+ * A node with a hold reports the base level instead of its own, so no node records the current one. Every node that receives
+ * such a note takes the hold too, so it outlasts any of them. Only `finish` records the level in spite of it.
  *
  *   note: 16 (request) or 17 (response) u8 · the sender's level u8 · it started empty u8 ·
  *         (with a hold: the level of its release u8)
@@ -19,46 +17,46 @@ import type { NodeId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import { errorFrom } from "../../../core/reasons.ts";
 import { isPartial, metaId, type NodeSpec } from "../../../core/topology.ts";
-import type { CallOptions, Consistency, Kv } from "../../api.ts";
-import { currentLevel, type Level, oldestLevel } from "./command_levels.ts";
-import { outageMs } from "../outages.ts";
+import type { CallOptions, Kv } from "../../api.ts";
 import type { Orderer } from "../../replica/orderer.ts";
+import { baseLevel, currentLevel, type Level } from "./command_levels.ts";
 
 const request = 16;
 const response = 17;
 
-/**
- * The keys that record each level. 0.2.0 needs the first two before it reads its own. The later levels follow from the newest down,
- * so a cluster skips those that it does not need.
- */
-const keys: readonly (readonly [Level, Readonly<Record<string, string>>])[] = [
-  [2, { "commands": "1", "commands/2": "2" }],
-  [6, { "commands/6": "6" }],
-  [5, { "commands/5": "5" }],
-  [4, { "commands/4": "4" }],
-  [3, { "commands/3": "3" }],
-];
-
+/** These record the levels. Rollouts search an executable for them, so they must be literals. */
+const baseKey = "commands/6";
+const currentKey = "commands/7";
+/** Recorded by every cluster of 0.1.1 to 0.5.0. */
+const earlierKey = "commands";
 /** Recorded by a cluster that no release before 0.2.0 has run. */
 const nativeKey = "commands/native";
 
 const pollMsMin = 50;
 const pollMsMax = 500;
 const surveyMs = 100;
-/** How long a call waits for nodes that are up to report their level. */
+/** How long a call waits for the level. */
 const responseMs = 1_500;
-/** How long a new cluster waits for its remaining nodes after its first election, in case they run an earlier release. */
+/** How long a new cluster waits for its remaining nodes after its first election, in case they run 0.5.0. */
 const foundingMs = 500;
 
-type After = (ms: number, callback: () => void) => () => void;
-
-/** Keeps the cluster at a level although all nodes have a higher one, so that they can be rolled back. */
+/** Keeps the cluster at the base level although all nodes are upgraded, so that they can be rolled back. */
 export interface Hold {
   /** What this node had stored when it started. */
-  readonly level: Level | null;
-  save(level: Level | null): Promise<void>;
+  readonly isSet: boolean;
+  save(isSet: boolean): Promise<void>;
   /** The level below which releases refuse this node's directory. Absent without one. */
   readonly markedLevel?: () => number;
+}
+
+export interface UpgradedOptions {
+  readonly orderer: Orderer;
+  /** The store of the configuration group; null if there is none, as in a single in-memory node. */
+  readonly cluster: Kv | null;
+  /** Whether this node's replica of that store has the key. */
+  readonly has: (key: string) => boolean;
+  readonly after: (ms: number, callback: () => void) => () => void;
+  readonly hold?: Hold | undefined;
 }
 
 /** Why a feature is not available, and what to do. */
@@ -67,60 +65,38 @@ export function describeHold(level: number): string {
 }
 
 export class Upgraded {
-  readonly #orderer: Orderer;
-  /** The store of the configuration group; null if there is none, as in a single in-memory node. */
-  readonly #cluster: Kv | null;
-  readonly #after: After;
-  /** The level that this node may propose. Never decreases. */
-  #level: Level;
-  /** The level known to be recorded, or 0. A level is recorded only when the nodes that are down have it too. */
-  #recorded: Level | 0 = 0;
-  /**
-   * The responses since the last poll. Older ones are ignored, because a node may have been downgraded since.
-   */
+  readonly #options: UpgradedOptions;
+  #isFinished: boolean;
+  /** The local replica shows the base level or a higher one. */
+  #hasBase = false;
+  /** The responses since the last poll. Older ones are ignored, because a node may have been rolled back since. */
   #reported = new Map<NodeId, number>();
-  /**
-   * The responses to the previous poll, so that an error does not name a node whose response is in flight.
-   */
+  /** The responses to the previous poll, so that an error does not name a node whose response is in flight. */
   #reportedBefore = new Map<NodeId, number>();
-  /** Calls that wait for the level to change. */
-  readonly #waiting = new Set<() => void>();
-  readonly #listeners: ((level: Level) => void)[] = [];
+  readonly #listeners: (() => void)[] = [];
   /** The nodes that have reported starting on an empty directory. */
   readonly #empty = new Set<NodeId>();
-  /** A node has responded that did not start empty. */
-  #hasMetData = false;
   /** This node started empty, and has found a configuration group without any recorded level. */
   #isFounder = false;
-  #noting: Promise<void> | null = null;
   #cancelFounding: (() => void) | null = null;
-  /** A call has already timed out waiting, so later ones do not wait. */
-  #hasWaited = false;
   #pollMs = pollMsMin;
   #cancelPoll: (() => void) | null = null;
   #closed = false;
-  readonly #hold: Hold | undefined;
-  /** Invariant: null, or at least `#level`. */
-  #held: Level | null;
-  #saved: Level | null;
+  #isHeld: boolean;
+  #isHoldSaved: boolean;
   #isSaving = false;
   /** For each running `finish`: the levels of the releases that have responded since it began. */
   readonly #surveys = new Set<Map<NodeId, number>>();
 
-  constructor(orderer: Orderer, cluster: Kv | null, after: After, hold?: Hold) {
-    this.#orderer = orderer;
-    this.#cluster = cluster;
-    this.#after = after;
-    this.#hold = hold;
-    this.#held = this.#saved = cluster === null ? null : hold?.level ?? null;
-    this.#level = cluster === null || this.#peers.length === 0 ? this.#ownLevel : oldestLevel;
+  constructor(options: UpgradedOptions) {
+    const { orderer, cluster, hold } = this.#options = options;
+    this.#isHeld = this.#isHoldSaved = cluster !== null && hold?.isSet === true;
+    this.#isFinished = cluster === null || this.#peers.length === 0 && !this.#isHeld;
     orderer.listen((from, bytes) => this.#onNote(from, bytes));
   }
 
-  /** Starts raising the level in the background. Call it again when the membership changes. */
+  /** Starts polling in the background. Call it again when the membership changes. */
   start(): void {
-    // A single node records no level. If this fails, it merely counts as upgraded.
-    this.#noting ??= this.#peers.length === 0 ? this.#noteNative({}).catch(() => {}) : Promise.resolve();
     if (this.#cancelPoll === null) this.#pollIn(0);
   }
 
@@ -128,30 +104,76 @@ export class Upgraded {
     this.#closed = true;
     this.#cancelPoll?.();
     this.#cancelFounding?.();
-    this.#wake();
+  }
+
+  /** Whether all nodes have the current level, including those that are down. Never becomes false again. */
+  get isFinished(): boolean {
+    if (this.#isFinished || !this.#options.has(currentKey)) return this.#isFinished;
+    this.#isFinished = true;
+    this.#setHeld(false);
+    for (const listener of this.#listeners) listener();
+    return true;
   }
 
   get level(): Level {
-    return this.#level;
+    return this.isFinished ? currentLevel : baseLevel;
   }
 
   get held(): Level | null {
-    return this.#held;
+    return !this.isFinished && this.#isHeld ? baseLevel : null;
+  }
+
+  onFinished(listener: () => void): void {
+    if (this.#isFinished) listener();
+    else this.#listeners.push(listener);
+  }
+
+  /** Whether this node has the level, and cannot be rolled back below it. */
+  hasStored(level: Level): boolean {
+    return this.level >= level && (this.#options.hold?.markedLevel?.() ?? level) >= level;
+  }
+
+  /** Undefined if the upgrade is finished. Otherwise waits briefly for that, and throws `joining` with what is missing. */
+  check(what: () => string, options: CallOptions | undefined, old?: number): Promise<void> | undefined {
+    if (old !== undefined) return undefined; // TRANSITION
+    if (this.isFinished) return undefined;
+    return this.#until(() => this.isFinished || this.#isHeld, options).then(() => {
+      if (!this.isFinished) throw this.#unfinished(what());
+    });
+  }
+
+  /**
+   * Like `check`, for all other commands. A node of 0.5.0 below the base level passes commands on to releases that would skip
+   * them. A directory that began empty does not show the cluster's level, so only the configuration group can rule that out.
+   */
+  checkBase(what: () => string, options: CallOptions | undefined): Promise<void> | undefined {
+    if (this.#mayUseBase) return undefined;
+    MARK: mark?.("upgrade: a command waits for the recorded level");
+    return this.#until(() => this.#mayUseBase, options).then(() => {
+      if (this.#mayUseBase) return;
+      throw errorFrom("joining", {
+        action: `${what()} yet`,
+        text:
+          `this node has peers of 0.5.0, and has not seen that the cluster has command level ${baseLevel}`,
+        remark: '; nothing was written. If "carillon status" shows a lower level or a hold at those peers, ' +
+          'run "carillon upgrade finish" at one of them, or stop all nodes and upgrade them together',
+      }, { retryable: true, retryAfterMs: 1_000 });
+    });
   }
 
   /** Records the current level in spite of a hold. Throws `joining` unless every node has it, or is `lost` and silent. */
   async finish(lost: readonly string[], options: CallOptions): Promise<Level> {
     const releases = new Map<NodeId, number>();
     const isOver = (): boolean =>
-      this.reached(currentLevel) || this.#closed || this.#peers.every(({ id }) => releases.has(id));
+      this.isFinished || this.#closed || this.#peers.every(({ id }) => releases.has(id));
     this.#surveys.add(releases);
     for (let waitedMs = 0; waitedMs < 2 * responseMs && !isOver(); waitedMs += surveyMs) {
       this.#tell(this.#peers.map(({ id }) => id), request);
-      await new Promise<void>((resolve) => this.#after(surveyMs, resolve));
+      await this.#sleep(surveyMs);
     }
     this.#surveys.delete(releases);
     if (this.#closed) throw new CarillonError("closed", "Cannot finish the upgrade: the node is closed");
-    if (this.reached(currentLevel)) return currentLevel;
+    if (this.isFinished) return currentLevel;
     const nodes = this.#peers
       .filter(({ id, name }) => (releases.get(id) ?? (lost.includes(name) ? currentLevel : 0)) < currentLevel)
       .map(({ name }) => name);
@@ -162,279 +184,175 @@ export class Upgraded {
         remark: ". Nothing was changed. Only if a node is permanently lost, name it with --lost",
       }, { retryable: false, facts: { nodes } });
     }
-    await this.#raise(options, "regardless");
-    return this.#level;
+    await this.#options.cluster!.put(currentKey, String(currentLevel), options);
+    return this.level;
   }
 
-  /** Calls `listener` with each level that all nodes have, including those that are down or refused. */
-  onLevel(listener: (level: Level) => void): void {
-    this.#listeners.push(listener);
-    const level = this.#level > oldestLevel || this.#peers.length === 0 ? this.#level : this.#recorded;
-    if (level !== 0) listener(level);
+  /** False if etcd's clients may hold timestamps as revisions, which is how 0.1.2 stored them. */
+  async isNative({ signal, timeoutMs }: CallOptions = {}): Promise<boolean> {
+    const { orderer, cluster, has } = this.#options;
+    if (cluster === null) return orderer.startedEmpty;
+    if (!orderer.startedEmpty || has(nativeKey) || this.#hasRecord) return has(nativeKey);
+    // The cluster is new and has yet to record that, or this replica is behind.
+    await cluster.get(nativeKey, { ...signal && { signal }, ...timeoutMs !== undefined && { timeoutMs } });
+    return has(nativeKey) ||
+      !this.#hasRecord && [...this.#reported.keys()].every((id) => this.#empty.has(id));
   }
 
-  /** Whether all nodes are known to have this level. May be a false negative right after startup. */
-  reached(level: Level): boolean {
-    return this.#level >= level;
-  }
-
-  /** Like `reached`, but asks a quorum, so that it is no false negative. */
-  async isRecorded(level: Level): Promise<boolean> {
-    if (!this.reached(level)) await this.#raise({}, false, "linearizable");
-    return this.reached(level);
-  }
-
-  /** Whether this node has the level, and can no longer be rolled back below it. */
-  hasStored(level: Level): boolean {
-    return this.reached(level) && (this.#hold?.markedLevel?.() ?? level) >= level;
-  }
-
-  /**
-   * Like `reached`, for calls that can fall back on older commands. Right after startup, it waits to find
-   * out. `isStrict`: it throws `joining` instead of returning false while the cluster may turn out to be native.
-   */
-  supports(level: Level, options?: CallOptions, isStrict = false): boolean | Promise<boolean> {
-    if (this.reached(level)) return true;
-    return isStrict
-      ? this.#supportsStrictly(level, options)
-      : !this.#hasWaited && this.#reach(level, options);
-  }
-
-  async #supportsStrictly(level: Level, options: CallOptions | undefined): Promise<boolean> {
-    if (await this.supports(level, options)) return true;
-    if (!this.#orderer.startedEmpty || this.#hasMetData || level > this.#ownLevel) return false;
-    if (this.#recorded !== 0 && !await this.isNative(options)) return false;
-    await this.#require(() => "serve this call", options, level);
+  // TRANSITION BEGIN
+  reached(_level: number): boolean {
     return true;
   }
 
-  /** Whether the cluster has had level 3 from its first start. May be a false negative. */
-  async isNative({ signal, timeoutMs }: CallOptions = {}): Promise<boolean> {
-    if (this.#cluster === null) return this.#orderer.startedEmpty;
-    await this.#noting;
-    const options = { ...signal && { signal }, ...timeoutMs !== undefined && { timeoutMs } };
-    return await this.#cluster.get(nativeKey, { ...options, consistency: "local" }) !== null;
+  isRecorded(_level: number): Promise<boolean> {
+    return Promise.resolve(true);
   }
 
-  /** Throws `joining`, with the names of the nodes, while some may not have this level. */
-  check(what: () => string, options: CallOptions | undefined, level: Level): Promise<void> | undefined {
-    return this.reached(level) ? undefined : this.#require(what, options, level);
+  supports(_level: number, _options?: CallOptions, _isStrict?: boolean): boolean | Promise<boolean> {
+    return true;
+  }
+  // TRANSITION END
+
+  get #hasRecord(): boolean {
+    return this.#options.has(currentKey) || this.#options.has(earlierKey);
   }
 
-  async #require(what: () => string, options: CallOptions | undefined, level: Level): Promise<void> {
-    if (await this.#reach(level, options)) return;
-    if (level > this.#ownLevel) {
-      throw new CarillonError("joining", `Cannot ${what()} yet: ${describeHold(this.#ownLevel)}`, {
+  get #mayUseBase(): boolean {
+    const { orderer, has } = this.#options;
+    this.#hasBase ||= this.isFinished || has(baseKey);
+    return this.#hasBase || orderer.hasOlderPeer?.() !== true;
+  }
+
+  async #until(isOver: () => boolean, { signal, timeoutMs = responseMs }: CallOptions = {}): Promise<void> {
+    for (let leftMs = Math.min(responseMs, timeoutMs); leftMs > 0; leftMs -= pollMsMin) {
+      if (isOver() || this.#closed || signal?.aborted) return;
+      await this.#sleep(Math.min(pollMsMin, leftMs));
+    }
+  }
+
+  #sleep(ms: number): Promise<void> {
+    return new Promise((resolve) => this.#options.after(ms, resolve));
+  }
+
+  #unfinished(action: string): CarillonError {
+    if (this.#isHeld) {
+      return new CarillonError("joining", `Cannot ${action} yet: ${describeHold(baseLevel)}`, {
         retryable: false,
         facts: { nodes: [] },
       });
     }
-    const below = this.#below(level);
-    const silent = below.filter(({ id }) => (this.#reportedBefore.get(id) ?? 0) < level);
-    const nodes = (silent.length > 0 ? silent : below).map(({ name }) => name);
+    const nodes = this.#behind.filter(({ id }) => (this.#reportedBefore.get(id) ?? 0) < currentLevel)
+      .map(({ name }) => name);
     // A node that does not poll cannot tell which of the others it is.
     const which = this.#reportedBefore.size === 0 && nodes.length > 1 ? "one of " : "";
-    throw new CarillonError(
-      "joining",
-      `Cannot ${what()} yet: ${which}${nodes.join(", ")} cannot be reached, or must be upgraded first`,
-      { retryable: true, retryAfterMs: 1_000, facts: { nodes } },
-    );
-  }
-
-  async #reach(level: Level, { signal, timeoutMs }: CallOptions = {}): Promise<boolean> {
-    // The TTL and the idempotency key of the command are not meant for what is written here.
-    const options = { ...signal && { signal }, ...timeoutMs !== undefined && { timeoutMs } };
-    let isLate = false;
-    const cancel = this.#after(Math.min(responseMs, timeoutMs ?? Infinity), () => {
-      isLate = true;
-      this.#wake();
+    const why = nodes.length === 0
+      ? "the configuration group has not recorded that all nodes are upgraded"
+      : `${which}${nodes.join(", ")} cannot be reached, or must be upgraded first`;
+    return new CarillonError("joining", `Cannot ${action} yet: ${why}`, {
+      retryable: true,
+      retryAfterMs: 1_000,
+      facts: { nodes },
     });
-    // Concurrent with the wait, so that both end within the caller's timeout.
-    const catchingUp = this.#orderer.startedEmpty && !this.#hasWaited ? this.#catchUp(options) : null;
-    catchingUp?.catch(() => {});
-    try {
-      for (;;) {
-        try {
-          await this.#raise(options, true);
-          if (this.reached(level)) return true;
-          if (this.#level === this.#held) break;
-          if (level <= this.#ownLevel && this.#below(level).length === 0) continue;
-          if (isLate || this.#hasWaited || this.#closed) break;
-        } catch (error) {
-          if (isLate || this.#closed || !this.#isElecting(error)) throw error;
-        }
-        await new Promise<void>((resolve) => this.#waiting.add(resolve));
-      }
-      await catchingUp;
-      if (this.reached(level)) return true;
-    } catch (error) {
-      // Whether the level was recorded has no bearing on the caller's command, which has not been proposed.
-      if (!(error instanceof CarillonError) || error.outcome === "none") throw error;
-      throw errorFrom(error.code, {
-        action: "record that all nodes are upgraded",
-        text: "the configuration group did not respond",
-        remark: "; nothing was written",
-      }, { retryable: true, cause: error });
-    } finally {
-      cancel();
-    }
-    this.#hasWaited = true;
-    return false;
-  }
-
-  /**
-   * A new or wiped node may serve calls before its replica of the configuration group has the record. Some fallbacks are final,
-   * such as a watch that ends with `compacted`, so it asks that group first. Calls fall back if that has no quorum, and fail
-   * if the read times out.
-   */
-  async #catchUp(options: CallOptions): Promise<void> {
-    try {
-      await this.#raise(options, false, "linearizable");
-    } catch (error) {
-      if (!(error instanceof CarillonError) || error.code !== "no-quorum") throw error;
-    }
-  }
-
-  /** A node is ready before the configuration group has a coordinator, and may refuse writes to it until then. */
-  #isElecting(error: unknown): boolean {
-    if (!(error instanceof CarillonError) || error.code !== "no-quorum") return false;
-    return (this.#orderer.outage(metaId)?.forMs ?? 0) < outageMs;
-  }
-
-  /** Adopts the recorded levels and, if `records`, records those that all nodes have. */
-  async #raise(
-    options: CallOptions,
-    records: boolean | "regardless",
-    consistency: Consistency = "local",
-  ): Promise<void> {
-    const cluster = this.#cluster!;
-    levels: for (const [level, entries] of keys) {
-      if (this.#recorded >= level) continue;
-      for (const [key, value] of Object.entries(entries)) {
-        if (await cluster.get(key, { ...options, consistency }) !== null) continue;
-        // A node that started standalone has had the current level from the start, and so have those that joined it.
-        const isEarly = this.#level < currentLevel &&
-          (level > this.#ownLevel || this.#below(level).length > 0);
-        if (!records || isEarly && records !== "regardless") {
-          if (level === oldestLevel) return;
-          continue levels;
-        }
-        if (key === "commands") await this.#noteNative(options);
-        await cluster.put(key, value, options);
-      }
-      if (level <= this.#recorded) continue;
-      this.#recorded = level;
-      if (level > this.#level) this.#level = level;
-      if (level > this.#ownLevel) this.#setHeld(null);
-      for (const listener of this.#listeners) listener(level);
-      this.#wake();
-    }
-  }
-
-  async #noteNative(options: CallOptions): Promise<void> {
-    const cluster = this.#cluster;
-    if (
-      cluster === null || !this.#orderer.startedEmpty || this.#awaited.some(({ id }) => !this.#empty.has(id))
-    ) return;
-    // All nodes of an older cluster may have been replaced by empty ones.
-    if (this.#peers.length > 0 && await cluster.get("commands", options) !== null) return;
-    await cluster.put(nativeKey, "3", options);
-  }
-
-  /** The highest level that this node agrees to. */
-  get #ownLevel(): Level {
-    return this.#held ?? currentLevel;
   }
 
   /** A write that fails, as on a full disk, is repeated with the next note. */
-  #setHeld(level: Level | null): void {
-    this.#held = level;
-    if (this.#hold === undefined || this.#isSaving || this.#saved === level || this.#closed) return;
+  #setHeld(isHeld: boolean): void {
+    const { hold } = this.#options;
+    this.#isHeld = isHeld;
+    if (hold === undefined || this.#isSaving || this.#isHoldSaved === isHeld || this.#closed) return;
     this.#isSaving = true;
-    this.#hold.save(level).then(() => {
-      [this.#saved, this.#isSaving] = [level, false];
-      this.#setHeld(this.#held);
+    hold.save(isHeld).then(() => {
+      [this.#isHoldSaved, this.#isSaving] = [isHeld, false];
+      this.#setHeld(this.#isHeld);
     }, () => this.#isSaving = false);
   }
 
   get #peers(): readonly NodeSpec[] {
-    const { topology, self } = this.#orderer;
+    const { topology, self } = this.#options.orderer;
     return topology.nodes.filter(({ id }) => id !== self);
   }
 
-  /** The nodes that must have a level before it is recorded. */
+  /** The nodes that must have the current level before it is recorded. */
   get #awaited(): readonly NodeSpec[] {
-    const heard = this.#isFounder ? this.#orderer.heardNodes() : undefined;
+    const heard = this.#isFounder ? this.#options.orderer.heardNodes() : undefined;
     const isNew = heard !== undefined && heard.every((id) => this.#empty.has(id));
     return isNew ? this.#peers.filter(({ id }) => heard.includes(id)) : this.#peers;
   }
 
-  /** The nodes that are not known to have this level. */
-  #below(level: Level): readonly NodeSpec[] {
-    return this.#awaited.filter(({ id }) => (this.#reported.get(id) ?? 0) < level);
-  }
-
-  #ask(): void {
-    [this.#reportedBefore, this.#reported] = [this.#reported, new Map()];
-    this.#tell(this.#peers.map(({ id }) => id), request);
+  /** Those of them that are not known to have it. */
+  get #behind(): readonly NodeSpec[] {
+    return this.#awaited.filter(({ id }) => (this.#reported.get(id) ?? 0) < currentLevel);
   }
 
   #tell(nodes: readonly NodeId[], kind: number): void {
-    const release = this.#held === null ? [] : [currentLevel];
-    this.#orderer.tell(
-      nodes,
-      Uint8Array.of(kind, this.#ownLevel, this.#orderer.startedEmpty ? 1 : 0, ...release),
-    );
+    const { orderer } = this.#options;
+    const isEmpty = orderer.startedEmpty ? 1 : 0;
+    const note = this.held === null
+      ? [kind, currentLevel, isEmpty]
+      : [kind, baseLevel, isEmpty, currentLevel];
+    orderer.tell(nodes, Uint8Array.from(note));
   }
 
   #onNote(from: NodeId, [kind, level, isEmpty, release]: Uint8Array): void {
     if (level === undefined || this.#closed || kind !== request && kind !== response) return;
-    if (release !== undefined && level >= (this.#held ?? this.#level) && level < currentLevel) {
-      MARK: mark?.("upgrade: hold taken from a peer", this.#held === null);
-      this.#setHeld(level as Level);
+    if (release !== undefined && level === baseLevel && !this.isFinished) {
+      MARK: mark?.("upgrade: hold taken from a peer", !this.#isHeld);
+      this.#setHeld(true);
     }
     if (kind === request) return this.#tell([from], response);
     for (const releases of this.#surveys) releases.set(from, release ?? level);
     this.#reported.set(from, level);
     if (isEmpty === 1) this.#empty.add(from);
-    else this.#hasMetData = true;
-    if (this.#cancelPoll === null || this.#held !== null || this.#below(currentLevel).length > 0) return;
-    this.#wake();
+    if (this.#cancelPoll === null || this.#isHeld || this.#behind.length > 0) return;
     this.#cancelPoll();
     this.#pollIn(0);
   }
 
-  #wake(): void {
-    for (const resolve of this.#waiting) resolve();
-    this.#waiting.clear();
-  }
-
   #pollIn(ms: number): void {
-    const isDone = this.#cluster === null || this.#recorded === currentLevel ||
-      this.#peers.length === 0 && this.#held === null;
-    this.#cancelPoll = isDone || this.#closed ? null : this.#after(ms, () => void this.#poll());
+    const { orderer, cluster, has, after } = this.#options;
+    // A standalone node records no level. `start` is called again when it gets a peer.
+    const isDone = this.isFinished &&
+      (cluster === null || has(currentKey) ||
+        this.#peers.length === 0 && (!orderer.startedEmpty || has(nativeKey)));
+    this.#cancelPoll = isDone || this.#closed ? null : after(ms, () => void this.#poll());
   }
 
   async #poll(): Promise<void> {
     const timer = this.#cancelPoll;
-    const orderer = this.#orderer;
+    const { orderer, after } = this.#options;
     const coordinator = orderer.coordinatorOf(metaId);
     // One node is enough, and all of them would have to connect to each other.
     const records = !isPartial(orderer.topology) || coordinator === orderer.self;
     if (orderer.startedEmpty && coordinator !== 0) {
-      this.#cancelFounding ??= this.#after(foundingMs, () => this.#isFounder = this.#recorded === 0);
+      this.#cancelFounding ??= after(foundingMs, () => this.#isFounder = !this.#hasRecord);
     }
     try {
-      await this.#raise({}, records);
+      if (records) await this.#record();
     } catch (error) {
       // No quorum, a full disk, a closing node: the next poll tries again, and a call that needs the level reports it.
-      if (!(error instanceof CarillonError)) this.#orderer.report(error);
+      if (!(error instanceof CarillonError)) orderer.report(error);
     }
     // A response has started another poll in the meantime.
     if (timer !== this.#cancelPoll) return;
-    if (records && this.#recorded < currentLevel && !this.#closed) this.#ask();
+    if (records && !this.isFinished && !this.#closed) {
+      [this.#reportedBefore, this.#reported] = [this.#reported, new Map()];
+      this.#tell(this.#peers.map(({ id }) => id), request);
+    }
     // The other nodes' polls send nothing.
-    this.#pollIn(!records ? Math.min(this.#pollMs, 2 * pollMsMin) : this.#pollMs);
+    this.#pollIn(records ? this.#pollMs : Math.min(this.#pollMs, 2 * pollMsMin));
     this.#pollMs = Math.min(2 * this.#pollMs, pollMsMax);
+  }
+
+  async #record(): Promise<void> {
+    const { orderer, has } = this.#options;
+    const cluster = this.#options.cluster!;
+    // A node that was standalone has had the current level from its start, and so have those that joined it.
+    if (has(currentKey) || !this.#isFinished && (this.#isHeld || this.#behind.length > 0)) return;
+    if (orderer.startedEmpty && !has(nativeKey) && this.#awaited.every(({ id }) => this.#empty.has(id))) {
+      // All nodes of an older cluster may have been replaced by empty ones.
+      if (this.#peers.length > 0) await cluster.get(earlierKey);
+      if (!this.#hasRecord) await cluster.put(nativeKey, "3");
+    }
+    if (this.#peers.length > 0 && !has(currentKey)) await cluster.put(currentKey, String(currentLevel));
   }
 }

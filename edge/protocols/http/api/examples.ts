@@ -163,7 +163,7 @@ export const examples: Readonly<Partial<Record<SchemaName, Readonly<Record<strin
   Cluster: {
     cluster: "orders",
     node: "n1",
-    version: "0.5.0",
+    version: "0.6.0",
     merge: "ts",
     durability: "sync",
     position,
@@ -229,7 +229,7 @@ export const examples: Readonly<Partial<Record<SchemaName, Readonly<Record<strin
   },
   Recovered: { groups: ["main"] },
   Recovery: { ...config, repaired: [], unchecked: [] },
-  Upgraded: { commandLevel: 6 },
+  Upgraded: { commandLevel: 7 },
   Erased: {
     prefix: "tenant/42/",
     keys: 1200,
@@ -303,7 +303,7 @@ export const examples: Readonly<Partial<Record<SchemaName, Readonly<Record<strin
       outcome: "applied",
     }],
   },
-  Version: { name: "carillon", version: "0.5.0", api: "v1", node: "n1", runtime: "bun 1.4.5" },
+  Version: { name: "carillon", version: "0.6.0", api: "v1", node: "n1", runtime: "bun 1.4.5" },
   Explanation: {
     code: "no-quorum",
     status: 503,
