@@ -9,16 +9,17 @@ export function parseToml({ path, text }: { readonly path: string; readonly text
   } catch (error) {
     if (!(error instanceof TomlError)) throw error;
     const { line, column, message, codeblock } = error;
-    const why = lookalike(text.split("\n")[line - 1]?.[column - 1] ?? "") ?? message.split("\n")[0];
+    const why = lookalike(text.split(/\r?\n/)[line - 1]?.[column - 1] ?? "") ?? message.split("\n")[0];
     refuse(`${path}, line ${line}, column ${column}: ${why}\n${withoutTokens(codeblock)}`, error);
   }
 }
 
-/** Text copied from a web page has characters that look correct in the excerpt. */
+/** Names a character that looks correct in the excerpt, as in text copied from a web page. */
 function lookalike(found: string): string | null {
   if (/[\p{Pi}\p{Pf}\u201e]/u.test(found)) {
     return `${found} is a typographic quotation mark; enclose strings in "`;
   }
+  if (found === "\r") return "lines end with CR alone; end them with LF";
   if (!/(?! )[\p{Z}\p{Cf}]/u.test(found)) return null;
   const code = found.charCodeAt(0).toString(16).toUpperCase().padStart(4, "0");
   return `U+${code} is a no-break space or another invisible character; replace it with an ordinary space`;

@@ -97,6 +97,10 @@ describe("a file as people save it", () => {
     expect(() => load('[listen]\ntoken\u200b= "secret"')).toThrow("token\u200b= ***\n");
   });
 
+  test("lines that end with CR alone are refused", () => {
+    expect(() => load('# ours\r[node]\rname = "a"\r')).toThrow("line 1, column 7: lines end with CR alone");
+  });
+
   test("a typographic quotation mark is reported with its location", () => {
     expect(() => load("[node]\nname = \u201ca\u201d")).toThrow(
       'Cannot use carillon.toml, line 2, column 8: \u201c is a typographic quotation mark; enclose strings in "',
