@@ -1,6 +1,7 @@
 /** carillon rollout restore: rebuilds a lost region or cluster. The steps are in `rollout/restore/`. */
 import { type Call, exits } from "./command.ts";
 import { type DeployNode, hostOf } from "./deploy/platform.ts";
+import { agrees } from "./io/confirm.ts";
 import { commandLine, driverOf, hostIn, nodesCalled, running } from "./rollout.ts";
 import { Directory } from "./rollout/directory.ts";
 import { regionOf } from "./rollout/loss.ts";
@@ -89,13 +90,4 @@ async function movedNodes(call: Call, directory: Directory): Promise<DeployNode[
     }
   }
   return moved;
-}
-
-async function agrees({ system }: Call): Promise<boolean> {
-  if (!system.isTerminal("stdin")) return false;
-  await system.write("stderr", 'Type "yes" to continue: ');
-  for await (const line of system.inputChunks()) {
-    return new TextDecoder().decode(line).trim().toLowerCase() === "yes";
-  }
-  return false;
 }

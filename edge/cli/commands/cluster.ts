@@ -198,6 +198,28 @@ export const clusterCommands: readonly Command[] = [
     run: async (call) => (await import("../cluster/export.ts")).exportConfig(call),
   },
   {
+    words: ["config", "apply"],
+    summary: "apply an edited configuration file to the running cluster",
+    operands: [{
+      name: "FILE",
+      help: "configuration file (default: $CARILLON_CONFIG, else carillon.toml)",
+      optional: true,
+    }],
+    flags: [
+      { name: "dry-run", help: "show the differences and the steps, and change nothing" },
+      { name: "yes", help: "carry out the steps without asking" },
+    ],
+    insteadOf: { config: "give the file as an operand", c: "give the file as an operand" },
+    client: true,
+    examples: ["config apply --dry-run", "config apply", "config apply edited.toml --yes"],
+    notes: [
+      "It applies what the file specifies in [groups], [regions] and [global]. What the file omits stays as it is, so nothing is removed, and no setting returns to its default. A whole key range moves only if the file lists exactly that range for its new owner.",
+      "An outdated file can specify old values, so begin with carillon config export, or read the steps.",
+      "It is safe to interrupt and repeat: the repetition continues with the remaining steps.",
+    ],
+    run: async (call) => (await import("../cluster/apply.ts")).apply(call),
+  },
+  {
     words: ["regions", "ls"],
     summary:
       "list the regions: what each owns, what writes and reads cost there, and which failures it survives",

@@ -3,12 +3,19 @@ import { CarillonError } from "../../../core/errors.ts";
 import { errorFrom } from "../../../core/reasons.ts";
 import { printable } from "../../util/escape.ts";
 import type { DeployNode } from "../deploy/platform.ts";
+import { driftOf, type Edit, editsOf, type Obstacle } from "../layout/edits.ts";
+import type { FileLayout } from "../layout/layout.ts";
 import { carryOut, preview } from "./cluster_change.ts";
-import { driftOf, type Edit, editsOf } from "./edits.ts";
-import type { FileLayout } from "./file_layout.ts";
 import { type Rollout, rolloutLine } from "./rollout.ts";
 import { type Survey, troubleOf } from "./survey.ts";
 import { quote } from "./workspace.ts";
+
+const reasons: Readonly<Record<Obstacle, string>> = {
+  "fixed": "it cannot change once the cluster stores its configuration",
+  "new-node": 'a running cluster gets further nodes from "carillon rollout up --add"',
+  "unclaimed": "a rollout moves data only to a region whose table names it",
+  "deletion": "a rollout removes nothing because its table is missing",
+};
 
 /** Throws if an edit would undo a runtime change, or hide keys. */
 export function checkEdits(rollout: Rollout, found: Survey): void {
@@ -96,12 +103,12 @@ export async function applyEdits(
   // The operator may have made the same change by hand, so it is not undone.
   const left = [...blocked, ...since(attempted)];
   for (const edit of left) {
-    const { obstacle = "an unfinished rollout may have applied the earlier edit", commands, differences } =
-      edit;
+    const { obstacle, commands, differences } = edit;
+    const reason = obstacle ? reasons[obstacle] : "an unfinished rollout may have applied the earlier edit";
     const remedy = commands.length === 0 ? "" : `. To apply it: ${lineOf(rollout, edit)}`;
     const say = blocked.includes(edit) ? remind : rollout.say;
     say(
-      printable(`warning: an edit is not applied, because ${obstacle}: ${valuesOf(differences)}${remedy}`),
+      printable(`warning: an edit is not applied, because ${reason}: ${valuesOf(differences)}${remedy}`),
     );
   }
   await rollout.ledger.markApplied?.(rollout, blocked.length > 0);

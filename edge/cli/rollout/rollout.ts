@@ -4,7 +4,7 @@ import { sleep, type Timers } from "../../util/timer.ts";
 import { span } from "../../util/units.ts";
 import type { DeployNode, Plan } from "../deploy/platform.ts";
 import type { Driver, Location } from "./driver.ts";
-import type { FileLayout } from "./file_layout.ts";
+import type { FileLayout } from "../layout/layout.ts";
 import { Interruption } from "./interruption.ts";
 import { Lock, type Owner } from "./lock.ts";
 import { obstacleTo } from "./quorum.ts";

@@ -11,7 +11,7 @@ import type { DeployNode } from "../deploy/platform.ts";
 import { tryBackups } from "./backup_check.ts";
 import { serveCertificates } from "./certificates.ts";
 import { adoptClusterId, refuseAllEmpty, shareClusterId } from "./cluster_id.ts";
-import { firstPrefixOf } from "./file_layout.ts";
+import { firstPrefixOf } from "../layout/layout.ts";
 import { announceRelease, checkRelease, hold, reportHold } from "./levels.ts";
 import { allOf } from "./lock.ts";
 import {

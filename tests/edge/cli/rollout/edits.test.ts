@@ -1,12 +1,8 @@
 /** Which commands follow from the last layout, the edited one and the cluster's. */
 import { expect, test } from "bun:test";
-import { editsOf } from "../../../../edge/cli/rollout/edits.ts";
-import {
-  differInPoliciesOnly,
-  type FileLayout,
-  firstPrefixOf,
-  layoutIn,
-} from "../../../../edge/cli/rollout/file_layout.ts";
+import { editsOf } from "../../../../edge/cli/layout/edits.ts";
+import { type FileLayout, firstPrefixOf } from "../../../../edge/cli/layout/layout.ts";
+import { differInPoliciesOnly, layoutIn } from "../../../../edge/cli/rollout/file_layout.ts";
 import type { ClusterConfig } from "../../../../edge/cluster/document/config_view.ts";
 import { keyText } from "../../../../edge/network/link/keys/key.ts";
 

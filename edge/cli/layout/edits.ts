@@ -1,13 +1,7 @@
 /**
- * Compares three layouts: the one that was last rolled out, that of the files, and the cluster's. Only what differs between
- * the first two is an edit, so a change at runtime is never undone (docs/design/releases.md).
- *
- * The commands for an edit follow the restarts, because they may need the new release or a quorum. In a cluster that has never
- * changed they come first, since its nodes would read the edited tables. A runtime change between the comparison and the command
- * is not noticed.
- *
- * A node counts as current if its files differ only in their layout. Leaving the layout out of the digest of files would
- * be simpler, but would change the digests that earlier rollouts have recorded.
+ * Turns an edit of a layout into commands. It compares three layouts: the one before the edit, that of the file, and the
+ * cluster's. Only what differs between the first two is an edit, so a change at runtime is never undone
+ * (docs/design/releases.md). A runtime change between the comparison and the command is not noticed.
  */
 import { covers, type KeyRange, normalized, withoutRange } from "../../../core/key_ranges.ts";
 import { formatDuration } from "../../../services/call/arguments/duration.ts";
@@ -17,7 +11,7 @@ import { prefixOf, prefixRange } from "../../cluster/document/prefixes.ts";
 import { allWithin } from "../../cluster/document/ranges.ts";
 import { policyFlags } from "../../cluster/regions/flags.ts";
 import { shardNames } from "../../cluster/regions/owner.ts";
-import { type FileLayout, firstPrefixOf, type Owner } from "./file_layout.ts";
+import { type FileLayout, firstPrefixOf, type Owner } from "./layout.ts";
 
 type Words = readonly string[];
 type Value = string | number | boolean | Words | undefined;
@@ -31,13 +25,16 @@ export interface Difference {
   readonly cluster: string;
 }
 
+/** `unclaimed`: the table of the new owner does not name the keys. `deletion`: a table is missing. */
+export type Obstacle = "fixed" | "new-node" | "unclaimed" | "deletion";
+
 /** What the files ask of one table, and the cluster does not have yet. */
 export interface Edit {
   readonly differences: readonly Difference[];
   /** The `carillon` commands that apply it. */
   readonly commands: readonly Words[];
-  /** Why a rollout does not apply it. */
-  readonly obstacle?: string;
+  /** Why it is not applied. */
+  readonly obstacle?: Obstacle;
   /** Nodes that still read the file would look for keys in the wrong group. */
   readonly hidesKeys?: true;
   /** Restarts apply it too, until the cluster stores its configuration. `preferred`: that keeps the file in charge. */
@@ -45,9 +42,6 @@ export interface Edit {
 }
 
 const none = "none";
-const fixed = "it cannot change once the cluster stores its configuration";
-const unclaimed = "a rollout moves data only to a region whose table names it";
-const deletion = "a rollout removes nothing because its table is missing";
 
 /** In the order in which they must be applied. */
 export function editsOf(before: FileLayout, file: FileLayout, config: ClusterConfig): Edit[] {
@@ -62,17 +56,18 @@ export function editsOf(before: FileLayout, file: FileLayout, config: ClusterCon
   const strangers = file.founders.filter((name) =>
     !before.nodes.includes(name) && named(config.nodes, name) === undefined
   );
-  return [
-    { differences: settings, commands: [], obstacle: fixed },
+  const edits: Edit[] = [
+    { differences: settings, commands: [], obstacle: "fixed" },
     {
       differences: strangers.map((name) => listing(`nodes.${name}`, false)),
       commands: [],
-      obstacle: 'a running cluster gets further nodes from "carillon rollout up --add"',
+      obstacle: "new-node",
     },
     ...regionEdits(before, file, config),
     ...groupEdits(before, file, config),
     ...keyEdits(before, file, config),
-  ].filter(({ differences }) => differences.length > 0);
+  ];
+  return edits.filter(({ differences }) => differences.length > 0);
 }
 
 /** The policies of regions that differ from the files, although those were not edited. */
@@ -107,7 +102,7 @@ function regionEdits(before: FileLayout, file: FileLayout, config: ClusterConfig
         { group, id: named(config.groups, group)?.id },
       );
       return [
-        { differences: identity, commands: [], obstacle: fixed },
+        { differences: identity, commands: [], obstacle: "fixed" },
         regionEdit(name, was, wanted, policyFields(name, region.policy)),
       ];
     }
@@ -116,7 +111,7 @@ function regionEdits(before: FileLayout, file: FileLayout, config: ClusterConfig
     const prefix = firstPrefixOf(input);
     const flags = [
       ...policyFlags(input),
-      ...input.group === undefined ? [] : ["--group", input.group],
+      ...input.group === undefined || input.group === name ? [] : ["--group", input.group],
       ...prefix === undefined ? [] : ["--prefix", prefix],
     ];
     return [{
@@ -158,10 +153,10 @@ function groupEdits(before: FileLayout, file: FileLayout, config: ClusterConfig)
       old === undefined ? {} : groupFields(old.group),
       now === undefined ? {} : groupFields(now),
     ];
-    const refused = {
+    const refused: Edit = {
       differences: differencesOf(`groups.${name}`, was, others, has),
       commands: [],
-      obstacle: fixed,
+      obstacle: "fixed",
     };
     if (old === undefined && now === undefined) {
       if (group.spans.length > 0) return [refused];
@@ -173,11 +168,18 @@ function groupEdits(before: FileLayout, file: FileLayout, config: ClusterConfig)
       return [refused, { differences: [listing(`groups.${name}`, false)], commands, byRestart: "preferred" }];
     }
     const due = dueIn(was, settable, has);
+    // A quorum that the command omits would get its default.
+    const quorums = ["acceptors", "q1", "q2"].some((field) => field in due)
+      ? pick(
+        groupFields(group),
+        (field) => /^q\d$/.test(field) && field in input && shown(input[field]) === shown(has[field]),
+      )
+      : {};
     const keepsVotes = !("q2" in due) &&
       shown(group.acceptors.toSorted()) === shown(now?.acceptors.toSorted());
     return [refused, {
       differences: described(`groups.${name}`, was, due, has),
-      commands: [["groups", "set", name, ...flagsOf(due)]],
+      commands: [["groups", "set", name, ...flagsOf({ ...due, ...quorums })]],
       ...keepsVotes && { byRestart: "preferred" },
     }];
   });
@@ -232,7 +234,7 @@ function keyEdits(before: FileLayout, file: FileLayout, config: ClusterConfig): 
               cluster: holders.map(({ name }) => name).join(" and ") || titleOf(source),
             }],
             commands: [moveOf(range, source, target)],
-            ...!covers(normalized(target.claims), range) && { obstacle: unclaimed, hidesKeys: true },
+            ...!covers(normalized(target.claims), range) && { obstacle: "unclaimed", hidesKeys: true },
           };
         })
     );
@@ -241,10 +243,12 @@ function keyEdits(before: FileLayout, file: FileLayout, config: ClusterConfig): 
 
 function moveOf(range: KeyRange, source: Owner, target: Owner): Words {
   const prefix = prefixOf(range);
-  if (!prefix) {
-    const bounds = [
-      ...range.from === "" ? [] : ["--from", range.from],
-      ...range.to === null ? [] : ["--before", range.to],
+  // A word that begins with a dash would be read as a flag.
+  const flag = (name: string, key: string): Words => key.startsWith("-") ? [`${name}=${key}`] : [name, key];
+  if (!prefix || prefix.startsWith("-")) {
+    const bounds = prefix ? flag("--prefix", prefix) : [
+      ...range.from === "" ? [] : flag("--from", range.from),
+      ...range.to === null ? [] : flag("--before", range.to),
     ];
     return ["keys", "move", isGlobal(target) ? target.group : target.name, ...bounds];
   }
@@ -262,11 +266,11 @@ function deletionOf(table: "regions" | "groups", name: string): Edit {
   return {
     differences: [listing(`${table}.${name}`, true)],
     commands: [[table, "remove", name]],
-    obstacle: deletion,
+    obstacle: "deletion",
   };
 }
 
-function listing(key: string, wasListed: boolean): Difference {
+export function listing(key: string, wasListed: boolean): Difference {
   const [before, file] = wasListed ? ["listed", none] : [none, "listed"];
   return { key, before, file, cluster: before };
 }
@@ -340,11 +344,11 @@ function pick(fields: Fields, isKept: (field: string) => boolean): Fields {
   return Object.fromEntries(Object.entries(fields).filter(([field]) => isKept(field)));
 }
 
-function shown(value: unknown): string {
+export function shown(value: unknown): string {
   return JSON.stringify(value) ?? none;
 }
 
-function named<T extends { readonly name: string }>(
+export function named<T extends { readonly name: string }>(
   list: readonly T[] | undefined,
   name: string,
 ): T | undefined {
