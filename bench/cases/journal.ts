@@ -34,10 +34,7 @@ const versions = new Map<string, Open>([["this", await openOf(resolve(import.met
 if (options.against !== undefined) versions.set("other", await openOf(options.against));
 
 async function openOf(root: string): Promise<Open> {
-  // Earlier versions have it elsewhere.
-  const file = await import(`${root}/edge/storage/journal/open.ts`)
-    .catch(() => import(`${root}/edge/journal/open.ts`))
-    .catch(() => import(`${root}/edge/journal/journal.ts`));
+  const file = await import(`${root}/edge/storage/journal/open.ts`);
   return (file as { openJournal: Open }).openJournal;
 }
 

@@ -8,7 +8,7 @@ import { run } from "../../tools/release/run.ts";
 import { usageError } from "../command/flags.ts";
 import { progress } from "../report/results.ts";
 
-export const lastRelease = { version: "0.4.0", commit: "337f80f8" } as const;
+export const lastRelease = { version: "0.5.0", commit: "60425176" } as const;
 
 const root = join(import.meta.dir, "../..");
 

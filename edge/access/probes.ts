@@ -1,6 +1,5 @@
 /** The liveness and readiness checks of a node. They need no token, so that orchestrators can use them. */
 import type { Blocked, ClusterStatus } from "../../services/api.ts";
-import { notReadyReasonsOf } from "../admin/older_reasons.ts";
 import { checkOf } from "../health/readiness.ts";
 import type { NodeFigures } from "./telemetry.ts";
 
@@ -38,7 +37,7 @@ export function readiness(
   status: ClusterStatus,
   { isDraining, filter }: ReadinessOptions,
 ): Readiness {
-  const notReadyReasons = notReadyReasonsOf(status);
+  const { notReadyReasons } = status;
   const disk = node.health?.disk?.();
   const failing = (name: string): string =>
     notReadyReasons.filter((reason) => checkOf(reason) === name).map(({ text }) => text).join(", ");

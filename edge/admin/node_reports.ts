@@ -2,7 +2,6 @@
 import type { ClusterStatus } from "../../services/api.ts";
 import { fewRanges } from "../cluster/document/range_lists.ts";
 import type { NodeReport } from "../cluster/recovery/evidence.ts";
-import { notReadyReasonsOf } from "./older_reasons.ts";
 
 export function reportOf(status: ClusterStatus): NodeReport {
   const { node, nodes, clusterId = "" } = status;
@@ -14,8 +13,8 @@ export function reportOf(status: ClusterStatus): NodeReport {
     reaches: namesWith("connected"),
     groups: groups.map(({ id, coordinator }) => ({ id, coordinator })),
     hasLog: groups.some(({ decided }) => decided > 0),
-    isEmpty: notReadyReasonsOf(status).some(({ kind }) => kind === "unconfirmed"),
-    isRemoved: notReadyReasonsOf(status).some(({ kind }) => kind === "removed"),
+    isEmpty: status.notReadyReasons.some(({ kind }) => kind === "unconfirmed"),
+    isRemoved: status.notReadyReasons.some(({ kind }) => kind === "removed"),
     clusterId,
     ofOtherCluster: namesWith("otherCluster"),
     ofOtherRelease: namesWith("refusal"),

@@ -4,7 +4,6 @@ import { nextOf, reworded } from "../../core/reasons.ts";
 import type { ClusterStatus } from "../../services/api.ts";
 import type { Admin, AdminOptions, CarillonWithAdmin, ClusterConfig, WriteReport } from "../admin/api.ts";
 import { relayedReport, reportOf } from "../admin/node_reports.ts";
-import { notReadyReasonsOf } from "../admin/older_reasons.ts";
 import { quoted } from "../cluster/document/refusals.ts";
 import { type Evidence, nothingMissing } from "../cluster/recovery/evidence.ts";
 import { sleep } from "../util/timer.ts";
@@ -250,7 +249,7 @@ async function haveRefusalsStopped(call: Call, admin: Admin, refused: number): P
 async function failedChecks(admin: Admin, status: ClusterStatus, options: AdminOptions): Promise<string[]> {
   const { checks } = await admin.readiness(options);
   // A drain has a finding of its own.
-  const drained = notReadyReasonsOf(status).find(({ kind }) => kind === "drained");
+  const drained = status.notReadyReasons.find(({ kind }) => kind === "drained");
   return checks.filter(({ ok, reason }) => !ok && reason !== drained?.text).map(({ name, reason }) =>
     `${name}: ${reason}`
   );

@@ -25,7 +25,7 @@ export interface GroupStatus {
   readonly lagMs: number | null;
   /** The nodes that writes wait for, because they hold read leases. Absent if the responding node knows of none. */
   readonly leaseHolders?: readonly string[];
-  /** The further failures of each kind that it survives now, in the worst case; -1 without a quorum. Absent before 0.4.0. */
+  /** The further failures of each kind that it survives now, in the worst case; -1 without a quorum. */
   readonly survival?: {
     readonly nodes: number;
     /** Absent if no voter has announced a host, or a zone. */
@@ -76,7 +76,6 @@ export interface MemoryStatus {
   readonly keyBytesMax: number;
   /** Whether new keys are refused in the node's groups, because that share is used up. */
   readonly refusesKeys: boolean;
-  /** Absent for a node before 0.4.0. */
   readonly stateBytes?: StateBytes;
 }
 
@@ -126,7 +125,7 @@ export interface HistoryStatus {
 
 export interface ClusterStatus {
   readonly cluster: string;
-  /** Random, and the value for the setting `cluster.id`. Absent below command level 5, in a node's first moments, and with `memory`. */
+  /** Random, and the value for the setting `cluster.id`. Absent in a node's first moments, and with `memory`. */
   readonly clusterId?: string;
   readonly node: string;
   readonly version: string;
@@ -147,25 +146,25 @@ export interface ClusterStatus {
     readonly otherCluster?: string;
   }[];
   readonly groups: readonly GroupStatus[];
-  /** The group that orders configuration changes. It has no user keys or logs. Older nodes omit it. */
+  /** The group that orders configuration changes. It has no user keys or logs. */
   readonly configurationGroup?: GroupStatus;
   /** Merges on the responding node that are stalled. */
   readonly waits: readonly Wait[];
-  /** Blocked commands on the responding node, by group. They do not affect readiness. Older nodes omit it. */
+  /** Blocked commands on the responding node, by group. They do not affect readiness. */
   readonly blocked?: readonly Blocked[];
   /** The size of the responding node's journal, on disk or in memory. */
   readonly journalBytes: number;
-  /** Of the responding node. Older nodes omit it. */
+  /** Of the responding node. */
   readonly memory?: MemoryStatus;
-  /** Of the responding node, for each group that it replicates. Older nodes omit it. */
+  /** Of the responding node, for each group that it replicates. */
   readonly history?: readonly HistoryStatus[];
-  /** Absent if there is neither a schedule nor a loss. Older nodes omit it. */
+  /** Absent if there is neither a schedule nor a loss. */
   readonly backup?: BackupState;
   /** The uptime of the responding node. */
   readonly upMs: number;
   /**
    * The highest command level that all nodes are known to support. It rises when the last node is upgraded;
-   * after that, no node may be downgraded. Older nodes omit it.
+   * after that, no node may be downgraded.
    */
   readonly commandLevel?: number;
   /** Present during a held upgrade: `commandLevel` does not rise above it until `admin.finishUpgrade`. */
@@ -174,8 +173,8 @@ export interface ClusterStatus {
   readonly restoring?: { readonly backup: string; readonly groups?: readonly string[] };
   /** Why the node is not ready; empty when it is. */
   readonly notReady: readonly string[];
-  /** `notReady` as data, in the same order. Absent before 0.4.0. */
-  readonly notReadyReasons?: readonly Reason[];
+  /** `notReady` as data, in the same order. */
+  readonly notReadyReasons: readonly Reason[];
 }
 
 /** A give-up or a recovery. What the group has lost is only in backups from before it. */

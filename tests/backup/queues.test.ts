@@ -5,7 +5,6 @@ import { CarillonError } from "../../core/errors.ts";
 import type { Queue } from "../../services/api.ts";
 import { fra, twoSites } from "../edge/cluster/two_sites.ts";
 import type { Cluster } from "../harness/cluster.ts";
-import { heldAtLevel } from "../harness/held.ts";
 import { slow } from "../harness/slow.ts";
 import { until } from "../harness/until.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
@@ -198,22 +197,6 @@ slow.test("a restore places more jobs than one command does", async () => {
   while ((await drain(log)).length > 0);
   await restore(cluster, file, "replace");
   expect(await log.consumer("w").info()).toMatchObject({ waiting: 4_000, delayed: 2_000 });
-});
-
-slow.test("at level 5, keep places a new consumer, and replace says what it cannot do", async () => {
-  await using cluster = await twoSites(heldAtLevel(5), undefined, 5);
-  const log = (await cluster.client(fra)).log("jobs");
-  await fill(log, false);
-  const file = await saved(cluster);
-  await log.delete({ insist: true });
-  await log.create(queue);
-  expect((await restore(cluster, file, "keep")).consumers).toMatchObject([{
-    action: "placed",
-    saved: 5,
-    jobs: 5,
-  }]);
-  expect((await restore(cluster, file, "replace")).stderr).toContain("below command level 6");
-  expect(await drain(log)).toEqual(["unreached", "last"]);
 });
 
 slow.test("an export with --jobs keeps all jobs, and one without fails", async () => {

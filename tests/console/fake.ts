@@ -131,5 +131,6 @@ function statusOf(regions: readonly string[], merge: string): ClusterStatus {
     journalBytes: 0,
     upMs: 0,
     notReady: [],
+    notReadyReasons: [],
   };
 }

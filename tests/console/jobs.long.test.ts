@@ -4,7 +4,6 @@ import type { LogRight } from "../../edge/access/needs.ts";
 import type { CarillonHandle } from "../../edge/library/handle.ts";
 import { type LocalCarillon, open } from "../../mod.ts";
 import type { JobInfo, Queue } from "../../services/api.ts";
-import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { startServer } from "../harness/server.ts";
 import { chromium, inChromium } from "../proxy/browser.ts";
 import { Browser, eventually } from "./browser.ts";
@@ -307,17 +306,3 @@ inChromium("a click before the first frame changes the view", async () => {
   await eventually(async () => await browser.text(".jobs") === "");
   await browser.shows("main", "first");
 });
-
-for (const [version, commit] of [["0.3.0", "1c42a026"], ["0.4.0", "337f80f8"]] as const) {
-  (chromium === null ? inChromium : needsRelease(commit))(
-    `a node of ${version} is named as too old`,
-    async () => {
-      await using release = await OlderRelease.of(commit);
-      await using older = await (await release.library()).open({ http });
-      await older.log("mails").create();
-      await using proxy = await behindProxy(({ method }, path) => forward(older.url + path, method));
-      await using browser = await Browser.open(`${proxy.url}/#/logs?log=mails&show=jobs`);
-      await browser.shows(".problem", "This node's release cannot list or change single jobs. Upgrade it");
-    },
-  );
-}

@@ -48,6 +48,7 @@ export class LargeCluster extends FakeCluster {
       regions: placed,
       moves: [],
       pending: [],
+      pendingReasons: [],
     };
     const [template] = this.status.groups;
     this.status = {

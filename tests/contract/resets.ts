@@ -35,7 +35,6 @@ declare const Deno: {
 
 const http = { host: "127.0.0.1", port: 0 } as const;
 const hosts: readonly string[] = [];
-const olderClient = { "user-agent": "Deno/2", "carillon-timeout": "5s" };
 const json = { "content-type": "application/json" };
 
 const bytes = (
@@ -53,7 +52,6 @@ const field = (
 
 /** Deno accepts these without a length, so only the reset itself can show that they are parts. */
 const lookingWhole: readonly Upload[] = [
-  { to: "PUT /v1/kv/older", headers: olderClient, body: "half" },
   { to: "PUT /v1/kv/host", headers: { host: "localhost" }, body: "" },
   { to: "PUT /v1/logs/untyped", body: "" },
 ];
@@ -69,7 +67,6 @@ const parts: readonly Upload[] = [
   { to: "PUT /v1/kv/number", headers: json, body: "12" },
   { to: "PUT /v1/kv/object", headers: json, body: '{"a":' },
   { to: "PUT /v1/kv/cbor", headers: { "content-type": "application/cbor" }, body: [0x82, 1] },
-  { to: "PUT /v1/kv/proxied", headers: { ...olderClient, via: "2 p" }, body: "half" },
   { to: "POST /v1/add?prefix=added/", body: "half" },
   {
     to: "POST /v1/kv",
@@ -226,19 +223,6 @@ export function resets(runtime: Runtime): void {
       put({ ...sentOnce(Uint8Array.of(1)), signal }),
     ]);
     equal(statuses.filter((status) => status >= 300), []);
-  });
-
-  test("resets: a client of an earlier release on Deno, which states no length, sends a body whole or not at all", async () => {
-    await using node = await open({ http });
-    using client = Deno.createHttpClient({ http1: false, http2: true });
-    const size = 900_000;
-    const put = (key: string, signal: AbortSignal | null): Promise<Response> => {
-      const init = { method: "PUT", headers: { "carillon-timeout": "5s" }, signal, client };
-      return fetch(`${node.url}/v1/kv/${key}`, { ...init, ...sentOnce(new Uint8Array(size)) } as RequestInit);
-    };
-    await Promise.allSettled(Array.from({ length: 20 }, (_, at) => put(`k${at}`, AbortSignal.timeout(at))));
-    equal((await put("whole", null)).status, 201);
-    for (let at = 0; at < 20; at++) equal((await node.kv.get(`k${at}`))?.bytes().byteLength ?? size, size);
   });
 }
 

@@ -41,7 +41,6 @@ test("organizations have their own keys, and no retry is applied twice after an 
   await count("acme", "t/acme/n", "before");
   expect((await failure(count("zeta", "t/zeta/n", "before"))).code).toBe("key-reused");
   await admin.finishUpgrade();
-  await until("n2 has the level", () => cluster.at("n2").commandLevel() >= 5);
   await count("acme", "t/acme/n", "before");
 
   for (const org of ["acme", "zeta", "acme", "zeta"]) {

@@ -1,7 +1,6 @@
 /** Issuers that require values of claims, and the recipes of the manual. */
 import { expect, test } from "bun:test";
 import { runtime } from "#runtime";
-import { type CredentialSources, importCredentials } from "../../edge/admin/credentials.ts";
 import { openNode } from "../../edge/node/open.ts";
 import { grantWarnings } from "../../edge/security/credentials/grant_warnings.ts";
 import { credentialsKey } from "../../edge/security/credentials/store.ts";
@@ -118,18 +117,6 @@ test("stored requirements apply, also to a JWT that was accepted before, and onl
   expect([await format(), await statuses()]).toEqual([1, [200, 200, 200]]);
   await node.admin.createIssuer("web", { ...ownKeys, keys, requires: notPending }, { replace: true });
   expect([await format(), await statuses()]).toEqual([2, [200, 401, 200]]);
-});
-
-test("requirements are refused below command level 5", async () => {
-  const sources = {
-    credentials: { configured: [], change: () => Promise.resolve(true) },
-    tokens: { none: false },
-    now: () => ({ wall: 0 }),
-    supports: (level: number) => Promise.resolve(level < 5),
-  } as unknown as CredentialSources;
-  await importCredentials(sources, [await issuerOf({ keys })]);
-  expect(await failure(importCredentials(sources, [await issuerOf({ keys, requires: notPending })])))
-    .toMatchObject({ code: "joining", outcome: "none" });
 });
 
 test("an issuer for Clerk that ignores sts, and a claim that users can edit, get a warning", async () => {

@@ -234,23 +234,3 @@ test("a flag without a value is on", async () => {
   await other.fetch(new Request("http://localhost/v1/kv?everything", { method: "DELETE" }));
   expect(await other.kv.get("a")).toBeNull();
 });
-
-test("deleteRange asks again without `paged`, which a node of 0.3.0 refuses", async () => {
-  await node.kv.put("old/a", "");
-  const queries: string[] = [];
-  await using proxy = Bun.serve({
-    port: 0,
-    hostname: "127.0.0.1",
-    fetch(request) {
-      if (request.method === "DELETE") queries.push(new URL(request.url).search);
-      // A repeated parameter is refused like an unknown one.
-      return node.fetch(new Request(request.url.replace("paged=1", "paged=1&paged=1"), request));
-    },
-  });
-  await using older = await open(proxy.url.origin, { token });
-  expect(await older.kv.deleteRange({ prefix: "old/" })).toEqual({
-    deleted: 1,
-    position: expect.any(String),
-  });
-  expect(queries.map((query) => query.includes("paged"))).toEqual([true, false]);
-});

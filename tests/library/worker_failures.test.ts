@@ -156,17 +156,6 @@ test("a stack that does not fit into its dead letter is left out", () => {
     .toEqual([["stack", "text"], ["type", "text"]]);
 });
 
-test("a node that refuses the stack gets the failure without it", async () => {
-  await using q = await queue("client", 1, async (request, pass) => {
-    if (!(await request.clone().text()).includes('"stack"')) return await pass();
-    // As an older node refuses a field that it does not know.
-    return await q.node.fetch(new Request(request.url, { method: "POST", body: '{"unknown":1}' }));
-  });
-  await q.log.work("c", () => Promise.reject(new Error("down")), { ...quickly, maxTries: 1, limit: 1 })
-    .stopped;
-  expect(await q.reasons()).toEqual(["down"]);
-});
-
 test("a worker that fails unnoticed sets the exit code, until its program reads `stopped`", async () => {
   await using q = await queue("client", 0);
   using _ = spyOn(console, "warn").mockImplementation(() => {});

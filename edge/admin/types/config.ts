@@ -41,10 +41,7 @@ export interface GroupConfig {
   readonly restoring?: string;
   /** The nodes that should hold a read lease. Absent if there are none. */
   readonly leaseHolders?: readonly string[];
-  /**
-   * The further failures of each kind that it survives now, in the worst case; -1 without a quorum. Absent before
-   * 0.4.0.
-   */
+  /** The further failures of each kind that it survives now, in the worst case; -1 without a quorum. */
   readonly survival?: {
     readonly nodes: number;
     /** Absent if no voter has announced a host. */
@@ -111,10 +108,7 @@ export interface RegionConfig {
     readonly nodes: number;
     readonly region: boolean;
   } | null;
-  /**
-   * The further failures of each kind that it survives now, in the worst case; -1 without a quorum. Absent before
-   * 0.4.0.
-   */
+  /** The further failures of each kind that it survives now, in the worst case; -1 without a quorum. */
   readonly survival?: {
     readonly nodes: number;
     /** Absent if no voter has announced a host. */
@@ -156,10 +150,7 @@ export interface GlobalConfig {
     readonly nodes: number;
     readonly region: boolean;
   };
-  /**
-   * The further failures of each kind that it survives now, in the worst case; -1 without a quorum. Absent before
-   * 0.4.0.
-   */
+  /** The further failures of each kind that it survives now, in the worst case; -1 without a quorum. */
   readonly survival?: {
     readonly nodes: number;
     /** Absent if no voter has announced a host. */
@@ -240,7 +231,7 @@ export interface FailedMove {
   /** The job that had started it. */
   readonly job?: number;
   readonly message: string;
-  /** The parts of `message`. Absent before 0.4.0. */
+  /** The parts of `message`. Absent if 0.3.0 has stored the failure. */
   readonly attempt?: {
     readonly action: string;
     readonly cause: string;
@@ -258,7 +249,7 @@ export interface ClusterConfig {
   readonly skipIntervalMs?: number;
   readonly nodes: readonly NodeConfig[];
   readonly groups: readonly GroupConfig[];
-  /** The group that orders changes of the cluster. Absent in responses of earlier releases, as is `moves`. */
+  /** The group that orders changes of the cluster. */
   readonly configurationGroup?: GroupConfig;
   /** Unfinished key moves, oldest first. */
   readonly moves?: readonly MoveStatus[];
@@ -270,7 +261,7 @@ export interface ClusterConfig {
   readonly erasure?: string;
   /** The latest moves that were cancelled because their copy differed or did not fit, oldest first. */
   readonly failedMoves?: readonly FailedMove[];
-  /** Every region that has a node or a policy. Absent in responses of earlier releases. */
+  /** Every region that has a node or a policy. */
   readonly regions?: readonly RegionConfig[];
   /** The data that survives any region and is read locally in all, if there is any. */
   readonly global?: GlobalConfig;
@@ -303,8 +294,8 @@ export interface ClusterConfig {
   }[];
   /** One sentence for each change that is committed but not complete. */
   readonly pending: readonly string[];
-  /** `pending` as data, in the same order. Absent before 0.4.0. */
-  readonly pendingReasons?: readonly {
+  /** `pending` as data, in the same order. */
+  readonly pendingReasons: readonly {
     /** A stable name. Later releases add kinds. */
     readonly kind: string;
     /** The node, group or region that it is about. */
@@ -341,7 +332,7 @@ export interface UnmetList {
   readonly unmet: readonly UnmetGoal[];
   /** The number of further goals. */
   readonly omitted: number;
-  /** The nodes that do not respond or are older than 0.4.0. What only they know is missing. */
+  /** The nodes that do not respond. What only they know is missing. */
   readonly unasked: readonly string[];
 }
 

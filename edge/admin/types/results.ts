@@ -26,7 +26,7 @@ export interface InviteResult {
   readonly skipIntervalMs?: number;
   readonly nodes: readonly NodeConfig[];
   readonly groups: readonly GroupConfig[];
-  /** The group that orders changes of the cluster. Absent in responses of earlier releases, as is `moves`. */
+  /** The group that orders changes of the cluster. */
   readonly configurationGroup?: GroupConfig;
   /** Unfinished key moves, oldest first. */
   readonly moves?: readonly MoveStatus[];
@@ -38,7 +38,7 @@ export interface InviteResult {
   readonly erasure?: string;
   /** The latest moves that were cancelled because their copy differed or did not fit, oldest first. */
   readonly failedMoves?: readonly FailedMove[];
-  /** Every region that has a node or a policy. Absent in responses of earlier releases. */
+  /** Every region that has a node or a policy. */
   readonly regions?: readonly RegionConfig[];
   /** The data that survives any region and is read locally in all, if there is any. */
   readonly global?: GlobalConfig;
@@ -71,8 +71,8 @@ export interface InviteResult {
   }[];
   /** One sentence for each change that is committed but not complete. */
   readonly pending: readonly string[];
-  /** `pending` as data, in the same order. Absent before 0.4.0. */
-  readonly pendingReasons?: readonly {
+  /** `pending` as data, in the same order. */
+  readonly pendingReasons: readonly {
     /** A stable name. Later releases add kinds. */
     readonly kind: string;
     /** The node, group or region that it is about. */
@@ -148,7 +148,7 @@ export interface RecoveryStatus {
   readonly silent: readonly string[];
   /** Absent unless nodes that are up have lost data that a group needs. A recovery names them, but keeps them. */
   readonly emptied?: Emptied;
-  /** What is lost, according to this node and the peers that it reaches. Absent if nothing is, and before 0.4.0. */
+  /** What is lost, according to this node and the peers that it reaches. Absent if nothing is. */
   readonly diagnosis?: {
     /** A row of the manual's table of losses, such as `partition` or `lost-quorum`. */
     readonly kind: string;
@@ -337,7 +337,7 @@ export interface RecoveryResult {
   readonly skipIntervalMs?: number;
   readonly nodes: readonly NodeConfig[];
   readonly groups: readonly GroupConfig[];
-  /** The group that orders changes of the cluster. Absent in responses of earlier releases, as is `moves`. */
+  /** The group that orders changes of the cluster. */
   readonly configurationGroup?: GroupConfig;
   /** Unfinished key moves, oldest first. */
   readonly moves?: readonly MoveStatus[];
@@ -349,7 +349,7 @@ export interface RecoveryResult {
   readonly erasure?: string;
   /** The latest moves that were cancelled because their copy differed or did not fit, oldest first. */
   readonly failedMoves?: readonly FailedMove[];
-  /** Every region that has a node or a policy. Absent in responses of earlier releases. */
+  /** Every region that has a node or a policy. */
   readonly regions?: readonly RegionConfig[];
   /** The data that survives any region and is read locally in all, if there is any. */
   readonly global?: GlobalConfig;
@@ -382,8 +382,8 @@ export interface RecoveryResult {
   }[];
   /** One sentence for each change that is committed but not complete. */
   readonly pending: readonly string[];
-  /** `pending` as data, in the same order. Absent before 0.4.0. */
-  readonly pendingReasons?: readonly {
+  /** `pending` as data, in the same order. */
+  readonly pendingReasons: readonly {
     /** A stable name. Later releases add kinds. */
     readonly kind: string;
     /** The node, group or region that it is about. */

@@ -3,7 +3,6 @@ import { CarillonError } from "../../../core/errors.ts";
 import { normalized, overlapsAny } from "../../../core/key_ranges.ts";
 import { errorFrom, extended, reasonOf } from "../../../core/reasons.ts";
 import type { Admin, CarillonWithAdmin, ClusterConfig } from "../../admin/api.ts";
-import { pendingReasonsOf } from "../../admin/older_reasons.ts";
 import type { Head } from "../../backups/file/content.ts";
 import type { Layout } from "../../backups/file/layout.ts";
 import { Forecast, type LayoutChanges } from "../../backups/restore/forecast.ts";
@@ -254,7 +253,7 @@ async function settled(
     );
   const regions =
     before.regions?.filter((region) => shardNames(region).some((name) => groups.includes(name))) ?? [];
-  const related = pendingReasonsOf(before).filter(({ kind, subject = "" }) =>
+  const related = before.pendingReasons.filter(({ kind, subject = "" }) =>
     kind === "region-adapting"
       ? regions.some(({ name }) => name === subject)
       : ["acceptors-changing", "learners-changing"].includes(kind) && groups.includes(subject)

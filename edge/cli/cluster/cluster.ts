@@ -1,7 +1,6 @@
 /** carillon nodes … and carillon groups …: show and change the cluster's members and roles. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Admin, CarillonWithAdmin, ChangeOptions, ClusterConfig, GroupUpdate } from "../../admin/api.ts";
-import { pendingReasonsOf } from "../../admin/older_reasons.ts";
 import { nodesCalled } from "../../cluster/document/selection.ts";
 import { pendingMoves } from "../../cluster/status/move_status.ts";
 import { sleep } from "../../util/timer.ts";
@@ -318,7 +317,7 @@ export function warnOfHistory({ output }: Call): Promise<void> {
 
 /** A move may be stuck for as long as a region is down. */
 export function pendingButMoves(config: ClusterConfig): readonly string[] {
-  return pendingReasonsOf(config).filter(({ kind }) => kind !== "move" && kind !== "shard-stuck").map((
+  return config.pendingReasons.filter(({ kind }) => kind !== "move" && kind !== "shard-stuck").map((
     { text },
   ) => text);
 }

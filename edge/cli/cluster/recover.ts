@@ -3,7 +3,6 @@ import { CarillonError, restated } from "../../../core/errors.ts";
 import { errorFrom, extended, partsOf, reworded } from "../../../core/reasons.ts";
 import { policies, retry } from "../../../services/call/retry.ts";
 import type { Admin, ClusterConfig, RecoveryResult, RecoveryStatus } from "../../admin/api.ts";
-import { pendingReasonsOf } from "../../admin/older_reasons.ts";
 import { repairCommand } from "../../cluster/check/report.ts";
 import { quote, quoted } from "../../cluster/document/refusals.ts";
 import {
@@ -280,7 +279,7 @@ async function checkGivenUp(call: Call, admin: Admin, givenUp: readonly Uncopied
     throw error instanceof CarillonError ? partlyApplied(error, "the give-up was applied") : error;
   };
   const config = await admin.config(timeoutOf(call)).catch(afterwards);
-  const pending = pendingReasonsOf(config).find(({ kind }) => kind === "giving-up")?.text;
+  const pending = config.pendingReasons.find(({ kind }) => kind === "giving-up")?.text;
   if (pending === undefined) return;
   // A loss may be reported late. The nodes of that group acknowledge nothing until it is recovered too.
   const { losses, emptied } = await admin.recoveryStatus(timeoutOf(call)).catch(afterwards);

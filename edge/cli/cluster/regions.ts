@@ -1,6 +1,5 @@
 /** carillon regions …: show and change where each region's data lives, and what it survives. */
 import type { CarillonWithAdmin, ClusterConfig, GlobalConfig, RegionConfig } from "../../admin/api.ts";
-import { pendingReasonsOf } from "../../admin/older_reasons.ts";
 import { prefixRange } from "../../cluster/document/prefixes.ts";
 import { contains } from "../../cluster/document/ranges.ts";
 import { shardNames, shardsText } from "../../cluster/regions/owner.ts";
@@ -157,7 +156,7 @@ function policyKept(call: Call, name: string, verb: string): AskingJudge {
     if (!region?.policy || settingsOf(region) !== settingsOf(regionIn(asked, name))) {
       return overwritten(`region ${name}`, "regions");
     }
-    const stuck = pendingReasonsOf(now).find(({ kind, subject }) =>
+    const stuck = now.pendingReasons.find(({ kind, subject }) =>
       kind === "shard-stuck" && subject === region.policy!.emptying
     )?.text;
     if (stuck !== undefined) return { failed: `The policy is changed, but ${stuck}` };

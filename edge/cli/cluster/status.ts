@@ -4,7 +4,6 @@ import { fullestKind, kindsText } from "../../health/memory_text.ts";
 import type { ClusterStatus, GroupStatus } from "../../../services/api.ts";
 import { describeHold } from "../../../services/call/levels/upgraded.ts";
 import type { UnmetList } from "../../admin/api.ts";
-import { notReadyReasonsOf } from "../../admin/older_reasons.ts";
 import { blockedIn, describeBlocked } from "../../health/blocked_text.ts";
 import { count, span } from "../../util/units.ts";
 import { countOf } from "../../cluster/document/range_lists.ts";
@@ -84,7 +83,7 @@ async function show(
     await output.line(`  ${output.paint("red", "✗")} ${why}`);
   }
   for (const { name, coordinator } of seen.groups) {
-    const isReported = notReadyReasonsOf(seen).some(({ kind, subject }) =>
+    const isReported = seen.notReadyReasons.some(({ kind, subject }) =>
       subject === name &&
       ["no-coordinator", "lagging", "unconfirmed", "regaining-vote", "lost-promises"].includes(kind)
     );

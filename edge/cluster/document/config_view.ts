@@ -41,7 +41,7 @@ const SurvivalReport = object({
 });
 export const survival = maybe(
   SurvivalReport,
-  "The further failures of each kind that it survives now, in the worst case; -1 without a quorum. Absent before 0.4.0.",
+  "The further failures of each kind that it survives now, in the worst case; -1 without a quorum.",
 );
 
 export type NodeConfig = Static<typeof NodeConfig>;
@@ -196,7 +196,10 @@ export const FailedMove = object({
   number: about(count, "As in `moves` or `logMoves`."),
   job: maybe(count, "The job that had started it."),
   message: text,
-  attempt: maybe(object({ action: text, cause: text }), "The parts of `message`. Absent before 0.4.0."),
+  attempt: maybe(
+    object({ action: text, cause: text }),
+    "The parts of `message`. Absent if 0.3.0 has stored the failure.",
+  ),
 });
 
 export type ClusterConfig = Static<typeof ClusterConfig>;
@@ -211,7 +214,7 @@ export const ClusterConfig = object({
   groups: list(GroupConfig),
   configurationGroup: maybe(
     GroupConfig,
-    "The group that orders changes of the cluster. Absent in responses of earlier releases, as is `moves`.",
+    "The group that orders changes of the cluster.",
   ),
   moves: maybe(list(MoveStatus), "Unfinished key moves, oldest first."),
   logMoves: maybe(list(LogMoveStatus), "Unfinished log moves, oldest first."),
@@ -223,7 +226,7 @@ export const ClusterConfig = object({
   ),
   regions: maybe(
     list(RegionConfig),
-    "Every region that has a node or a policy. Absent in responses of earlier releases.",
+    "Every region that has a node or a policy.",
   ),
   global: maybe(
     GlobalConfig,
@@ -243,7 +246,7 @@ export const ClusterConfig = object({
     "In the response to a change or its dry run: the groups that survive less afterwards.",
   ),
   pending: about(texts, "One sentence for each change that is committed but not complete."),
-  pendingReasons: maybe(list(reason), "`pending` as data, in the same order. Absent before 0.4.0."),
+  pendingReasons: about(list(reason), "`pending` as data, in the same order."),
 });
 
 export type UnmetGoal = Static<typeof UnmetGoal>;
@@ -265,7 +268,7 @@ export const UnmetList = object({
   omitted: about(count, "The number of further goals."),
   unasked: about(
     texts,
-    "The nodes that do not respond or are older than 0.4.0. What only they know is missing.",
+    "The nodes that do not respond. What only they know is missing.",
   ),
 });
 

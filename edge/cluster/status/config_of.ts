@@ -9,7 +9,9 @@ import { learnersOf } from "../changes/learners.ts";
 import { isInvited } from "../document/refusals.ts";
 import { globalConfig, regionConfigs } from "../regions/view.ts";
 
-export function configOf(document: ClusterDocument): Omit<ClusterConfig, "moves" | "pending"> {
+export function configOf(
+  document: ClusterDocument,
+): Omit<ClusterConfig, "moves" | "pending" | "pendingReasons"> {
   const { version, cluster, order, skipRate, skipIntervalMs, nodes, groups } = document;
   const nodeNames = new Map(nodes.map(({ id, name }) => [id, name]));
   const groupNames = new Map(groups.map(({ id, name }) => [id, name]));
@@ -30,7 +32,7 @@ export function configOf(document: ClusterDocument): Omit<ClusterConfig, "moves"
     ...group.restoring && { restoring: group.restoring },
     ...group.leaseHolders && { leaseHolders: named(group.leaseHolders) },
   });
-  const config: Omit<ClusterConfig, "moves" | "pending"> = {
+  const config: Omit<ClusterConfig, "moves" | "pending" | "pendingReasons"> = {
     version,
     cluster,
     ...order,

@@ -65,7 +65,7 @@ export function movesIn(document: ClusterDocument, view: NodeView): Moves {
  * time, and asks for responses without them.
  */
 export function withMoves(
-  config: Omit<ClusterConfig, "moves" | "pending">,
+  config: Omit<ClusterConfig, "moves" | keyof Pending>,
   document: ClusterDocument,
   view: NodeView,
 ): ClusterConfig {

@@ -155,7 +155,7 @@ test("every method of Service refuses a caller without rights", async () => {
   const walk = async (object: object, path: string): Promise<void> => {
     for (const name of membersOf(object)) {
       const member = (object as Record<string, unknown>)[name];
-      if (typeof member === "string" || ["txn", "supports", "admin.whoami"].includes(path + name)) continue;
+      if (typeof member === "string" || ["txn", "admin.whoami"].includes(path + name)) continue;
       if (typeof member !== "function") await walk(member as object, `${path}${name}.`);
       else if (name === "log" || name === "consumer") {
         await walk(member.call(object, "audit"), `${path}${name}.`);

@@ -11,10 +11,10 @@ import { sharded } from "./sharded.ts";
 
 function examine(
   config: ClusterConfig,
-  { down = "", commandLevel = 4, balance = [] as BalanceReport[] } = {},
+  { down = "", balance = [] as BalanceReport[] } = {},
 ): string[] {
   const nodes = config.nodes.map(({ name }) => ({ name, connected: !down.split(" ").includes(name) }));
-  const status = { nodes, commandLevel, groups: [] } as unknown as ClusterStatus;
+  const status = { nodes, groups: [] } as unknown as ClusterStatus;
   const others = [...regionFindings(config, status), ...membershipFindings(config)];
   return [...others.filter(({ level }) => level !== "fine"), ...shardFindings(config, status, balance)]
     .map(({ level, what, text, remedy }) => `${level}: ${what} ${text} → ${remedy}`);
@@ -25,12 +25,9 @@ const plain = (...founding: Parameters<typeof founded>): ClusterConfig => ({
   pending: [],
 });
 
-test("shards are suggested from four nodes, once the cluster could have them", () => {
+test("shards are suggested from four nodes", () => {
   const regions = [{ name: "fra" }];
-  expect([examine(plain({ fra: 3 }, { regions })), examine(plain({ fra: 4 }), { commandLevel: 3 })]).toEqual([
-    [],
-    [],
-  ]);
+  expect(examine(plain({ fra: 3 }, { regions }))).toEqual([]);
   expect([...examine(plain({ fra: 4 }, { regions })), ...examine(plain({ fra: 4 }))]).toEqual([
     expect.stringMatching(/^fine: shards fra has none.*: carillon regions set fra --shards auto$/),
     expect.stringMatching(/: carillon regions add fra --group main --shards auto$/),

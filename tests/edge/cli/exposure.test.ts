@@ -17,7 +17,7 @@ test("only ports beyond loopback get a warning, for each protection that they la
     { name: "safe", listener: { loopback: false, tls: true, token: true } },
     { name: "plain", listener: { loopback: false, tls: false, token: true } },
     { name: "open", listener: { loopback: false, tls: false, token: false } },
-    { name: "older", listener: null },
+    { name: "unknown", listener: null },
   ]);
   expect(findings.map(({ level, text }) => [level, text.split(":")[0]])).toEqual([
     ["warning", "open listens beyond loopback without a token"],

@@ -5,7 +5,7 @@ import { ownSystem } from "../../../edge/cli/system.ts";
 import type { Cluster } from "../../harness/cluster.ts";
 import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
-import { inRealTime, onVirtualTime } from "../../harness/virtual_time.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { fill, now, started, state } from "../../services/revert/kit.ts";
 // The command imports these on first use. Virtual time would race ahead meanwhile, and move "10s ago".
 import "../../../edge/cli/connect.ts";
@@ -192,24 +192,6 @@ test("status says that the history of moved keys begins at their move", async ()
   const [, text] = await typed("carillon status", at(cluster));
   expect(text).toContain("History: eu complete, us complete (moved keys only since their move)");
 });
-
-test(
-  "a node without the route is not taken for a missing key",
-  inRealTime(async () => {
-    const problem = { status: 404, code: "not-found", detail: "Cannot find this route", outcome: "none" };
-    const headers = { "content-type": "application/problem+json" };
-    await using older = Bun.serve({
-      hostname: "127.0.0.1",
-      port: 0,
-      fetch: () => Response.json(problem, { status: 404, headers }),
-    });
-    const [code, text] = await typed('carillon kv revert --prefix a/ --to "1m ago"', {
-      CARILLON_URL: older.url.origin,
-    });
-    expect([code, text]).toEqual([2, expect.stringContaining("upgrade all nodes")]);
-    expect(text).not.toContain("kv ls");
-  }),
-);
 
 test("a revert that has skipped keys says so first", async () => {
   await using cluster = await started(1);

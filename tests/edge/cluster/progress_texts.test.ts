@@ -1,6 +1,5 @@
 /** What an operator reads about changes in progress. */
 import { expect, test } from "bun:test";
-import { pendingReasonsOf } from "../../../edge/admin/older_reasons.ts";
 import type { ClusterDocument, KeyMove } from "../../../edge/cluster/document/document.ts";
 import { startLogMoves } from "../../../edge/cluster/changes/log_moves.ts";
 import { logMoveStatuses, moveStatuses } from "../../../edge/cluster/status/move_status.ts";
@@ -35,8 +34,7 @@ test.each<[string[], ClusterDocument]>([
   [["region fra is adapting the number of its shards"], withFields(sharded, { shards: 1 })],
   [["shard fra.2 is removed as soon as its keys and logs have moved"], withFields(sharded, { emptying: 2 })],
 ])("pending: %j", (sentences, document) => {
-  // The reasons are also those that are derived for an older node.
-  expect(pendingReasonsOf({ pending: sentences })).toEqual(pendingChanges(document, viewOf(document)));
+  expect(pendingChanges(document, viewOf(document)).map(({ text }) => text)).toEqual(sentences);
 });
 
 test.each([

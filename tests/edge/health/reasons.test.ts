@@ -2,7 +2,6 @@
 import { expect, test } from "bun:test";
 import { reasonOf } from "../../../core/reasons.ts";
 import { parseTopology } from "../../../core/topology.ts";
-import { notReadyReasonsOf, pendingReasonsOf } from "../../../edge/admin/older_reasons.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster } from "../../harness/cluster.ts";
 
@@ -20,9 +19,10 @@ test("a drained node fails only the check draining, which doctor expects", async
   };
   const { checks } = await client.admin.readiness();
   expect(checks.filter(({ ok }) => !ok)).toEqual([{ name: "draining", ok: false, reason: reason.text }]);
-  const { notReady, notReadyReasons } = await client.status();
-  expect(notReadyReasons).toEqual([{ ...reason, next }]);
-  expect(notReadyReasonsOf({ notReady })).toEqual([reason]);
+  expect(await client.status()).toMatchObject({
+    notReady: [reason.text],
+    notReadyReasons: [{ ...reason, next }],
+  });
   expect((await cluster.carillon("n1", ["doctor"])).stdout).not.toContain("is not ready");
 });
 
@@ -41,5 +41,5 @@ test("a client gets the reasons of refused and pending changes", async () => {
     subject: "n3",
     text: "n3 leaves as soon as no group needs it",
   });
-  expect(pendingReasons).toEqual(pendingReasonsOf({ pending }));
+  expect(pendingReasons.map(({ text }) => text)).toEqual([...pending]);
 });

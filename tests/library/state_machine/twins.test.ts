@@ -74,19 +74,13 @@ slow.test("twins are told apart within one millisecond", async () => {
   await expectSeparateExchanges(cluster);
 });
 
-slow.test.each(["this library", "0.4.0"])(
-  "under the merge rr, a call that %s has made is applied once",
-  async (caller) => {
-    await using cluster = await idle("rr");
-    const node = cluster.node("n1");
-    using process = new Process(node);
-    for (const name of both) await process.serve(name, listing());
-    const options = { idempotencyKey: "once" };
-    if (caller === "0.4.0") {
-      const text = commandRecord(digestOf("once", '"x"', '"x"'), both, '"x"');
-      await node.txn().append("a/m/commands", text).append("b/m/commands", text).commit(options);
-    } else await process.machine.call(both, "x", options);
-    using other = new Process(node);
-    expect(await other.machine.call(both, "x", options)).toEqual({ "a/m": 1, "b/m": 1 });
-  },
-);
+slow.test("under the merge rr, a call that another process has made is applied once", async () => {
+  await using cluster = await idle("rr");
+  const node = cluster.node("n1");
+  using process = new Process(node);
+  for (const name of both) await process.serve(name, listing());
+  const options = { idempotencyKey: "once" };
+  await process.machine.call(both, "x", options);
+  using other = new Process(node);
+  expect(await other.machine.call(both, "x", options)).toEqual({ "a/m": 1, "b/m": 1 });
+});

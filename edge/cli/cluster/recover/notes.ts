@@ -1,6 +1,5 @@
 /** What `recover` prints before and after a recovery. */
 import type { CheckReport, ClusterConfig, RecoveryResult } from "../../../admin/api.ts";
-import { pendingReasonsOf } from "../../../admin/older_reasons.ts";
 import { rangeText } from "../../../cluster/changes/keys.ts";
 import { repairCommand } from "../../../cluster/check/report.ts";
 import type { Emptied } from "../../../cluster/document/config_view.ts";
@@ -52,7 +51,7 @@ export async function notePlan(call: Call, { config, missing }: Evidence, plan: 
   const { needed, lose, giveUp } = plan;
   // Without the configuration group, this node may have missed that a group has begun.
   const isCurrent = missing.losses.every(({ group }) => group !== "");
-  const unused = pendingReasonsOf(config).flatMap(({ kind, subject }) =>
+  const unused = config.pendingReasons.flatMap(({ kind, subject }) =>
     isCurrent && kind === "group-beginning" ? subject! : []
   );
   for (const name of unused) {

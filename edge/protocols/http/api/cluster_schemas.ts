@@ -247,7 +247,7 @@ export const clusterSchemas = {
       "The newest command level that all nodes support. It rises when the last node is upgraded.",
     ),
     notReady: texts,
-    notReadyReasons: maybe(list(reason), "`notReady` as data, in the same order."),
+    notReadyReasons: about(list(reason), "`notReady` as data, in the same order."),
   }),
   Link: LinkStatus,
   Links: LinkReport,

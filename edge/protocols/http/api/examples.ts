@@ -89,6 +89,7 @@ const config = {
     keys: [{ from: "", to: null }],
   }],
   pending: [],
+  pendingReasons: [],
 };
 
 export const examples: Readonly<Partial<Record<SchemaName, Readonly<Record<string, unknown>>>>> = {
@@ -174,6 +175,7 @@ export const examples: Readonly<Partial<Record<SchemaName, Readonly<Record<strin
     journalBytes: 65_536,
     upMs: 60_000,
     notReady: [],
+    notReadyReasons: [],
   },
   Config: config,
   Invitation: { ...config, invitation: "ci1_…" },

@@ -1,4 +1,4 @@
-/** Credentials in clusters of processes: propagation, forwarding, a lost quorum, an upgrade, and the commands. */
+/** Credentials in clusters of processes: propagation, forwarding, a lost quorum, and the commands. */
 import { expect, test } from "bun:test";
 import { appendFile, readFile, writeFile } from "node:fs/promises";
 import { runtime } from "#runtime";
@@ -6,13 +6,11 @@ import { tokenEntry } from "../../../../edge/config/tokens.ts";
 import { newToken } from "../../../../edge/security/credentials/secret.ts";
 import { open } from "../../../../mod.ts";
 import { failure } from "../../../harness/failure.ts";
-import { needsRelease, OlderRelease } from "../../../harness/older_release.ts";
 import { freePorts } from "../../../harness/ports.ts";
 import { Running, runProgram } from "../../../harness/program.ts";
 import { RealCluster, type RealNode } from "../../../harness/real_cluster.ts";
 import { until } from "../../../harness/until.ts";
 import { grants, lastItem, root, sender, statusOf, tokenFor } from "./callers.ts";
-import { restart } from "../../../upgrade/kit.ts";
 
 const unknown = `ct1_${"A".repeat(43)}`;
 const env = { CARILLON_LISTEN_TOKEN: root };
@@ -35,10 +33,6 @@ test("three nodes: new tokens, revocation, and what works without a quorum", asy
   });
   const [n1, n2, n3] = cluster.nodes as [RealNode, RealNode, RealNode];
   await using admin = await open(n1.url, { token: root });
-  await until(
-    "all nodes are known to be upgraded",
-    () => tokenFor(admin, "first", ["cluster observe"]).catch(() => null),
-  );
 
   // A paused node cannot have heard of the token when the request is already waiting in its socket.
   n3.signal("SIGSTOP");
@@ -133,13 +127,11 @@ test("three nodes: new tokens, revocation, and what works without a quorum", asy
   ]);
 }, 180_000);
 
-needsRelease("c2bd5cb")(
-  "tokens can be created after an upgrade, and can invite nodes",
+test(
+  "tokens can be created, and can invite nodes",
   async () => {
-    await using older = await OlderRelease.of("c2bd5cb");
     await using cluster = await RealCluster.start({
       durability: "async",
-      command: older.command,
       beforeStart: (nodes) => Promise.resolve(nodes.forEach((node) => node.env = env)),
     });
     const [n1, , n3] = cluster.nodes as [RealNode, RealNode, RealNode];
@@ -149,15 +141,11 @@ needsRelease("c2bd5cb")(
       expect(await statusOf(sender(url, root)("PUT /v1/kv/a", "x", key))).toBe(201);
       expect(await statusOf(sender(url, unknown)("GET /v1/kv/a"))).toBe(401);
     }
-    await restart(cluster.nodes);
     await Array.fromAsync(admin.admin.backup());
-    const token = await until(
-      "a token is created",
-      () => tokenFor(admin, "app", ["keys *=read"]).catch(() => null),
-    );
+    const token = await tokenFor(admin, "app", ["keys *=read"]);
     for (const { url } of cluster.nodes) expect(await statusOf(sender(url, token)("GET /v1/kv/a"))).toBe(200);
-    await using upgraded = await open(n3.url, { token: root });
-    expect((await upgraded.admin.audit({ local: true })).records.map(({ action }) => action)).toContain(
+    await using other = await open(n3.url, { token: root });
+    expect((await other.admin.audit({ local: true })).records.map(({ action }) => action)).toContain(
       "backup",
     );
 
