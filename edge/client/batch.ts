@@ -35,7 +35,7 @@ export interface BatchRequest {
   readonly signal: AbortSignal;
   readonly send: Send;
   readonly headers?: Readonly<Record<string, string>>;
-  readonly onResponse: (isDraining: boolean, verbs: readonly string[], answer: Answer) => void;
+  readonly onResponse: (isDraining: boolean, answer: Answer) => void;
   /** `bytes`: the size of the encoded result. */
   readonly onResult: (index: number, result: Document, bytes: number) => void;
 }
@@ -103,7 +103,7 @@ export async function checkBatches(
 
 /** Resolves when the response has ended, to the failure of the calls that have no result by then. Null if all have one. */
 export async function sendBatch(request: BatchRequest): Promise<BatchFailure | null> {
-  const { node, node: { url }, items, timeoutMs, signal, send, onResponse, onResult } = request;
+  const { node: { url }, items, timeoutMs, signal, send, onResponse, onResult } = request;
   try {
     const answer = await send(`${url}/v1/batch`, {
       method: "POST",
@@ -116,12 +116,10 @@ export async function sendBatch(request: BatchRequest): Promise<BatchFailure | n
       body: encodeResponse({ calls: items }),
       signal,
     });
-    const verbs = answer.header("carillon-batch-calls")?.split(",") ?? [];
-    onResponse(answer.header("carillon-draining") !== null, verbs, answer);
+    onResponse(answer.header("carillon-draining") !== null, answer);
     if (answer.status !== 200 || answer.header("content-type") !== resultsType) {
       return refusalOf(url, answer, await answer.bytes());
     }
-    node.verbs = verbs;
     if (await readResults(answer, onResult) === items.length) return null;
     throw new Error("its response ended before the result");
   } catch (error) {

@@ -51,7 +51,7 @@ export interface FullAnswer {
 export interface Operation<T> extends Subject {
   /** Null if it cannot be part of a batch. The transport adds the settings. */
   readonly item: Record<string, unknown> | null;
-  /** The item's verb, if the node has to list it in `Carillon-Batch-Calls`. Every node accepts the calls for one key. */
+  /** The item's verb. Absent for `multicast`, `append` and the calls for one key. */
   readonly verb?: string;
   /** The size of its key and value. */
   readonly bytes: number;

@@ -47,8 +47,6 @@ export interface Node extends Identity {
   /** Whether /v1/batch works; null if that is unknown. If it does not, it is checked again at `recheckAt`. */
   hasBatches: boolean | null;
   recheckAt: number;
-  /** The verbs that its last response to a batch has listed. */
-  verbs: readonly string[];
 }
 
 export class Nodes {
@@ -224,7 +222,6 @@ export class Nodes {
       failingSince: Infinity,
       hasBatches: null,
       recheckAt: 0,
-      verbs: [],
     };
   }
 }

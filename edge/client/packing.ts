@@ -1,7 +1,7 @@
 /** Decides which calls for one node share a batch. */
 import { defaultServiceLimits } from "../../services/limits.ts";
 import type { ResultSizes } from "./batch.ts";
-import { isListed, type Pending } from "./pending.ts";
+import type { Pending } from "./pending.ts";
 
 /** Smaller than a node allows, so that the client and the node work on different batches at the same time. */
 export const callsPerBatch = 64;
@@ -15,25 +15,15 @@ const itemBytesMax = 32 << 10;
 /** Scans gain more, because they share the quorum rounds of all groups in their ranges. */
 const pageBytesMax = 128 << 10;
 
-/** `verbs`: those of the node; null if they are not known yet. */
-export function joins(
-  call: Pending,
-  next: Pending | undefined,
-  verbs: readonly string[] | null,
-  sizes: ResultSizes,
-): boolean {
-  return next !== undefined && fits(call, verbs, sizes) && fits(next, verbs, sizes) &&
+export function joins(call: Pending, next: Pending | undefined, sizes: ResultSizes): boolean {
+  return next !== undefined && fits(call, sizes) && fits(next, sizes) &&
     call.operation.settings.token === next.operation.settings.token;
 }
 
-export function fits(
-  { operation, timeoutMs }: Pending,
-  verbs: readonly string[] | null,
-  sizes: ResultSizes,
-): boolean {
+export function fits({ operation, timeoutMs }: Pending, sizes: ResultSizes): boolean {
   const bytes = operation.bytes + sizes.expected(operation);
   return operation.item !== null && bytes <= (operation.verb === "scan" ? pageBytesMax : itemBytesMax) &&
-    (verbs === null || isListed(operation, verbs)) && timeoutMs <= defaultServiceLimits.timeoutMsMax;
+    timeoutMs <= defaultServiceLimits.timeoutMsMax;
 }
 
 /** Into batches of similar size. Several nodes already work at the same time, and each batch costs them a round of consensus. */

@@ -24,8 +24,6 @@ export interface Batch {
   /** Some call no longer waits for its result, so the response may take long to end. */
   isAbandoned: boolean;
   isDraining: boolean;
-  /** Those that the response lists. */
-  verbs: readonly string[];
 }
 
 export interface Pending {
@@ -53,11 +51,6 @@ export interface Pending {
   batch: Batch | null;
   index: number;
   onAbort: (() => void) | null;
-}
-
-export function isListed({ verb, item }: Operation<unknown>, verbs: readonly string[]): boolean {
-  if ((item?.session ?? item?.maxStaleness) !== undefined && !verbs.includes("session")) return false;
-  return verb === undefined || verbs.includes(verb);
 }
 
 export function canFailOver({ writes, settings }: Operation<unknown>): boolean {

@@ -26,7 +26,6 @@ import {
   type Batch,
   canFailOver,
   isKeyed,
-  isListed,
   itemOf,
   joinsResends,
   leftMs,
@@ -220,7 +219,7 @@ export class Scheduler {
       if (call.state !== "ready") continue;
       call.sentAt = now;
       const node = call.attempts?.node ?? this.#route(call, now);
-      mayWait &&= node !== null && isSimple(call) && fits(call, node.verbs, this.#resultSizes);
+      mayWait &&= node !== null && isSimple(call) && fits(call, this.#resultSizes);
       if (node === null) continue;
       if (call.inContext !== null) this.#sendAlone(call);
       else if (byNode.get(node)?.push(call) === undefined) byNode.set(node, [call]);
@@ -260,7 +259,7 @@ export class Scheduler {
     if (held === undefined) {
       const isDue = node.hasBatches === false ? now >= node.recheckAt : node.hasBatches === null ||
         !nodes.isTrusted(node) && calls.some(({ operation }) => !canFailOver(operation));
-      if (!isDue || !calls.some((call, at) => joins(call, calls[at + 1], null, this.#resultSizes))) {
+      if (!isDue || !calls.some((call, at) => joins(call, calls[at + 1], this.#resultSizes))) {
         return false;
       }
       const checked = checkBatches(nodes, node, sendFor(calls[0]!.operation.settings, node), closing);
@@ -297,7 +296,7 @@ export class Scheduler {
     const sizes = this.#resultSizes;
     const hasResends = calls.some((call) => resendOf(call) !== undefined);
     const isJoined = (a: Pending, b: Pending | undefined): boolean =>
-      joins(a, b, node.verbs, sizes) && (!hasResends || joinsResends(a) && joinsResends(b!));
+      joins(a, b, sizes) && (!hasResends || joinsResends(a) && joinsResends(b!));
     for (let from = 0, to = 1; from < calls.length; from = to++) {
       while (node.hasBatches === true && isJoined(calls[to - 1]!, calls[to])) to++;
       if (to - from === 1) this.#sendAlone(calls[from]!);
@@ -343,7 +342,6 @@ export class Scheduler {
       open: calls.length,
       isAbandoned: false,
       isDraining: false,
-      verbs: [],
     };
     const answered = this.#gathering.sent(node, calls.length, now);
     const shares = calls.map((call, index) => this.#enter(call, batch, index, now));
@@ -365,8 +363,7 @@ export class Scheduler {
       timeoutMs,
       signal: controller.signal,
       send: sendFor(calls[0]!.operation.settings, node),
-      onResponse(isDraining, verbs, answer): void {
-        batch.verbs = verbs;
+      onResponse(isDraining, answer): void {
         batch.isDraining = isDraining;
         nodes.responded(node);
         routes?.learn(answer);
@@ -413,10 +410,6 @@ export class Scheduler {
       if (result.error !== undefined) {
         const error = errorOfProblem(asDocument(result.error), operation.writes) ??
           malformed("it has an unknown error");
-        // A load balancer has chosen a node that lacks the verb.
-        if (error.code === "bad-request" && error.outcome === "none" && !isListed(operation, batch.verbs)) {
-          return this.#sendAlone(call);
-        }
         const { valueBytes } = error.facts;
         if (error.code !== "too-large" || typeof valueBytes !== "number") {
           return this.#retry(call, batch.node, error, batch.isDraining ? "node" : "cluster", batch.sent);

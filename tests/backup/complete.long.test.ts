@@ -216,17 +216,3 @@ test("records keep their time through two restores, an older backup and an impor
   await fifth.carillon(restore, await withoutTimes(await backupFrom(second)));
   expect(await timeIn(fifth)).toBeGreaterThan(time!);
 });
-
-test("a cluster that cannot store times yet gets the records without them", async () => {
-  const backup = await queueBackup();
-  await using target = await serve();
-  target.intercept = async (request, pass) => {
-    if (!request.url.endsWith("/records")) return await pass();
-    // Older nodes refuse the field as they do any unknown one.
-    const body = (await request.text()).replaceAll('"appendedAtMs"', '"unknown"');
-    const response = await pass(new Request(request.url, { method: "POST", headers: request.headers, body }));
-    return new Response((await response.text()).replace('"unknown"', '"appendedAtMs"'), response);
-  };
-  const { code, stderr } = await target.carillon(restore, backup);
-  expect([code, stderr]).toEqual([0, expect.stringContaining("2500 records have a new timestamp")]);
-});

@@ -104,12 +104,15 @@ test("the message names the cause", async () => {
   const problem = utf8.encode('{"code":"slow-reader","detail":"Cannot continue: too slow"}\n');
   const because = async (...pieces: Uint8Array[]): Promise<string> =>
     (await refusal(...pieces)).replace('Cannot read "x": ', "");
-  expect(await because(utf8.encode('{"key":"a"}\n{"key":"b"}\n'))).toStartWith("it is JSON;");
-  expect(await because(Buffer.from(`\ufeff${text}`, "utf16le"))).toContain("PowerShell");
-  expect(await because(utf8.encode(text.replaceAll("\n", "\r\n")))).toContain("line endings were converted");
-  expect(await because(utf8.encode("carillon backup 3\n…"))).toContain("newer version");
-  expect(await because(Bun.gzipSync(file.slice()))).toContain("gunzip -c");
-  expect(await because(utf8.encode("something else altogether"))).toBe("it is not a Carillon backup");
+  for (
+    const other of [
+      new Uint8Array(),
+      utf8.encode('{"key":"a"}\n{"key":"b"}\n'),
+      Buffer.from(`\ufeff${text}`, "utf16le"),
+      utf8.encode("carillon backup 3\n…"),
+      Bun.gzipSync(file.slice()),
+    ]
+  ) expect(await because(other)).toBe("it is not a backup in a format that this release reads");
   expect(await because(...blocks.slice(0, 2), problem)).toBe(
     "it ends with an error: Cannot continue: too slow",
   );
@@ -155,7 +158,7 @@ test("the source is closed if its file is refused", async () => {
       isClosed = true;
     }
   }
-  await expect(readBackup(chunks(), "it").next()).rejects.toThrow("it is not a Carillon backup");
+  await expect(readBackup(chunks(), "it").next()).rejects.toThrow("it is not a backup");
   expect(isClosed).toBe(true);
 });
 

@@ -9,7 +9,11 @@ import { founded } from "../edge/cluster/regional.ts";
 type Founding = Parameters<typeof founded>;
 
 function plan(before: Founding, now: Founding, scope: Partial<Scope> = {}): string[] {
-  const config = (founding: Founding) => ({ ...configOf(founded(...founding)), pending: [] });
+  const config = (founding: Founding) => ({
+    ...configOf(founded(...founding)),
+    pending: [],
+    pendingReasons: [],
+  });
   const all = { ranges: undefined, logs: [], existingLogs: new Map(), isForced: false, ...scope };
   const { steps, relocations, differences } = planLayout(
     savedLayout(config(before)),

@@ -1,11 +1,10 @@
 /** Records carry the time of their append. */
 import { expect, test } from "bun:test";
 import { open } from "../../edge/open.ts";
-import { levelOf } from "../../services/call/levels/command_levels.ts";
 import { encodeAppend, opAppend } from "../../services/machines/log/command.ts";
 import { LogMachine } from "../../services/machines/log/machine.ts";
 import { Reader } from "../../services/memory/bytes.ts";
-import { headerBytes, logService } from "../../services/machines/command.ts";
+import { headerBytes } from "../../services/machines/command.ts";
 import { serve } from "../backup/served.ts";
 import { failure } from "../harness/failure.ts";
 import { settled } from "../harness/sequencer.ts";
@@ -80,11 +79,10 @@ test("copied times are kept in data files and checkpoints, also after a trim", a
   expect((await b!.log("l").info()).bytes).toBe(293 * 500);
 });
 
-test("a date needs the new op: the append of earlier versions still refuses its code", () => {
+test("a date needs its own op: a plain append refuses its code", () => {
   const bytes = encodeAppend([{ name: "l", home: 1 }], [{ type: "", bytes: new Uint8Array(1) }], null, [
     longAgo,
   ]);
-  expect(levelOf(logService, bytes)).toBe(2);
   bytes[headerBytes] = opAppend;
   const reader = new Reader().reset(bytes, headerBytes);
   expect(new LogMachine(1).apply({ major: 1, group: 1, minor: 0 }, reader, true)).toEqual({

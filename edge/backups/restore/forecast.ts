@@ -71,7 +71,7 @@ export class Forecast {
   }
 
   config(): ClusterConfig {
-    return { ...configOf(this.#document), moves: [], pending: [] };
+    return { ...configOf(this.#document), moves: [], pending: [], pendingReasons: [] };
   }
 
   readonly #move: StartMoves = ({ target, logs, keepsGlobal, keepsShards, from, to }) => (document) => {

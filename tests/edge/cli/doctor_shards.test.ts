@@ -23,6 +23,7 @@ function examine(
 const plain = (...founding: Parameters<typeof founded>): ClusterConfig => ({
   ...configOf(founded(...founding)),
   pending: [],
+  pendingReasons: [],
 });
 
 test("shards are suggested from four nodes", () => {

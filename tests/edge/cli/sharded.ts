@@ -28,5 +28,5 @@ export function sharded(
     }];
     return { ...group, keys: [...group.keys.slice(0, -1), before, after] };
   });
-  return { ...config, groups, pending: [] };
+  return { ...config, groups, pending: [], pendingReasons: [] };
 }

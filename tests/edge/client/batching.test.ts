@@ -1,7 +1,6 @@
 /** Concurrent calls share requests, and behave as they do alone. */
 import { afterEach, beforeEach, expect, spyOn, test } from "bun:test";
 import { connect, type ConnectOptions } from "../../../edge/client.ts";
-import { CborReader } from "../../../edge/codec/cbor_reader.ts";
 import { encodeResponse } from "../../../edge/codec/cbor_response.ts";
 import { type Outgoing, type Pass, sendBy } from "../../../edge/requests/send.ts";
 import { type Carillon, type CarillonError, type Entry, open } from "../../../mod.ts";
@@ -271,30 +270,6 @@ test("only a take that waits is a request of its own", async () => {
   ]);
   await client.log("jobs").append("job");
   expect((await waiting).jobs).toHaveLength(1);
-});
-
-test("a node that does not list a call gets it as a request, also behind a load balancer", async () => {
-  let isOlder = false;
-  await using client = clientOf(async (url, outgoing) => {
-    if (!isOlder || !url.endsWith("/batch")) return await serve(url, outgoing);
-    const { calls } = new CborReader(outgoing.body as Uint8Array).next() as { calls: object[] };
-    const body = encodeResponse({ calls: calls.map((call) => "txn" in call ? { unknown: "" } : call) });
-    const response = await serve(url, { ...outgoing, body });
-    response.headers.delete("carillon-batch-calls");
-    return response;
-  });
-  const round = async (): Promise<string[]> => {
-    await Promise.all([...times(2, () => client.txn().sum("n").commit()), client.kv.getMany(["x", "y"])]);
-    return sent.splice(0);
-  };
-  expect(await round()).toEqual(["a/check", "a/v1/batch"]);
-  isOlder = true;
-  expect(await round()).toEqual(["a/v1/batch", "a/v1/txn", "a/v1/txn"]);
-  expect(await round()).toEqual(["a/v1/txn", "a/v1/txn", "a/v1/batch"]);
-  isOlder = false;
-  await round();
-  expect(await round()).toEqual(["a/v1/batch"]);
-  expect((await client.kv.get("n"))!.text()).toBe("10");
 });
 
 test("results that arrive a byte at a time are put together", async () => {

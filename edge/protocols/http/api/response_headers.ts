@@ -52,7 +52,7 @@ export const responseHeaders = {
   }),
   "Carillon-Record-Position": text("The position of the record.", { pattern: positionPattern }),
   "Carillon-Batch-Calls": text(
-    "The calls that this node accepts in a batch, separated by commas, and `session` if reads have the fields `session` and `maxStaleness`. A node that omits it accepts only `multicast`, `append` and the calls for one key.",
+    "The calls that this node accepts in a batch, separated by commas, and `session` if reads have the fields `session` and `maxStaleness`.",
   ),
   "Carillon-Cluster": text(
     "A hash of the cluster's members, unless there is only one. It changes with them.",

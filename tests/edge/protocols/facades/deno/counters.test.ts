@@ -71,36 +71,34 @@ async function slowest(cluster: Cluster, node: string, count: number, mutations:
   return Math.max(...times);
 }
 
-for (const level of [2, 3]) {
-  test(`the arithmetic covers all of u64, and removes a TTL, at command level ${level}`, async () => {
-    await using cluster = await Cluster.start(withMeta(parseTopology({ nodes: [{ name: "n1" }] })));
-    await cluster.settled();
-    const node = cluster.node("n1");
-    const service = { kv: node.kv, txn: () => node.txn() as never, supports: () => level === 3 };
-    const apply = (...mutations: Mutation[]) =>
-      atomicWrite(runtime, service, new TextEncoder().encode("deno/app/"), bodyOf(mutations), 0);
-    const top = 2n ** 64n - 1n;
-    const seen: unknown[] = [];
-    for (
-      const mutations of [
-        [["max", "n", 2n ** 63n]],
-        [["max", "n", 5n]],
-        [["sum", "n", 2n ** 63n + 7n]],
-        [["sum", "n", top], ["min", "n", top], ["max", "n", 3n]],
-        [["set", "n", top, 60_000]],
-        [["min", "n", 2n ** 53n + 1n]],
-        [["min", "n", 1n], ["set", "n", top, 60_000]],
-        [["sum", "n", 1n], ["set", "n", 4n], ["sum", "n", 1n]],
-      ] satisfies Mutation[][]
-    ) {
-      await apply(...mutations);
-      seen.push([await numberAt(node, "n"), (await node.kv.get(stored("n")))!.expiresAtMs !== undefined]);
-    }
-    expect(seen).toEqual(
-      [2n ** 63n, 2n ** 63n, 7n, 6n, top, 2n ** 53n + 1n, top, 5n].map((n) => [n, n === top]),
-    );
-  });
-}
+test("the arithmetic covers all of u64, and removes a TTL", async () => {
+  await using cluster = await Cluster.start(withMeta(parseTopology({ nodes: [{ name: "n1" }] })));
+  await cluster.settled();
+  const node = cluster.node("n1");
+  const service = { kv: node.kv, txn: () => node.txn() as never };
+  const apply = (...mutations: Mutation[]) =>
+    atomicWrite(runtime, service, new TextEncoder().encode("deno/app/"), bodyOf(mutations), 0);
+  const top = 2n ** 64n - 1n;
+  const seen: unknown[] = [];
+  for (
+    const mutations of [
+      [["max", "n", 2n ** 63n]],
+      [["max", "n", 5n]],
+      [["sum", "n", 2n ** 63n + 7n]],
+      [["sum", "n", top], ["min", "n", top], ["max", "n", 3n]],
+      [["set", "n", top, 60_000]],
+      [["min", "n", 2n ** 53n + 1n]],
+      [["min", "n", 1n], ["set", "n", top, 60_000]],
+      [["sum", "n", 1n], ["set", "n", 4n], ["sum", "n", 1n]],
+    ] satisfies Mutation[][]
+  ) {
+    await apply(...mutations);
+    seen.push([await numberAt(node, "n"), (await node.kv.get(stored("n")))!.expiresAtMs !== undefined]);
+  }
+  expect(seen).toEqual(
+    [2n ** 63n, 2n ** 63n, 7n, 6n, top, 2n ** 53n + 1n, top, 5n].map((n) => [n, n === top]),
+  );
+});
 
 test("a sum on another kind of value writes nothing, and a failed check takes precedence", async () => {
   await using node = await open();
