@@ -307,8 +307,8 @@ slow.test("a restore's write is not acknowledged unsynced by an acceptor that ha
   const { awaitingSync } = Persistence.prototype;
   let onVote = (): void => {};
   using _ = spyOn(Persistence.prototype, "awaitingSync").mockImplementation(
-    function (this: Persistence, record) {
-      if (!("group" in record) || record.group !== target) return awaitingSync.call(this, record);
+    function (this: Persistence, record, mustSync) {
+      if (!("group" in record) || record.group !== target) return awaitingSync.call(this, record, mustSync);
       if (record.kind === "accept") onVote();
       return null;
     },

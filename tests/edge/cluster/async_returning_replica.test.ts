@@ -1,6 +1,7 @@
 /** Under `async`, acceptors without a replica lose writes that only r2 has applied, and elect with r1. Then r2 returns. */
 import { expect, spyOn } from "bun:test";
 import { Coordinator } from "../../../core/group/coordinator.ts";
+import { Persistence } from "../../../core/persistence.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import type { GroupView } from "../../../core/view.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
@@ -244,6 +245,14 @@ slow.test.each([1, 3])(
 
 slow.test("a sole acceptor that has lost a ballot keeps the synced writes of its next one", async () => {
   await using story = await loseWrites(1, 500, async (cluster) => {
+    // As in the journal of an acceptor that has run 0.5.0, which does not sync elections.
+    const { awaitingSync } = Persistence.prototype;
+    using _ = spyOn(Persistence.prototype, "awaitingSync").mockImplementation(
+      function (this: Persistence, record, mustSync) {
+        const isElection = (record.kind === "promise" || record.kind === "install") && record.group === 1;
+        return isElection ? null : awaitingSync.call(this, record, mustSync);
+      },
+    );
     const reconnect = cluster.cut(["v1"], ["r2"]);
     await cluster.restart(["v1"]);
     await cluster.sleep(1_000);
