@@ -6,9 +6,9 @@ export type Advisory =
   & { readonly kind: "advisory" }
   & (
     | DiskState & { readonly topic: "disk" }
-    /** The sender's key index is full at this size; 0 if it has room again. */
+    /** 0.5.0 sends this for a moment after its start, in place of `memory`. It is ignored. */
     | { readonly topic: "index"; readonly limitBytes: number }
-    /** What the sender has no memory for. It replaces `index` from command level 5 on. */
+    /** What the sender has no memory for. */
     | { readonly topic: "memory"; readonly shortfalls: readonly Shortfall[] }
     /** A full disk has left the sender behind in this group, of which it holds this much data. */
     | { readonly topic: "data"; readonly group: GroupId; readonly bytes: number }
@@ -39,7 +39,7 @@ export interface DiskState {
  * - `catalog`, `ranges`: new logs and key ranges of any group, which every node lists.
  * - `parked`: writes that wait for other groups.
  * - `values`: more data, for a node without a disk.
- * - `records`: large idempotency records, which are in memory below command level 5.
+ * - `records`: only 0.5.0 sends it, for a moment after its start. It is ignored.
  */
 export const growths = [
   "entries",
@@ -71,15 +71,6 @@ export interface Shortfall {
   /** What takes most of the limit. */
   readonly kind: StateKind;
   readonly limitBytes: number;
-}
-
-/** The part that releases before command level 5 understand. */
-export function asIndex({ kind, shortfalls }: AdvisoryOn<"memory">): AdvisoryOn<"index"> {
-  return {
-    kind,
-    topic: "index",
-    limitBytes: shortfalls.find(({ growth }) => growth === "entries")?.limitBytes ?? 0,
-  };
 }
 
 export function describeAdvisory(advisory: Advisory): string {

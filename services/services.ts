@@ -186,8 +186,6 @@ export interface Services
   position(): Version;
   /** The command level that all nodes are known to support. */
   commandLevel(): Level;
-  /** Whether all nodes have this level. Right after startup, it waits to find out. See `Upgraded.supports`. */
-  supports(level: number, options?: CallOptions, isStrict?: boolean): boolean | Promise<boolean>;
   /** The commands at this node's replicas that are blocked by other groups. */
   blocked(): readonly Blocked[];
   stats(): ServiceStats;
@@ -393,7 +391,6 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     scheduler: new Scheduler(applications),
     position: () => formatPosition(replicas.position()),
     commandLevel: () => upgraded.level,
-    supports: (...args) => upgraded.supports(...args),
     blocked: () => blockedAt(context),
     stats: () => ({
       waiting: requests.count,

@@ -12,7 +12,6 @@ import {
 } from "../../services/call/arguments/neighbours.ts";
 import { parseLogName } from "../../services/log/names.ts";
 import type { LogSelection } from "../../services/log/selection.ts";
-import { counterKey } from "../../services/machines/kv/etcd_layout.ts";
 import { unclearArgument } from "../../services/machines/destructive.ts";
 import type { Change } from "../cluster/document/change.ts";
 import { drainNode, removeNode, replaceNode, setGroup } from "../cluster/changes/membership.ts";
@@ -46,7 +45,6 @@ import type {
 } from "./api.ts";
 import { withErasure } from "./erasure.ts";
 import { createToken, type CredentialSources, importCredentials, revokeCredential } from "./credentials.ts";
-import { skipLostRevisions } from "./lost_revisions.ts";
 import { quotaAdmin, type QuotaSources } from "./quotas.ts";
 import { byPrefix, type KeySample, usageOf } from "./usage.ts";
 import type { Actor } from "../cluster/rules/rule.ts";
@@ -201,14 +199,8 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
     forceRecovery: async (lost, options) => ({
       groups: await control(options).recovery.recover(lost, options?.giveUp),
     }),
-    async finishRecovery(lost, options) {
-      const { recovery } = control(options);
-      const kv = recovery.wasForcedUnannounced(counterKey) ? sources.carillon.kv : undefined;
-      const config = await recovery.finishRecovery(lost, options?.giveUp, options?.restoring);
-      // Not earlier: a transaction that waits for a lost group may hold the counter.
-      if (kv !== undefined) await skipLostRevisions(kv);
-      return config;
-    },
+    finishRecovery: async (lost, options) =>
+      await control(options).recovery.finishRecovery(lost, options?.giveUp, options?.restoring),
     abandonRecovery: async (options) => await control(options).recovery.abandonRecovery(),
     check: async (options) => await control(options).check(),
     announceRestore: async (options) => ({

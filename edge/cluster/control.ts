@@ -14,7 +14,6 @@ import type { CheckReport, RepairReport } from "./check/report.ts";
 import type { ClusterConfig } from "./document/config_view.ts";
 import { type ClusterDocument, initialDocument, type PublicKeys } from "./document/document.ts";
 import { addGroup, type NewGroup } from "./changes/keys.ts";
-import { startAtOnce, startJob, type StartMoves } from "./changes/move_jobs.ts";
 import { pendingLists, withMoves } from "./status/move_status.ts";
 import { removeGroup } from "./changes/removal.ts";
 import { formatInvitation } from "./document/invitation.ts";
@@ -57,6 +56,8 @@ export interface ControlOptions extends RecoveryOptions {
   readonly erasures?: Erasing;
   readonly restores: RestoreSteps;
   readonly announceRestore?: (options: CallOptions, replaces: boolean) => Promise<boolean>;
+  /** Releases below it cannot read an invitation. */
+  readonly commandLevel?: () => number;
   readonly finishUpgrade?: (lost: readonly string[], options: CallOptions) => Promise<number>;
   /** Returns a new join token and its listing. */
   readonly newToken: () => { readonly token: string; readonly join: string };
@@ -135,7 +136,7 @@ export class ClusterControl {
     pins = true,
     actor?: Actor,
   ): Promise<ClusterConfig> {
-    return this.change(byOperator(this.#start, pins)({ from, to, target }), dryRun, actor);
+    return this.change(byOperator(pins)({ from, to, target }), dryRun, actor);
   }
 
   /** Moves the keys and the logs that begin with a prefix. */
@@ -148,7 +149,7 @@ export class ClusterControl {
   ): Promise<ClusterConfig> {
     const logs = { prefix, homes: await this.#options.homesOf?.({ prefix }) ?? [] };
     return await this.change(
-      byOperator(this.#start, pins)({ ...prefixRange(prefix), target, logs }),
+      byOperator(pins)({ ...prefixRange(prefix), target, logs }),
       dryRun,
       actor,
     );
@@ -178,27 +179,20 @@ export class ClusterControl {
     );
   }
 
-  /** Read it within a change: a node that has just started learns it, and its peers' incarnations, only before that. */
-  get #level(): number {
-    return this.#options.commandLevel?.() ?? currentLevel;
-  }
-
-  readonly #start: StartMoves = (request) => (this.#level >= 4 ? startJob : startAtOnce)(request);
-
   /** Adds a group. It has no keys yet. */
   addGroup(name: string, roles: NewGroup, dryRun: boolean): Promise<ClusterConfig> {
     return this.change((...now) => addGroup(name, roles, this.#incarnations)(...now), dryRun);
   }
 
   addGroups(groups: readonly NamedGroup[], dryRun: boolean): Promise<ClusterConfig> {
-    return this.change((...now) => addGroups(groups, this.#incarnations, this.#level)(...now), dryRun);
+    return this.change((...now) => addGroups(groups, this.#incarnations)(...now), dryRun);
   }
 
   /** Gives a region a policy, a group and a key prefix. */
   async addRegion(name: string, region: NewRegion, dryRun: boolean): Promise<ClusterConfig> {
     const homes = await this.#options.homesOf?.({ prefix: region.prefix ?? defaultPrefix(name) }) ?? [];
     return await this.change(
-      (...now) => addRegion(name, region, this.#incarnations, homes, this.#start)(...now),
+      (...now) => addRegion(name, region, this.#incarnations, homes)(...now),
       dryRun,
     );
   }
@@ -206,21 +200,21 @@ export class ClusterControl {
   async removeRegion(name: string, removal: RegionRemoval, dryRun: boolean): Promise<ClusterConfig> {
     const needsHome = removal.to === undefined && !removal.keepGroup;
     const homes = needsHome ? await this.#options.homesOf?.({ prefix: "" }) : [];
-    return await this.change(removeRegion(name, removal, homes, this.#start), dryRun);
+    return await this.change(removeRegion(name, removal, homes), dryRun);
   }
 
   /** Makes the keys and logs with a prefix global. */
   async addGlobal(prefix: string, global: NewGlobal, dryRun: boolean): Promise<ClusterConfig> {
     const homes = await this.#options.homesOf?.({ prefix }) ?? [];
     return await this.change(
-      (...now) => addGlobal(prefix, global, homes, this.#incarnations, this.#start)(...now),
+      (...now) => addGlobal(prefix, global, homes, this.#incarnations)(...now),
       dryRun,
     );
   }
 
   async removeGlobal(prefix: string, removal: GlobalRemoval, dryRun: boolean): Promise<ClusterConfig> {
     const homes = await this.#options.homesOf?.({ prefix }) ?? [];
-    return await this.change(removeGlobal(prefix, removal, homes, this.#start), dryRun);
+    return await this.change(removeGlobal(prefix, removal, homes), dryRun);
   }
 
   /** Returns a function from a key, as a binary string, to the name of its group; null if it has none. */
@@ -281,7 +275,7 @@ export class ClusterControl {
       config: this.#configOf(document),
       invitation: dryRun
         ? null
-        : formatInvitation(document, node.name, token, this.#options.commandLevel?.()),
+        : formatInvitation(document, node.name, token, this.#options.commandLevel?.() ?? currentLevel),
     };
   }
 

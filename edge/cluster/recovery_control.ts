@@ -3,10 +3,9 @@ import type { GroupId, NodeId } from "../../core/ids.ts";
 import { errorFrom } from "../../core/reasons.ts";
 import { everyGroup, type NodeView } from "../../core/view.ts";
 import type { Effects } from "../../services/call/effects.ts";
-import { currentLevel } from "../../services/call/levels/command_levels.ts";
 import type { LogSelection } from "../../services/log/selection.ts";
 import { type Incarnations, incarnationsIn } from "./changes/regions/shards.ts";
-import { checkCanClose, closing } from "./changes/restoring.ts";
+import { closing } from "./changes/restoring.ts";
 import type { ClusterCheck } from "./check/check.ts";
 import type { RecoveryResult } from "./check/report.ts";
 import { forceGroups, type Forcing } from "./controllers/force_groups.ts";
@@ -20,7 +19,6 @@ import {
   confirmSilent,
   earlierSteps,
   emptiedOf,
-  forcedGroups,
   giveUpLost,
   lossesOf,
   recoverCommand,
@@ -41,8 +39,6 @@ const forcePollsMax = 100;
 export interface RecoveryOptions extends Forcing {
   readonly configStore: ConfigStore | null;
   readonly check: ClusterCheck;
-  /** If absent, nodes of any release may join. */
-  readonly commandLevel?: () => number;
   /** Includes the configuration group. */
   readonly view: () => NodeView;
   /** Contacts these nodes (default: all), with which this node may exchange no heartbeats otherwise. */
@@ -126,16 +122,6 @@ export class RecoveryControl {
     return await forceGroups(this.#options, lost, () => ({ ...this.#situation, giveUp }), this.#inquiry());
   }
 
-  /** Whether an unfinished recovery has forced the group that owns this key, and an upgrade delays its announcement. */
-  wasForcedUnannounced(key: string): boolean {
-    if ((this.#options.commandLevel?.() ?? currentLevel) >= 4) return false;
-    const { topology, view } = this.#options;
-    return forcedGroups(topology, view()).some((group) =>
-      topology.groups.includes(group) &&
-      group.keys.some(({ from, to }) => from <= key && (to === null || key < to))
-    );
-  }
-
   /** Call this once every group has a coordinator again. */
   async removeLost(lost: readonly string[]): Promise<ClusterConfig> {
     const { topology, view, emptied } = this.#situation;
@@ -174,8 +160,7 @@ export class RecoveryControl {
     giveUp?: readonly string[],
     restoring?: string,
   ): Promise<RecoveryResult> {
-    const { check, effects, commandLevel } = this.#options;
-    if (restoring !== undefined) checkCanClose(commandLevel?.() ?? currentLevel);
+    const { check, effects } = this.#options;
     if (giveUp !== undefined) await this.surveyLosses();
     await confirmSilent(lost, () => this.#situation, this.#pause);
     await confirmLost(lost, this.#inquiry());
@@ -211,8 +196,8 @@ export class RecoveryControl {
   }
 
   async abandonRecovery(): Promise<ClusterConfig> {
-    const { topology, view, commandLevel = () => currentLevel } = this.#options;
-    return await this.#configuration.change(abandonRecovery(topology, view(), commandLevel()));
+    const { topology, view } = this.#options;
+    return await this.#configuration.change(abandonRecovery(topology, view()));
   }
 
   readonly #pause = (ms: number): Promise<void> => new Promise((resolve) => this.#options.after(ms, resolve));

@@ -5,8 +5,8 @@
  *   1 index: limit u53
  *   2 data:  group u16 · bytes u53
  *   3 ping, 4 pong: nothing
- *   5 erase, 6 erasing: group u16 · up to u53 (from command level 4)
- *   7 memory: count u32 · each: growth u8 · kind u8 · limit u53 (from command level 5)
+ *   5 erase, 6 erasing: group u16 · up to u53
+ *   7 memory: count u32 · each: growth u8 · kind u8 · limit u53
  */
 import { type Advisory, type DiskState, growths, stateKinds } from "../../core/advisory.ts";
 import { DecodeError, type Reader, type Writer } from "./bytes.ts";

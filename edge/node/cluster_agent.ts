@@ -141,25 +141,20 @@ export class ClusterAgent {
       self,
       topology,
       saved,
-      layers: {
-        isSupported: () => services.commandLevel() >= 4,
-        inlineBytes: services.context.limits.inlineRangeBytes,
-      },
+      layers: { inlineBytes: services.context.limits.inlineRangeBytes },
       valueBytesMax: services.context.limits.valueBytesMax,
       quotas: () => services.quotas.rules,
       fullOfRanges: () => services.context.keySpace.fullIndexOf(metaId, "ranges"),
       keys: () => this.#keys,
       view,
-      commandLevel: () => services.commandLevel(),
       // The etcd ports may be on other nodes.
       usesEtcd: async (call) => options.servesEtcd || await services.kv.get(counterKey, call) !== null,
       startedEmpty: services.context.orderer.startedEmpty,
       checkFile: async (call) => await this.editedFile?.checkMayStore(call),
       complete: (next, before = next) => {
-        const level = services.commandLevel();
         const lost = next.moveJobs?.length ? lostIn(view()) : [];
-        const completed = advanceJobs(withLeaseHolders(withNewGroups(before, next, level), level), lost);
-        return withFormerRoles(before, completed, level);
+        const completed = advanceJobs(withLeaseHolders(withNewGroups(before, next)), lost);
+        return withFormerRoles(before, completed);
       },
       adopt: (_, stored) => this.#adopt(stored),
       after,
@@ -189,7 +184,7 @@ export class ClusterAgent {
       configStore: this.#configStore,
       self,
       facts: () => {
-        const advertised = { ...options.resolved.advertised, level: services.commandLevel() };
+        const { advertised } = options.resolved;
         return identity === null
           ? advertised
           : { ...advertised, keys: identity.keys.map(({ publicKey }) => keyText(publicKey)) };
@@ -202,7 +197,6 @@ export class ClusterAgent {
         context: services.context,
         self,
         own: options.resolved.advertised.domains ?? {},
-        commandLevel: () => services.commandLevel(),
       }),
       handOver: (group, fallbacks) => node.orderer.handover(group, 0, fallbacks),
       services,
@@ -293,7 +287,7 @@ export class ClusterAgent {
     services.context.upgraded.onFinished(() => node.releases.finish());
     node.cluster.start(services.cluster);
     this.#mendFile();
-    const leased = withLeaseHolders(resolved.topology, services.commandLevel());
+    const leased = withLeaseHolders(resolved.topology);
     if (resolved.document === null && leased !== resolved.topology) {
       replaceTopology(resolved.topology, leased);
       node.configure();

@@ -289,7 +289,7 @@ export class LocalNode implements LocalCarillon, Extensions {
     if (this.#admin !== null) return this.#admin;
     const root = { name: rootName, grants: adminGrants };
     const { tokens, credentials, audit } = this.#security;
-    const access = { tokens, credentials, audit, supports: this.#services.supports };
+    const access = { tokens, credentials, audit };
     return this.#admin = embeddedAdmin(
       audited(localAdmin({ ...this.#parts(), ...access, events: this.#events }, root), audit, root),
       inProcessAdmin(

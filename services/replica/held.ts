@@ -10,8 +10,6 @@ import type { Hosted, Replicas } from "./replicas.ts";
 const rangeBytes = 400;
 const boundCopies = 4;
 const samplesMax = 16;
-/** Below command level 5, where records are in memory whole. */
-const ordinaryRecordBytes = 500;
 
 /** Without a disk, `values` are the live items of the data files. */
 export function heldBytes(replicas: Replicas, topology: Topology, hasDisk: boolean): StateBytes {
@@ -36,14 +34,6 @@ export function heldBytes(replicas: Replicas, topology: Topology, hasDisk: boole
       ({ files }) => files.newest.liveBytes + sum(files.full, ({ liveBytes }) => liveBytes),
     ),
   };
-}
-
-/** What the idempotency tables take beyond as many ordinary records. */
-export function largeRecordBytes({ all }: Replicas): number {
-  return sum(
-    all,
-    ({ idempotency: { heldBytes, size } }) => Math.max(0, heldBytes - ordinaryRecordBytes * size),
-  );
 }
 
 /** The part of `parked` that waits for groups that do not respond. This visits every parked command. */

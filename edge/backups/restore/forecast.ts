@@ -13,7 +13,6 @@ import { addRegion, setRegion } from "../../cluster/changes/regions/changes.ts";
 import { addGlobal } from "../../cluster/changes/regions/global.ts";
 import { stepIfUp } from "../../cluster/changes/regions/shards.ts";
 import { addGroups } from "../../cluster/changes/spanning.ts";
-import { currentLevel } from "../../../services/call/levels/command_levels.ts";
 import type { Change } from "../../cluster/document/change.ts";
 import type { ClusterDocument } from "../../cluster/document/document.ts";
 import {
@@ -57,7 +56,7 @@ export class Forecast {
       Promise.resolve().then(() => this.#document = completed(change(this.#document)));
     this.changes = {
       addGroup: (name, roles) => apply(addGroup(name, roles, up)),
-      addGroups: (groups) => apply(addGroups(groups, up, currentLevel)),
+      addGroups: (groups) => apply(addGroups(groups, up)),
       setGroup: (name, update) => apply(setGroup(name, update)),
       addRegion: (name, region) => apply(addRegion(name, region, up, [], this.#move)),
       setRegion: (name, update) => apply(setRegion(name, update)),

@@ -54,7 +54,6 @@ export interface ScheduleOptions {
   readonly nowMs: () => number;
   /** How far that is ahead of the cluster's time, which once was wrong (docs/operating/clocks.md). */
   readonly shiftMs: () => number;
-  readonly commandLevel?: unknown;
   readonly tell: (event: Happening) => void;
   /** `plan.ca`, as PEM. */
   readonly ca: string | undefined;

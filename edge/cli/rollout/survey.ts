@@ -2,7 +2,6 @@
 import { CarillonError } from "../../../core/errors.ts";
 import { errorFrom } from "../../../core/reasons.ts";
 import type { ClusterStatus } from "../../../services/api.ts";
-import { notReadyReasonsOf } from "../../admin/older_reasons.ts";
 import type { ClusterConfig } from "../../cluster/document/config_view.ts";
 import type { Ran } from "../../runtime/subprocess.ts";
 import { exits } from "../command.ts";
@@ -108,7 +107,7 @@ export function documentIn({ stdout }: Ran): unknown {
 export function troubleOf(sighting: Sighting | undefined): string | null {
   switch (sighting?.kind) {
     case "responds": {
-      const reason = notReadyReasonsOf(sighting.status).find(({ kind }) => kind !== "drained")?.text;
+      const reason = sighting.status.notReadyReasons.find(({ kind }) => kind !== "drained")?.text;
       return reason === undefined ? null : `is not ready (${reason})`;
     }
     case "silent":

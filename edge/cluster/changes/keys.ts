@@ -196,7 +196,7 @@ export function cancelMoves(from: string, to: string | null, targetName: string)
     const late = moves.find((move) => isActive(move) && move.stage !== "copying");
     if (late !== undefined) {
       const why = late.stage === undefined
-        ? "began before all nodes were upgraded, so nothing records whether that group already accepts writes to them"
+        ? "was begun by a release before 0.1.2, so nothing records whether that group already accepts writes to them"
         : "has finished copying, so that group may already have accepted writes to them";
       refuse(
         `the move of ${

@@ -25,7 +25,7 @@ export function isLogPrefix(prefix: string): boolean {
   return /^[\w./-]{0,128}$/.test(prefix);
 }
 
-/** Starts a move from each source, which is a group that has some of the logs. Needs command level 2. */
+/** Starts a move from each source, which is a group that has some of the logs. */
 export function startLogMoves(
   selection: LogSelection,
   sources: readonly GroupId[],
@@ -38,20 +38,6 @@ export function startLogMoves(
     const others = document.groups.filter(({ id }) => sources.includes(id) && id !== target.id);
     const origin = { ...withKeys && { withKeys }, ...job !== undefined && { job } };
     return others.reduce((next, source) => started(next, selection, source, target, origin), document);
-  };
-}
-
-/** Lets the logs with a prefix follow its keys. `homes`: the groups that have such logs now. */
-export function followKeys(prefix: string, homes: readonly GroupId[], targetName: string): Change {
-  return (document) => {
-    if (!isLogPrefix(prefix)) return document;
-    const target = groupNamed(document, targetName);
-    // Until the keys have moved, new logs are created in their source.
-    const sources = movesOf(document)
-      .filter((move) => isActive(move) && move.target === target.id && overlap(move, prefixRange(prefix)))
-      .map(({ source }) => source)
-      .filter((source) => !isSpanned(document, source) && !isSpanned(document, target.id));
-    return startLogMoves({ prefix }, [...homes, ...sources], targetName, true)(document);
   };
 }
 

@@ -147,18 +147,15 @@ function withMember(group: GroupSpec, id: NodeId, everybody: readonly NodeId[]):
 export interface NodeInfo extends Partial<Pick<ClusterNode, "keys" | "link" | "http" | "region">> {
   /** Replaces both its zone and its host. */
   readonly domains?: Domains;
-  /** The cluster's command level, which a node that has just started may underestimate. `domains` need level 4. */
-  readonly level?: number;
 }
 
 /** Publishes a node's own keys and addresses, after it has joined or when they have changed. */
-export function announce(id: NodeId, { domains, level = 4, ...facts }: NodeInfo): Change {
+export function announce(id: NodeId, { domains, ...facts }: NodeInfo): Change {
   return (document, down) => {
     const known = document.nodes.find((node) => node.id === id);
     if (known === undefined) refuse("this node is no longer a member", "nodes ls");
     const { zone, host, ...rest } = known;
-    const isSupported = canStoreDomains(document, level);
-    const isMoved = isSupported && domains !== undefined && (domains.zone !== zone || domains.host !== host);
+    const isMoved = domains !== undefined && (domains.zone !== zone || domains.host !== host);
     const next = isMoved ? { ...rest, ...facts, ...domains } : { ...known, ...facts };
     if (JSON.stringify(next) === JSON.stringify(known)) return document;
     const announced = { ...document, nodes: document.nodes.map((one) => one === known ? next : one) };
@@ -170,11 +167,6 @@ export function announce(id: NodeId, { domains, level = 4, ...facts }: NodeInfo)
       ? { ...announced, meta }
       : announced;
   };
-}
-
-/** Shards prove the level, and must not take a node that has joined before they know its host. */
-export function canStoreDomains({ regions = [] }: ClusterDocument, level: number): boolean {
-  return level >= 4 || regions.some(({ shards }) => shards !== undefined);
 }
 
 export interface GroupChange {

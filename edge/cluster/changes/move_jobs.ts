@@ -23,19 +23,10 @@ import {
   openMovesMax,
   rangeText,
   refuseMoving,
-  startMove,
   withNewMove,
 } from "./keys.ts";
-import {
-  cancelled,
-  canMoveLogs,
-  followKeys,
-  isLogPrefix,
-  logsMustWait,
-  logsText,
-  startLogMoves,
-} from "./log_moves.ts";
-import { allWithin, contains, countWithin, firstWithin, isBefore, overlap } from "../document/ranges.ts";
+import { cancelled, canMoveLogs, isLogPrefix, logsMustWait, logsText, startLogMoves } from "./log_moves.ts";
+import { contains, countWithin, firstWithin, isBefore, overlap } from "../document/ranges.ts";
 import { refuse } from "../document/refusals.ts";
 import { isGlobal, policyOf, shardsOf } from "../document/policy.ts";
 import { uncheckedAmong } from "../document/unchecked.ts";
@@ -56,7 +47,6 @@ export interface MoveRequest extends KeyRange, Pick<MoveJob, "source" | "keepsGl
 /** Refuses keys that are moving to another group. */
 export type StartMoves = (request: MoveRequest) => Change;
 
-/** Needs command level 4. */
 export const startJob: StartMoves = (request) => (document) => {
   const wanted = jobOf(document, request);
   const isHome = isHomeOf(document, wanted);
@@ -96,20 +86,6 @@ export const startJob: StartMoves = (request) => (document) => {
 export function queueJob(request: MoveRequest): Change {
   return (document) => withJob(document, jobOf(document, request), request);
 }
-
-/** For a cluster with nodes of an earlier release, which would not continue a job. */
-export const startAtOnce: StartMoves = (request) => (document) => {
-  const { source, target, logs } = request;
-  const job = jobOf(document, request);
-  const isSource = isSourceOf(document, job);
-  const moving = document.groups.filter(({ id }) => isSource(id) || id === job.target && source === undefined)
-    .flatMap(({ keys }) => allWithin(keys, request))
-    .reduce((next, { from, to }) => startMove(from, to, target)(next), document);
-  if (logs === undefined || !isLogPrefix(logs.prefix)) return moving;
-  return source === undefined
-    ? followKeys(logs.prefix, logs.homes.filter(isSource), target)(moving)
-    : startLogMoves({ prefix: logs.prefix }, [source], target, true)(moving);
-};
 
 /** The job that does what `request` asks for, unless a later one will undo it. */
 export function jobFor(document: ClusterDocument, request: MoveRequest): MoveJob | undefined {

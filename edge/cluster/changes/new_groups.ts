@@ -16,18 +16,14 @@ import { awaitsRestore, type Incarnations, lastKnown } from "./regions/shards.ts
 import { withoutGroup } from "./removal.ts";
 import { weakening } from "../document/weakening.ts";
 
-/** Nodes below this command level would use a new group. */
-const newGroupsLevel = 5;
-
 /** Marks the groups that a change has added. */
 export function withNewGroups(
   before: ClusterDocument,
   after: ClusterDocument,
-  level: number,
 ): ClusterDocument {
   // A recovered configuration may have lost the change that let a group get data.
   if (after.meta.forcedEpoch !== before.meta.forcedEpoch) return withBegun(after, after.groups);
-  if (level < newGroupsLevel || after.groups === before.groups) return after;
+  if (after.groups === before.groups) return after;
   const first = nextGroupOf(before);
   // The successor of a lost group owns keys from the start.
   return after.groups.filter(({ id }) =>

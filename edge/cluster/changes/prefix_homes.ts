@@ -153,7 +153,7 @@ export function withLogAtKey(
   lost: readonly GroupId[] = [],
 ): ClusterDocument | null {
   const owner = ownerOf(document.groups, name);
-  // Jobs need command level 4, and so nodes of earlier releases see no move that nobody has asked for.
+  // Only a job can have missed the log.
   if (document.moveJobsStarted === undefined || owner === undefined || owner.id === home) return document;
   if (!canMoveLogs(document, home, owner.id)) return document;
   if (logsMustWait(document, { name }, [home], owner.id, lost)) return null;

@@ -16,16 +16,6 @@ import { withCancelled } from "./keys.ts";
 import { cancelled } from "./log_moves.ts";
 import { sourcesLeft } from "./move_jobs.ts";
 
-/** Nodes of earlier releases would serve the data all the same. */
-export function checkCanClose(commandLevel: number): void {
-  if (commandLevel >= 4) return;
-  refuse(
-    "data can be closed for a restore only once the upgrade to 0.3.0 is finished (carillon rollout finish, or carillon upgrade finish), so finish it or stop the applications instead",
-    "doctor",
-    { kind: "command-level" },
-  );
-}
-
 /** Closes the named groups or regions. Default: the whole cluster. */
 export function close(backup: string, names?: readonly string[]): Change {
   return (document) => {

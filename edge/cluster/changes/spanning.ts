@@ -16,12 +16,8 @@ export interface NamedGroup extends NewGroup {
 export function addGroups(
   added: readonly NamedGroup[],
   incarnations: ReadonlyMap<NodeId, number>,
-  commandLevel: number,
 ): Change {
   return (document) => {
-    if (commandLevel < 4) {
-      refuse("groups can be added together only once the upgrade to 0.3.0 is finished", "nodes ls");
-    }
     if (document.order.merge !== "ts") {
       refuse('groups can be added together only with cluster.merge = "ts"', "groups ls");
     }

@@ -16,8 +16,8 @@ interface History {
   readonly group: GroupId;
   readonly epoch: number;
   readonly leads: boolean;
-  /** The node's coordinator. 0.3.0 omits it. */
-  readonly follows?: NodeId;
+  /** The node's coordinator. */
+  readonly follows: NodeId;
   readonly divergent: readonly NodeId[];
 }
 
@@ -65,7 +65,7 @@ async function splitGroups({ document, context, options, view }: Pass): Promise<
   const nodes = document.nodes.map(({ id }) => id).filter((id) => !silent.includes(id));
   const what = (): string => "compare the histories";
   const replies = await askNodes(context.peers, historiesCall, nodes, null, { what, options });
-  // Its peers still report a node that is too old to respond.
+  // Its peers still report a node that does not respond.
   const all = nodes.flatMap((node, at) => replies[at]?.map((one) => ({ ...one, node })) ?? []);
   return allGroups(document).flatMap((spec) => {
     const { id, name } = spec;
@@ -73,7 +73,7 @@ async function splitGroups({ document, context, options, view }: Pass): Promise<
     const pair = rivalsIn(spec, copies) ?? divergentIn(copies);
     if (pair === undefined) return [];
     const message = `Group ${name} has different histories at ${namesOf(document, pair).join(" and ")}. ` +
-      "To roll back, a node needs a link to the other, free disk space and 0.3.0 on both";
+      "To roll back, a node needs a link to the other and free disk space";
     return { kind: "split-group", group: id, message, subject: "" };
   });
 }

@@ -32,4 +32,4 @@ export const RecoveryResult = object({
   ...ClusterConfig.entries,
   repaired: maybe(RepairReport.entries.repaired),
   unchecked: maybe(RepairReport.entries.unchecked),
-}, "Nodes before 0.3.0 return only the configuration.");
+});

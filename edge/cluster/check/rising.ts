@@ -50,17 +50,9 @@ export const rising: Invariant = {
 };
 
 /** Asks nothing in a cluster that has had no loss. */
-async function dueIn({ document, context, options, ask, skip }: Pass): Promise<Due> {
+async function dueIn({ document, ask }: Pass): Promise<Due> {
   const affected = document.groups.filter((group) => recordedLosses(document, group).length > 0);
-  if (affected.length === 0 || !await context.upgraded.supports(4, options)) {
-    for (const { id } of affected) {
-      skip(
-        id,
-        "its lost history cannot be announced until all nodes are upgraded, and a hold is ended with carillon upgrade finish",
-      );
-    }
-    return { unannounced: [], jump: null };
-  }
+  if (affected.length === 0) return { unannounced: [], jump: null };
   const asked = document.groups.filter((group) => affected.includes(group) || ownsCounter(group));
   const all = (await Promise.all(asked.map(async (group) => {
     const facts = await ask(lossesCall, group.id, null);

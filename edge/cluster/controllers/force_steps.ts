@@ -30,7 +30,6 @@ import {
   departuresAfter,
   type HandOver,
   handOversOf,
-  reopeningsOf,
   type Sources,
 } from "../recovery/hand_overs.ts";
 import { announcementOf } from "../recovery/losses.ts";
@@ -54,11 +53,8 @@ export interface ForceOptions {
   readonly log: (sentence: string) => void;
 }
 
-/** What each group needs as the source of moves, and as their target. */
-export type Prepared = ReadonlyMap<
-  GroupId,
-  { readonly handOvers: readonly HandOver[]; readonly reopenings: readonly Uint8Array[] }
->;
+/** What each group needs as the source of moves. */
+export type Prepared = ReadonlyMap<GroupId, readonly HandOver[]>;
 
 export interface ForceRequest {
   readonly groups: readonly GroupId[];
@@ -91,10 +87,7 @@ export class ForceSteps {
     try {
       const sources = { ...await this.#sources(request), departures };
       return new Map(
-        await Promise.all(groups.map(async (id) => {
-          const handOvers = await handOversOf(context, id, sources);
-          return [id, { handOvers, reopenings: reopeningsOf(context, id, sources) }] as const;
-        })),
+        await Promise.all(groups.map(async (id) => [id, await handOversOf(context, id, sources)] as const)),
       );
     } catch (error) {
       if (!(error instanceof CarillonError) || ["cancelled", "closed"].includes(error.code)) throw error;
@@ -105,8 +98,7 @@ export class ForceSteps {
 
   async force(group: GroupId, prepared: Prepared): Promise<void> {
     const { context, view, force } = this.#options;
-    const { handOvers: needed = [], reopenings = [] } = prepared.get(group) ?? {};
-    const handOvers = [...commandsOf(needed), ...reopenings];
+    const handOvers = commandsOf(prepared.get(group) ?? []);
     const announcement = await announcementOf(context, group, view);
     // The announcement advances etcd's counter only while the group owns it.
     force(group, announcement ? [announcement, ...handOvers] : handOvers);
@@ -117,7 +109,7 @@ export class ForceSteps {
     const { context, log } = this.#options;
     const name = (id: GroupId): string => groupName(context.orderer.topology, id);
     const all = await Promise.all(
-      groups.flatMap((group) => prepared.get(group)?.handOvers ?? []).map(async (handOver) => {
+      groups.flatMap((group) => prepared.get(group) ?? []).map(async (handOver) => {
         const isDone = await complete(context, handOver, { timeoutMs: waitMs }).catch((error: unknown) =>
           error instanceof CarillonError ? false : Promise.reject(error)
         );
@@ -148,14 +140,13 @@ export class ForceSteps {
         .map(({ group, frontier }) => ({ group, frontier }));
       const question = { ...settlement.round, gone, ends, timeoutMs };
       const reports = await this.#ask(nodes, question, request.signal);
-      const given = reports.filter((one) => one !== "unsupported");
-      const isLast = settlement.add(given);
+      const isLast = settlement.add(reports);
       const silent = nodes.filter((_, at) => reports[at] === null);
-      const behind = groupsToSettle(context, lost, nodes.filter((_, at) => reports[at] !== "unsupported"))
-        .filter((group) => !given.some((one) => one?.settled.includes(group)));
+      const behind = groupsToSettle(context, lost, nodes)
+        .filter((group) => !reports.some((one) => one?.settled.includes(group)));
       if (silent.length + behind.length === 0) {
         if (!isLast) continue;
-        const departures = given.flatMap((one) => one?.departures ?? []);
+        const departures = reports.flatMap((one) => one?.departures ?? []);
         return [...new Map(departures.map((one) => [JSON.stringify(one), one])).values()];
       }
       MARK: mark?.("recovery: waits for the decisions of another group");
@@ -170,7 +161,7 @@ export class ForceSteps {
     nodes: readonly NodeId[],
     question: Question,
     signal?: AbortSignal,
-  ): Promise<(Answer | "unsupported" | null)[]> {
+  ): Promise<(Answer | null)[]> {
     const { context } = this.#options;
     // The node reports what it has when the round's time is over.
     const options = { timeoutMs: 2 * question.timeoutMs, ...signal && { signal } };
@@ -179,7 +170,7 @@ export class ForceSteps {
       options,
       onFailure: (error) => {
         if (!(error instanceof CarillonError) || error.code === "cancelled") throw error;
-        return this.#isOfOlderNode(error) ? "unsupported" as const : null;
+        return null;
       },
     });
   }
@@ -228,7 +219,7 @@ export class ForceSteps {
     await askNodes(context.peers, adoptedCall, nodes, version, {
       what,
       options,
-      onFailure: (error) => this.#isOfOlderNode(error) ? null : Promise.reject(error),
+      onFailure: (error) => Promise.reject(error),
     });
   }
 
@@ -237,12 +228,6 @@ export class ForceSteps {
     return topology.nodes.filter(({ id, name }) =>
       id === self || peers.isReady && !lost.includes(name) && !invited.includes(id)
     ).map(({ id }) => id);
-  }
-
-  /** Releases below command level 6 refuse these calls. The recovery continues without their part. */
-  #isOfOlderNode(error: unknown): boolean {
-    return error instanceof CarillonError && error.code === "joining" &&
-      !this.#options.context.upgraded.reached(6);
   }
 }
 

@@ -13,10 +13,6 @@ import { silentIn } from "../document/placement.ts";
 import type { ConfigStore } from "../store/config_store.ts";
 import { chosenAmong } from "./move_driver.ts";
 
-/** Below this command level the catalog has no fences, so every node must acknowledge. */
-const fenceLevel = 5;
-/** Below this one, only `mayOrderMessages` keeps absent nodes from sending messages to the group. */
-const messageFenceLevel = 6;
 /** How many polls a node that is up gets to acknowledge. Its disk may be full or stalled. */
 const patientPolls = 40;
 
@@ -24,7 +20,7 @@ export interface GroupRemoverOptions {
   readonly configStore: Pick<ConfigStore, "change">;
   readonly self: NodeId;
   readonly view: () => NodeView;
-  readonly services: Pick<Services, "barrier" | "callsInFlight" | "commandLevel" | "context">;
+  readonly services: Pick<Services, "barrier" | "callsInFlight" | "context">;
   /** Checkpoints every replica that has changed since its last checkpoint. */
   readonly makeCheckpoints: () => Promise<void>;
   /** The names of the logs in a group. Throws CarillonError `unreachable` if this node cannot tell. */
@@ -58,38 +54,22 @@ export class GroupRemover {
     const { id, closed = [] } = group;
     const progress = this.#progress.get(id) ?? { areWaiting: services.callsInFlight(), polls: 0 };
     this.#progress.set(id, progress);
-    const hasFences = services.commandLevel() >= fenceLevel;
     if (!closed.includes(self)) {
-      if (hasFences ? progress.areWaiting() : this.#mayCreateLogs(document, id)) return;
+      if (progress.areWaiting()) return;
       // Transactions from before 0.1.2 can be replayed only with the state of all their groups.
       await makeCheckpoints();
       MARK: mark?.("group removal: a node has checkpointed the other groups");
       if (!signal.aborted) await configStore.change(closeGroup(id, self), { actor: "reconciler" });
     } else if (chosenAmong(document, view(), [], metaId) === self) {
       const absent = unacknowledgedBy(document, closed).map((node) => node.id);
-      if (absent.length > 0 && !(hasFences && this.#canSpare(document, group, absent, progress.polls++))) {
-        return;
-      }
+      if (absent.length > 0 && !this.#canSpare(document, group, absent, progress.polls++)) return;
       MARK: mark?.("group removal: continues without a node", absent.length > 0);
-      // Another node may have acknowledged at a level that this one has yet to learn of.
-      if (hasFences || await services.context.upgraded.isRecorded(fenceLevel)) {
-        await fenceGroup(services.context, id, document);
-      }
+      await fenceGroup(services.context, id, document);
       // An absent node may return, and win the elections of this group and another.
       const mayGetMessages = absent.length > 0 && !group.isNew && document.order.merge === "ts";
-      if (mayGetMessages && services.commandLevel() >= messageFenceLevel) {
-        await fenceMessages(services.context, id, document);
-      }
+      if (mayGetMessages) await fenceMessages(services.context, id, document);
       await this.#complete(document, group);
     }
-  }
-
-  /** A creation may be in flight to the catalog's group, and the commands for the closed group need their results. */
-  #mayCreateLogs({ groups }: ClusterDocument, id: GroupId): boolean {
-    const concerned = [groups.find(({ spans }) => spans.length === 0)!.id, metaId, id];
-    return this.#options.view().groups.some(({ group, pendingCommands }) =>
-      concerned.includes(group) && pendingCommands > 0
-    );
   }
 
   #canSpare(

@@ -6,12 +6,10 @@
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Millis, NodeId } from "../../../core/ids.ts";
-import { mark } from "../../../core/mark.ts";
 import { allGroups } from "../../../core/topology.ts";
 import type { Context } from "../../../services/call/context.ts";
 import { askNodes } from "../../../services/call/peers/ask_nodes.ts";
 import { handledCall } from "../../../services/call/peers/operations.ts";
-import { canStoreDomains } from "../changes/membership.ts";
 import type { ClusterDocument } from "../document/document.ts";
 import { type Domains, hasDomains } from "../document/domains.ts";
 
@@ -19,7 +17,6 @@ export interface KnownHostsOptions {
   readonly context: Context;
   readonly self: NodeId;
   readonly own: Domains;
-  readonly commandLevel: () => number;
 }
 
 /** Whether the change was planned with the true hosts and zones of the voters that it concerns. */
@@ -30,7 +27,7 @@ const timeoutMs: Millis = 2_000;
 const domainsCall = handledCall<Record<string, never>, Domains | null>("node-domains", null);
 
 /** Also makes this node answer its peers. */
-export function knownHosts({ context, self, own, commandLevel }: KnownHostsOptions): KnowsHosts {
+export function knownHosts({ context, self, own }: KnownHostsOptions): KnowsHosts {
   context.peers.handle(domainsCall, () => own);
   const haveNone = async (document: ClusterDocument, nodes: readonly NodeId[]): Promise<boolean> => {
     const replies = await askNodes(context.peers, domainsCall, nodes.filter((node) => node !== self), {}, {
@@ -38,18 +35,14 @@ export function knownHosts({ context, self, own, commandLevel }: KnownHostsOptio
       options: { timeoutMs },
       onFailure: (error): Domains | null => {
         if (!(error instanceof CarillonError)) throw error;
-        // Releases before 0.4.0 lack the call. A cluster that names no hosts must not wait for a node that is down.
-        return error.code === "joining" || ![own, ...document.nodes].some(hasDomains) ? {} : null;
+        // A cluster that names no hosts must not wait for a node that is down.
+        return [own, ...document.nodes].some(hasDomains) ? null : {};
       },
     });
     if (nodes.includes(self)) replies.push(own);
     return replies.every((domains) => domains !== null && !hasDomains(domains));
   };
   return async (before, after) => {
-    if (!canStoreDomains(before, commandLevel())) {
-      MARK: mark?.("hosts: a change is planned while they cannot be stored", hasDomains(own));
-      return true;
-    }
     const old = new Map(allGroups(before).map(({ id, acceptors }) => [id, acceptors.toSorted().join()]));
     const voters = allGroups(after).flatMap(({ id, acceptors }) =>
       old.get(id) === acceptors.toSorted().join() ? [] : acceptors

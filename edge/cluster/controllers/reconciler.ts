@@ -237,7 +237,7 @@ export class Reconciler {
     const removes = this.#removes(document);
     const successor = successorOf(document, lost);
     if (
-      removes && successor !== undefined && !this.#announced.has(id) && services.context.upgraded.reached(4)
+      removes && successor !== undefined && !this.#announced.has(id)
     ) {
       // The other groups' commands must not wait for the successor's quorum.
       this.#begin(`announce ${id}`, async () => {

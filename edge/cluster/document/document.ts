@@ -29,7 +29,7 @@ const format = 1;
 export interface ClusterNode extends NodeSpec {
   /** The node's public keys as `ck1_…`, or the listing of its join token, `cj1_…`. */
   readonly keys: readonly string[];
-  /** Failure domains within its region. A node without a host is alone on one. They need command level 4. */
+  /** Failure domains within its region. A node without a host is alone on one. */
   readonly zone?: string;
   readonly host?: string;
   /** The node hands over coordination and reports itself as not ready. */
@@ -45,7 +45,7 @@ export interface MoveProgress {
   /** The target owns the keys, and the source is deleting its copies. */
   readonly isOver?: true;
   /**
-   * Absent for a move that began below command level 2. `committed`: the target may own the keys. `cancelled`: it never
+   * Absent for a move of 0.1.0 or 0.1.1. `committed`: the target may own the keys. `cancelled`: it never
    * will, and the source has yet to reclaim them. `reclaimed`: the target has yet to discard its copies.
    */
   readonly stage?: "copying" | "committed" | "cancelled" | "reclaimed";
@@ -129,27 +129,27 @@ export interface ClusterDocument extends RegionalTopology {
   readonly version: number;
   readonly nodes: readonly ClusterNode[];
   readonly meta: GroupSpec;
-  /** A move that began below command level 2, which allows only one at a time. */
+  /** A move of 0.1.0 or 0.1.1, which allowed only one at a time. */
   readonly move?: KeyMove;
   /** The other moves that have steps left, oldest first. The field stays once there has been one. */
   readonly openMoves?: readonly KeyMove[];
   /** Number of moves so far. */
   readonly moves?: number;
-  /** The log moves that have steps left, oldest first, and the number of their batches so far. Command level 2. */
+  /** The log moves that have steps left, oldest first, and the number of their batches so far. */
   readonly logMoves?: readonly LogMove[];
   readonly logBatches?: number;
-  /** The unfinished jobs, oldest first, and the number of jobs so far. Command level 4. */
+  /** The unfinished jobs, oldest first, and the number of jobs so far. */
   readonly moveJobs?: readonly MoveJob[];
   readonly moveJobsStarted?: number;
   /** The latest moves that failed their verification, oldest first. */
   readonly failedMoves?: readonly FailedMove[];
-  /** By group: its last loss of history after which a check has passed; see unchecked.ts. Earlier releases copy it unchanged. */
+  /** By group: its last loss of history after which a check has passed; see unchecked.ts. */
   readonly checkedLosses?: Readonly<Record<GroupId, number>>;
-  /** What `place` has been given; see regions/placed.ts. Earlier releases copy it unchanged. */
+  /** What `place` has been given; see regions/placed.ts. */
   readonly placedPrefixes?: readonly string[];
-  /** By slot; see changes/last_placements.ts. Earlier releases copy it unchanged. */
+  /** By slot; see changes/last_placements.ts. */
   readonly lastPlacements?: Readonly<Record<number, number>>;
-  /** By node, the groups that it has left; see former_roles.ts. Absent if that is unknown. Command level 5. */
+  /** By node, the groups that it has left; see former_roles.ts. Absent if that is unknown. */
   readonly formerRoles?: Readonly<Record<NodeId, readonly GroupId[]>>;
   /** The latest departures, oldest first. They distinguish a repeated `nodes replace` from a conflicting one. */
   readonly departures?: readonly Departure[];

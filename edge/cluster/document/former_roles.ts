@@ -9,13 +9,12 @@ export type FormerRoles = Readonly<Record<NodeId, readonly GroupId[]>>;
 /** Stands for all removed groups, which nobody can ask what they had. */
 const removed: GroupId = 0;
 
-/** Notes the roles that a change ends. The record is complete only if it begins with the first change, at command level 5. */
+/** Notes the roles that a change ends. The record is complete only if it begins with the first change. */
 export function withFormerRoles(
   before: ClusterDocument,
   next: ClusterDocument,
-  level: number,
 ): ClusterDocument {
-  const known = before.formerRoles ?? (before.version === 0 && level >= 5 ? {} : undefined);
+  const known = before.formerRoles ?? (before.version === 0 ? {} : undefined);
   if (next === before || known === undefined) return next;
   const groups = new Map(next.groups.map((group) => [group.id, group]));
   const changed = before.groups.filter((group) => group !== groups.get(group.id));

@@ -3,7 +3,7 @@
  * holder can impersonate the node until the node has joined.
  */
 import { CarillonError } from "../../../core/errors.ts";
-import { currentLevel } from "../../../services/call/levels/command_levels.ts";
+import { baseLevel, currentLevel } from "../../../services/call/levels/command_levels.ts";
 import { fromBase64Url, toBase64Url } from "../../../services/memory/text.ts";
 import type { ClusterDocument } from "./document.ts";
 
@@ -18,11 +18,13 @@ export interface Invitation {
   readonly document: ClusterDocument;
 }
 
-/**
- * From level 2 on, the document's `format` carries the cluster's command level, so a release that would skip some
- * commands cannot read the invitation.
- */
-export function formatInvitation(document: ClusterDocument, self: string, token: string, level = 0): string {
+/** The document's `format` carries the cluster's command level, so a release that would skip some commands cannot read it. */
+export function formatInvitation(
+  document: ClusterDocument,
+  self: string,
+  token: string,
+  level: number,
+): string {
   // There may be hundreds of moves, and a command line has a limit.
   const {
     regions: _,
@@ -38,7 +40,7 @@ export function formatInvitation(document: ClusterDocument, self: string, token:
   const known = nodes.map(({ id }) => id);
   const seed = {
     ...rest,
-    format: Math.max(document.format, level),
+    format: level,
     version: 0,
     nodes,
     groups: [],
@@ -55,18 +57,23 @@ export function isInvitation(text: string): boolean {
 export function parseInvitation(text: string): Invitation {
   const word = text.trim();
   const bytes = word.startsWith(prefix) ? fromBase64Url(word.slice(prefix.length)) : null;
-  let isNewer = false;
+  let level = NaN;
   try {
     const invitation = JSON.parse(new TextDecoder("utf-8", { fatal: true }).decode(bytes!)) as Invitation;
-    const level: number = invitation.document.format;
-    if (level >= 1 && level <= currentLevel) {
+    level = invitation.document.format;
+    if (level >= baseLevel && level <= currentLevel) {
       return { ...invitation, document: { ...invitation.document, format: 1 } };
     }
-    isNewer = level > currentLevel;
   } catch {
     // All parse errors have the same remedy.
   }
-  if (isNewer) {
+  if (level < baseLevel) {
+    throw new CarillonError(
+      "config",
+      "Cannot join: the cluster runs a release before 0.5.0, or is held at one; upgrade it, and invite this node again",
+    );
+  }
+  if (level > currentLevel) {
     throw new CarillonError(
       "config",
       "Cannot join: the cluster runs a newer version; install that version here",

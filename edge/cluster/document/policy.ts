@@ -26,7 +26,7 @@ export interface RegionPolicy {
   readonly successor?: GroupId;
   /**
    * The number of groups that it should have, each with three replicas at home; `auto` is one for every three nodes.
-   * Without it, one group has a replica on every node at home. This and the following fields need command level 4.
+   * Without it, one group has a replica on every node at home.
    */
   readonly shards?: "auto" | number;
   /** The nodes that `auto` holds back. */
@@ -62,7 +62,7 @@ export interface RoundTrip {
 }
 
 export interface RegionalTopology extends Topology {
-  /** Needs command level 2. The field stays once there has been a region. */
+  /** The field stays once there has been a region. */
   readonly regions?: readonly RegionPolicy[];
 }
 

@@ -1,7 +1,7 @@
 /** Lists of key ranges for people. A cluster may have one range for each of many tenants. Shared by the CLI and the console. */
 import { compareKeys, type KeyRange, spanOf } from "../../../core/key_ranges.ts";
 
-/** Asks a node for at most this many ranges in each list of its response. Earlier releases ignore it. */
+/** Asks a node for at most this many ranges in each list of its response. */
 export const rangesMaxHeader = "carillon-ranges-max";
 export const rangesShownMax = 200;
 

@@ -14,8 +14,6 @@ import type { KeyMove } from "../document/document.ts";
 import { groupsAtSurvivors } from "./recovery.ts";
 
 export const abandonCommand = "carillon recover --abandon";
-/** Earlier releases would ignore `abandonedEpoch`, and follow the survivor. */
-export const abandonLevel = 5;
 /** The survivor may have changed its own configuration, and adopts only a higher version. */
 const versionsSkipped = 10_000;
 
@@ -33,17 +31,8 @@ export function contestedSurvivors(topology: Topology, view: NodeView): string[]
  * The survivor may have been off since it forced its groups, so no node need know which they are. The change therefore covers
  * the next epoch of every group that works without it. A later recovery forces a higher one.
  */
-export function abandonRecovery(topology: Topology, view: NodeView, commandLevel: number): Change {
+export function abandonRecovery(topology: Topology, view: NodeView): Change {
   const refusal = { action: "abandon the recovery", remark: ". Nothing was changed" };
-  if (commandLevel < abandonLevel) {
-    throw errorFrom("bad-request", {
-      ...refusal,
-      kind: "command-level",
-      text:
-        `that needs command level ${abandonLevel}. Until then, stop the survivor, move all but node.key out of its ` +
-        "data directory, and start it",
-    });
-  }
   const forced = groupsAtSurvivors(topology, view);
   if (forced.length > 0 && view.groups.every(({ contested }) => contested === undefined)) {
     throw errorFrom("bad-request", {

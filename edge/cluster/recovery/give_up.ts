@@ -67,7 +67,7 @@ function checkReplaceable(document: ClusterDocument, group: GroupSpec): void {
   const why = order.merge !== "ts"
     ? 'cluster.merge is not "ts"'
     : move?.source === group.id || move?.target === group.id
-    ? "it is part of a key move that began before all nodes were upgraded"
+    ? "it is part of a key move that a release before 0.1.2 began"
     : mergedBy(document, group);
   if (why === null) return;
   refuse(

@@ -52,9 +52,8 @@ export interface Sources {
 /** Those that the group needs. Throws if a group with a quorum does not respond. Watches cannot follow their moves any more. */
 export async function handOversOf(context: Context, group: GroupId, sources: Sources): Promise<HandOver[]> {
   const { document, lost, mayLackCommits } = sources;
-  const { orderer: { topology }, upgraded } = context;
-  const canAsk = (target: GroupId): boolean =>
-    upgraded.reached(4) && !awaitsLost(topology, groupsReaching(topology, target), lost);
+  const { orderer: { topology } } = context;
+  const canAsk = (target: GroupId): boolean => !awaitsLost(topology, groupsReaching(topology, target), lost);
   const mayHaveLeft = (move: KeyMove | LogMove): boolean =>
     move.source === group && isActive(move) &&
     (move.stage === "committed" || move.stage === "copying" && mayLackCommits && canAsk(move.target));
@@ -69,20 +68,7 @@ export async function handOversOf(context: Context, group: GroupId, sources: Sou
     ...forgotten.map((one) => ofDeparture(context, one)),
     ...(document.logMoves ?? []).filter(mayHaveLeft).map((move) => ofLogs(context, move, sources)),
   ]);
-  const needed = all.filter((one) => one !== null).filter(({ isDone }) => !isDone());
-  const repeated = toReopen(context, open).filter((move) => needed.some((one) => one.move === move));
-  await Promise.all(
-    repeated.filter(({ target }) => canAsk(target)).map((move) => reopen(context, move, sources.options)),
-  );
-  return needed;
-}
-
-/** For the forced epoch of a target. While it had no quorum, the recovery of a source could not `reopen` its move. */
-export function reopeningsOf(context: Context, group: GroupId, { document }: Sources): Uint8Array[] {
-  const moves = context.replicas.kvs.get(group)?.machine.moves;
-  return toReopen(context, movesOf(document))
-    .filter((move) => move.target === group && !moves?.isOver(stepOf(move)))
-    .map((move) => stamp(reopening(move), kvService, 0));
+  return all.filter((one) => one !== null).filter(({ isDone }) => !isDone());
 }
 
 /** What this node's replicas know of moves from the source since this position. */
@@ -126,29 +112,6 @@ export async function complete(context: Context, handOver: HandOver, options: Ca
     if (result.kind === "conflict") return false;
   }
   return true;
-}
-
-/**
- * After a repeated hand-over, the mover opens the range again without naming its source, which ends the watches. That of
- * 0.3.0 takes the hand-over for the original. So below command level 5, the recovery does it for these moves.
- */
-function toReopen({ upgraded }: Context, moves: readonly KeyMove[]): readonly KeyMove[] {
-  if (upgraded.reached(5)) return [];
-  return moves.filter((move) => isActive(move) && move.stage === "committed" && !move.isSourceLost);
-}
-
-/** Later attempts cannot name the source again. */
-async function reopen(context: Context, move: KeyMove, options: CallOptions): Promise<void> {
-  const { target: group } = move;
-  const question = { group, args: [stepOf(move)] };
-  const { over } = await context.peers.call(holdingsCall, [group], question, { what: () => what, options });
-  // Once the target owns the keys, the step could wait for a transaction with the lost group.
-  if (over.length > 0) return;
-  await orderAt(context, { group, service: kvService, bytes: reopening(move), what }, true, options);
-}
-
-function reopening(move: KeyMove): Uint8Array {
-  return keyCommand.encodeConcurrentStep(keyCommand.opOpen, stepOf(move), 0);
 }
 
 function stepOf({ from, to, number }: KeyMove): keyCommand.Move {

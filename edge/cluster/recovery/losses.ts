@@ -38,10 +38,10 @@ export async function announcementOf(
   id: GroupId,
   view: () => NodeView,
 ): Promise<Uint8Array | undefined> {
-  const { orderer: { topology }, upgraded, replicas } = context;
+  const { orderer: { topology }, replicas } = context;
   const group = topology.groups.find((one) => one.id === id);
   const seen = view().groups.find((one) => one.group === id);
-  if (group === undefined || seen === undefined || group.spans.length > 0 || !upgraded.reached(4)) return;
+  if (group === undefined || seen === undefined || group.spans.length > 0) return;
   // An earlier recovery whose announcement is missing has lost older history.
   const announced = replicas.kvs.get(id)?.machine.losses.all ?? [];
   const isOnlyLoss = recordedLosses(topology, group).every((one) => isAnnounced(announced, one));

@@ -35,7 +35,7 @@ export function placedIn(document: ClusterDocument, policy: RegionPolicy): Place
   const patterns = (document.placedPrefixes ?? []).map(segmentsOf);
   const shards = document.groups.filter(({ id }) => shardsOf(policy).includes(id));
   const own = defaultPrefix(policy.name);
-  // Neither 0.3.0 nor a restore records placements, but a tenant amid another region's keys shows in the ranges.
+  // A restored configuration, or one of 0.3.0, records no placements. But a tenant amid another region's keys shows in the ranges.
   const hasOwn = ownerOf(shards, own) !== undefined;
   const isEnclave = (prefix: string): boolean => {
     if (!shards.some(({ keys }) => rangeAt(keys, prefix)?.from === prefix)) return false;

@@ -1,8 +1,7 @@
 /** The fields of a policy that concern shards and repair, as users write them: in a file, or in a call. */
 import { durationMsMax, formatDuration, parseDuration } from "../../../services/call/arguments/duration.ts";
-import type { ClusterDocument } from "../document/document.ts";
 import { quoted } from "../document/refusals.ts";
-import { type RegionalTopology, type RegionPolicy, titleOf } from "../document/policy.ts";
+import { type RegionalTopology, type RegionPolicy } from "../document/policy.ts";
 
 export const shardsMax = 256;
 export const sparesMax = 256;
@@ -76,27 +75,6 @@ export function awaitingStore({ nodes, regions = [] }: RegionalTopology): readon
   return regions.filter(({ shards, replaceAfterMs = "never" }) =>
     shards !== undefined || replaceAfterMs !== "never"
   );
-}
-
-/** What a recovery starts from if it is the first change, below command level 4. Unlike other changes, it cannot wait. */
-export function withoutSharding(document: ClusterDocument): ClusterDocument {
-  if (!document.regions?.some((one) => shardingFlags(one).length > 0)) return document;
-  const unset = { shards: "off", together: [], replaceAfter: "default", balance: true } as const;
-  return { ...document, regions: document.regions!.map((one) => withSharding(one, unset)) };
-}
-
-/** One sentence for each region whose fields from the file are missing in the first stored configuration. */
-export function droppedSharding(file: RegionalTopology, stored: RegionalTopology): string[] {
-  return (file.regions ?? []).flatMap((policy) => {
-    const now = stored.regions?.find(({ name }) => name === policy.name);
-    const flags = now === undefined ? [] : shardingFlags(policy, now);
-    if (flags.length === 0) return [];
-    return `The recovery has dropped the file's settings for shards and repair of ${
-      titleOf(policy)
-    }, because not all nodes were known to run 0.3.0. Once they do, run: carillon regions set ${
-      quoted(policy.name)
-    } ${flags.join(" ")}`;
-  });
 }
 
 function flagsOf({ shards, spares = 0, together = [], replaceAfterMs, balance }: Sharding): string[] {

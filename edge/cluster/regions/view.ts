@@ -49,7 +49,7 @@ export function layoutOf(
   };
 }
 
-/** What the group survives with all nodes up. It needs no field that earlier releases lack. */
+/** What the group survives with all nodes up. */
 export function configuredSurvival(
   cluster: Pick<Cluster, "nodes">,
   { acceptors, learners = [], q1, q2 }: Pick<GroupConfig, "acceptors" | "q1" | "q2"> & Partial<GroupConfig>,

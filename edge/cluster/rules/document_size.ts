@@ -26,10 +26,10 @@ type Sizes = Readonly<Record<"whole" | "bounds", number>>;
 const sizes = new WeakMap<KeyRange, Sizes>();
 
 export interface Room {
-  /** The size of the document up to which ranges and groups may be added. Earlier releases cannot write a larger one. */
+  /** The size of the document up to which ranges and groups may be added. */
   readonly bytesMax: number;
-  /** The length of all bounds if ranges can be stored apart from the document, otherwise null. */
-  readonly boundsSize: number | null;
+  /** The length of all bounds of the ranges that are stored apart from the document. */
+  readonly boundsSize: number;
   /** A node that has no memory for more key ranges. */
   readonly full?: FullIndex | null | undefined;
 }
@@ -54,16 +54,16 @@ export function checkRoom(
   const addsRanges = started.some(({ from, to }) => !isBound(before, from) || !isBound(before, to));
   const moving = [...movesOf(after).filter(isActive), ...jobs.filter(({ next }) => next !== undefined)];
   if (addsRanges && room.full) refuse(`${fullText(room.full)}. ${remedyText(room.full)}`, "keys ls", about);
-  if (addsRanges && room.boundsSize !== null) checkRanges(after, moving, room.boundsSize);
-  const { openMoves = [], moveJobs: _, ...rest } = room.boundsSize === null ? after : withoutRanges(after);
+  if (addsRanges) checkRanges(after, moving, room.boundsSize);
+  const { openMoves = [], moveJobs: _, ...rest } = withoutRanges(after);
   const peak = bytesOf(rest) + [...openMoves, ...jobs].reduce((sum, one) => sum + sizesOf(one).whole, 0) +
     moving.reduce((sum, one) => sum + growthOf(one), 0);
   const grows = addsGroup || addsRanges;
   const limit = grows ? room.bytesMax : startBytesMax;
   if (peak <= limit) return;
-  // The releases that store ranges apart can write a larger document, so blocked moves need not keep others from starting.
+  // A larger document can be written, so blocked moves need not keep others from starting.
   if (
-    room.boundsSize !== null && peak <= startBytesMax && peak - blockedBytes(after, moving, lost()) <= limit
+    peak <= startBytesMax && peak - blockedBytes(after, moving, lost()) <= limit
   ) return;
   refuse(
     `its configuration would take ${Math.ceil(peak / 1_024)} KiB, and the limit is ${limit >> 10} KiB` +

@@ -69,8 +69,7 @@ export function checkEtcdKeys(before: ClusterDocument, after: ClusterDocument, {
 /** See unchecked.ts. Any group may hold the only copy, so none is removed either. */
 export function checkUncheckedLoss(before: ClusterDocument, after: ClusterDocument, facts: Facts): void {
   const [first] = uncheckedGroups(before);
-  // Nodes of 0.2.0 cannot be checked.
-  if (first === undefined || facts.commandLevel < 4) return;
+  if (first === undefined) return;
   const ends = [...sourcesOf(before, after, facts), ...targetsOf(before, after)];
   const group = removed(before, after).length > 0
     ? first

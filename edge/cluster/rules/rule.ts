@@ -36,8 +36,6 @@ export interface Facts {
   /** Includes the configuration group. */
   readonly view: NodeView;
   readonly down: readonly NodeId[];
-  /** A node that has just started may underestimate it. */
-  readonly commandLevel: number;
   /** The groups that an unfinished recovery has forced. In both documents, they have their acceptors back. */
   readonly forced: readonly GroupSpec[];
   /** False if etcd's keys are known to be ordinary ones. */

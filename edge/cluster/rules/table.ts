@@ -7,7 +7,6 @@ import type { ClusterDocument } from "../document/document.ts";
 import { assertSurvival, assertWithinPolicy } from "./automatic.ts";
 import { checkRoom } from "./document_size.ts";
 import { checkEditAccepted } from "./edits.ts";
-import { checkCommandLevel } from "./levels.ts";
 import { checkMoveLimits } from "./move_limits.ts";
 import {
   checkClosedSource,
@@ -34,7 +33,6 @@ export const rules: Readonly<Record<string, Rule>> = {
   "leaving-target": { check: checkLeavingTarget, exempt: ["reconciler"] },
   "etcd-keys": { check: checkEtcdKeys, exempt: [] },
   "unchecked-loss": { check: checkUncheckedLoss, exempt: [] },
-  "command-level": { check: checkCommandLevel, exempt: [] },
   "quota": {
     check: checkRangeQuota,
     exempt: actors.filter((actor) => actor !== "operator" && actor !== "place"),

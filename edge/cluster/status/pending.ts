@@ -50,7 +50,7 @@ export function withOutlook(reason: PendingReason & { readonly key?: string }): 
 /** What is pending before the first change. */
 export function awaitedPolicies(topology: Topology): PendingReason[] {
   return awaitingStore(topology).map((policy) =>
-    adapting(policy, "to its policy as soon as all nodes are online and upgraded")
+    adapting(policy, "to its policy as soon as all nodes are online")
   );
 }
 

@@ -64,7 +64,7 @@ export function answerTo(question: Question): StopAnswer {
 }
 
 export function isOutdated({ document, reports }: Pick<Question, "document" | "reports">): boolean {
-  return [...reports.values()].some(({ version = 0 }) => version > document.version);
+  return [...reports.values()].some(({ version }) => version > document.version);
 }
 
 /** After "may stop", the eviction of a drained pod must succeed. */
@@ -100,7 +100,7 @@ class Remainder {
       for (const { node, trouble } of seen?.sick ?? []) this.#sick.set(node, trouble);
     }
     const all = [...this.#seen.values()];
-    const [latest] = all.flatMap(({ epoch }) => epoch ?? []).sort((a, b) => b.number - a.number);
+    const [latest] = all.map(({ epoch }) => epoch).sort((a, b) => b.number - a.number);
     const wanted = group.epoch?.number ?? 0;
     this.#epoch = latest?.number ?? wanted;
     this.#present = this.#epoch === wanted ? group : {
@@ -108,7 +108,7 @@ class Remainder {
       ...this.#epoch === 0 && group.founders || quorumsOf(group, latest!.acceptors, {}),
     };
     this.#decidedMin = Math.max(
-      ...all.map(({ decided, trimmed = 0 }) => Math.max(trimmed, decided - behindEntriesMax)),
+      ...all.map(({ decided, trimmed }) => Math.max(trimmed, decided - behindEntriesMax)),
     );
   }
 
@@ -140,8 +140,8 @@ class Remainder {
 
   /** Until the new acceptors have decided an entry, they may need any of the old ones. */
   get #isUnsettled(): boolean {
-    const entered = [...this.#seen.values()].filter(({ epoch }) => epoch?.number === this.#epoch);
-    return entered.length > 0 && !entered.some(({ epoch }) => epoch!.isSettled);
+    const entered = [...this.#seen.values()].filter(({ epoch }) => epoch.number === this.#epoch);
+    return entered.length > 0 && !entered.some(({ epoch }) => epoch.isSettled);
   }
 
   /** The group may be working beyond a partition, where only this pod's being unready protects its other members. */
@@ -248,7 +248,7 @@ class Remainder {
     if (seen === undefined || seen.isBehind || seen.decided < this.#decidedMin) {
       add("has yet to catch up", seen === undefined ? severities.absent : severities.behind);
     }
-    const lacksVote = seen?.voting === false || (seen?.epoch?.number ?? this.#epoch) < this.#epoch;
+    const lacksVote = seen?.voting === false || (seen?.epoch.number ?? this.#epoch) < this.#epoch;
     if (votes && lacksVote && this.#present.acceptors.includes(node)) {
       add("does not vote yet", severities.absent);
     }

@@ -34,10 +34,9 @@ export type Condition = "ready" | "unready" | "ending";
  */
 export type PodState = "starting" | "failing" | "evictable" | "uncertain" | "ready";
 
-/** Releases before 0.4.0 omit the optional fields. */
 export interface Fitness {
   /** Of the newest configuration that it knows. */
-  readonly version?: number;
+  readonly version: number;
   /** A cluster that runs from its files has not stored them. */
   readonly domains?: Domains;
   /** Why no group can rely on it. It follows the node's name in a sentence. */
@@ -45,7 +44,7 @@ export interface Fitness {
   /** Includes the node itself. */
   readonly reaches: readonly NodeId[];
   readonly groups: readonly GroupFitness[];
-  /** Absent before 0.5.0, and if nothing probes the node as a pod. */
+  /** Absent if nothing probes the node as a pod. */
   readonly pod?: PodState;
 }
 
@@ -54,10 +53,10 @@ export interface GroupFitness {
   readonly hasCoordinator: boolean;
   readonly decided: Instance;
   readonly isBehind: boolean;
-  readonly trimmed?: Instance;
-  readonly voting?: boolean;
+  readonly trimmed: Instance;
+  readonly voting: boolean;
   /** The acceptors that are in effect at the node, which may not be the configured ones yet. */
-  readonly epoch?: {
+  readonly epoch: {
     readonly number: number;
     readonly acceptors: readonly NodeId[];
     readonly isSettled: boolean;

@@ -37,8 +37,8 @@ export type Written = Base | { readonly current: Entry | null };
 export interface ConfigEntriesOptions {
   readonly kv: Kv;
   readonly closing: AbortSignal;
-  /** See `pack`. Infinity until all nodes can read layers. */
-  readonly inlineBytes: (base: Base) => number;
+  /** See `pack`. */
+  readonly inlineBytes: number;
   /** The configuration in effect on this node. */
   readonly adopted: () => Stored | null;
 }
@@ -83,7 +83,7 @@ export class ConfigEntries {
   /** Replaces the document with compare-and-set. */
   async write(document: ClusterDocument, base: Base, options: CallOptions): Promise<Written> {
     const { kv, inlineBytes } = this.#options;
-    const stored = pack(document, base, inlineBytes(base));
+    const stored = pack(document, base, inlineBytes);
     const added = stored.ranges?.layers.find(({ name }) => !base.contents?.has(name));
     if (added !== undefined) {
       await this.#put(added, stored.contents!, options).catch(withoutEffect);

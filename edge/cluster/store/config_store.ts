@@ -10,7 +10,6 @@ import { metaId, type Topology } from "../../../core/topology.ts";
 import type { NodeView } from "../../../core/view.ts";
 import type { CallOptions, Entry, Kv } from "../../../services/api.ts";
 import { sleep } from "../../../services/call/activities.ts";
-import { currentLevel } from "../../../services/call/levels/command_levels.ts";
 import type { Effects } from "../../../services/call/effects.ts";
 import { defaultServiceLimits } from "../../../services/limits.ts";
 import { failureLog } from "../../util/failure_log.ts";
@@ -24,7 +23,7 @@ import { assertAllButKeys, assertChange, assertKeys } from "../rules/invariants.
 import { silentIn } from "../document/placement.ts";
 import { outlineOf, type Stored } from "../document/range_layers.ts";
 import { forcedGroups, withAcceptorsRestored } from "../recovery/recovery.ts";
-import { awaitingStore, droppedSharding, withoutSharding } from "../regions/sharding.ts";
+import { awaitingStore } from "../regions/sharding.ts";
 import { Turns } from "./turns.ts";
 import { isInvited } from "../document/refusals.ts";
 
@@ -50,12 +49,7 @@ export interface ConfigStoreOptions {
   /** Without it, the store only watches the document. */
   readonly self?: NodeId;
   /** For storing the key ranges apart from the document. Without it, they stay in the document. */
-  readonly layers?: {
-    /** Whether all nodes can read them. May be a false negative. */
-    readonly isSupported: () => boolean;
-    /** See `pack`. */
-    readonly inlineBytes: number;
-  };
+  readonly layers?: { readonly inlineBytes: number };
   /** The topology that the node currently runs with. */
   readonly topology: Topology;
   /** The document that this node had when it last stopped. */
@@ -64,10 +58,6 @@ export interface ConfigStoreOptions {
   readonly keys: () => PublicKeys;
   /** Includes the configuration group. */
   readonly view: () => NodeView;
-  /** Default: that of this release. */
-  readonly commandLevel?: () => number;
-  /** Gives a node that has just started a moment to learn the level. */
-  readonly learnLevel?: (options: CallOptions) => unknown;
   /** Whether the cluster has etcd clients. Asked only if an operator would split their keys. Default false. */
   readonly usesEtcd?: (options: CallOptions) => Promise<boolean>;
   readonly startedEmpty?: boolean;
@@ -107,8 +97,7 @@ export class ConfigStore {
     this.#entries = new ConfigEntries({
       kv,
       closing: this.#closing.signal,
-      inlineBytes: ({ ranges }) =>
-        ranges !== undefined || layers?.isSupported() ? layers!.inlineBytes : Infinity,
+      inlineBytes: layers?.inlineBytes ?? Infinity,
       adopted: () => this.#stored,
     });
     this.#turns = new Turns(options.kv, options.after, this.#closing.signal);
@@ -207,22 +196,17 @@ export class ConfigStore {
 
   async #change(make: Change, request: ChangeRequest, usesEtcd: boolean): Promise<ClusterDocument> {
     const { actor, dryRun = false, logHomes = [], effects, signal } = request;
-    const { layers, valueBytesMax: bytesMax = defaultServiceLimits.valueBytesMax } = this.#options;
+    const { valueBytesMax: bytesMax = defaultServiceLimits.valueBytesMax } = this.#options;
     const apply = (document: ClusterDocument): ClusterDocument => {
-      const [view, commandLevel] = [this.#options.view(), this.#options.commandLevel?.() ?? currentLevel];
-      const isEarly = actor === "recovery" && document.version === 0 && commandLevel < 4;
-      const before = withAcceptorsRestored(isEarly ? withoutSharding(document) : document, view);
+      const view = this.#options.view();
+      const before = withAcceptorsRestored(document, view);
       const [down, forced] = [silentIn(view), forcedGroups(document, view)];
       const made = make(before, down);
       // The other actors relieve a full node, or continue what has been accepted.
       const full = actor === "place" || actor === "operator" ? this.#options.fullOfRanges?.() : null;
-      const room = {
-        bytesMax,
-        full,
-        boundsSize: this.#newest?.ranges?.size ?? (layers?.isSupported() ? 0 : null),
-      };
+      const room = { bytesMax, full, boundsSize: this.#newest?.ranges?.size ?? 0 };
       const quotas = this.#options.quotas?.();
-      judge(before, made, { actor, view, down, forced, commandLevel, usesEtcd, logHomes, room, quotas });
+      judge(before, made, { actor, view, down, forced, usesEtcd, logHomes, room, quotas });
       const next = this.#options.complete?.(made, document) ?? made;
       (dryRun ? assertChange : assertAllButKeys)(document, next);
       return next;
@@ -233,25 +217,15 @@ export class ConfigStore {
     if (entry === null && actor !== "recovery") await this.#options.checkFile?.(signal ? { signal } : {});
     if (callers.includes(actor)) await this.#untilInformed(signal ?? this.#closing.signal);
     if (dryRun) return apply((await this.#load(entry, signal ? { signal } : {})).document);
-    const stored = await this.#queue.submit({ apply, entry, effects, signal });
-    if (entry === null && actor === "recovery") {
-      for (const sentence of droppedSharding(this.#options.topology, stored)) this.#options.log(sentence);
-    }
-    return stored;
+    return await this.#queue.submit({ apply, entry, effects, signal });
   }
 
-  /** A node serves calls before it knows the command level and all its peers. It waits for them only once. */
+  /** A node serves calls before it knows all its peers. It waits for them only once. */
   async #untilInformed(signal: AbortSignal): Promise<void> {
-    const { learnLevel, after } = this.#options;
+    const { after } = this.#options;
     for (let ms = 0; this.#isForming && !this.#hasGreeted && !signal.aborted; ms += greetingPollMs) {
       await sleep(after, greetingPollMs, signal);
       this.#hasGreeted ||= ms >= greetingMs;
-    }
-    try {
-      await learnLevel?.({ signal });
-    } catch (error) {
-      // Most changes need no level, and the rules refuse the others.
-      if (!(error instanceof CarillonError)) throw error;
     }
   }
 
@@ -369,14 +343,14 @@ export class ConfigStore {
 
   /** Shards and repair work only with a stored configuration. */
   async #storeEarly(): Promise<void> {
-    const { topology, layers, startedEmpty, after, log } = this.#options;
+    const { topology, startedEmpty, after, log } = this.#options;
     const { signal } = this.#closing;
     if (awaitingStore(topology).length === 0) return;
     const onFailure = failureLog(log, "Cannot store the cluster's configuration");
     for (let ms = 0;; ms += retryMs) {
       await sleep(after, retryMs, signal);
       if (signal.aborted || this.newest !== null) return;
-      if (!layers?.isSupported() || startedEmpty && this.#isForming && ms < installationMs) continue;
+      if (startedEmpty && this.#isForming && ms < installationMs) continue;
       await this.change((document) => document.version === 0 ? { ...document } : document, {
         actor: "reconciler",
         signal,

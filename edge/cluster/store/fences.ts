@@ -9,7 +9,6 @@ import type { KeyRange } from "../../../core/topology.ts";
 import type { CallOptions } from "../../../services/api.ts";
 import type { Context } from "../../../services/call/context.ts";
 import { orderAt } from "../../../services/call/ordering/order_at.ts";
-import { durably } from "../../../services/call/ordering/synced.ts";
 import { kvService } from "../../../services/machines/command.ts";
 import { encodeStep, type MoveResult, opFence, opUnfence } from "../../../services/machines/kv/moves.ts";
 import { type Owner, type Reassigned, reassigned, without } from "../document/layout.ts";
@@ -59,22 +58,25 @@ export async function logFences(
   options: CallOptions,
 ): Promise<boolean> {
   const pending = fences.filter(({ isPending }) => isPending);
-  const order = (op: number, { group, number }: Fence, ranges: readonly KeyRange[]): Promise<KeyRange[]> =>
-    durably(context, group, async () => {
-      const kept: KeyRange[] = [];
-      for (let at = 0; at < ranges.length; at += commandsMax) {
-        const replies = await Promise.all(
-          ranges.slice(at, at + commandsMax).map((range) => {
-            const bytes = encodeStep(op, { ...binaryRange(range), number, attempt: 0 });
-            return orderAt<MoveResult>(context, { service: kvService, group, bytes, what }, true, options);
-          }),
-        );
-        replies.forEach(({ result }, index) => {
-          if (result.kind === "moving" && result.more) kept.push(ranges[at + index]!);
-        });
-      }
-      return kept;
-    }, options);
+  const order = async (
+    op: number,
+    { group, number }: Fence,
+    ranges: readonly KeyRange[],
+  ): Promise<KeyRange[]> => {
+    const kept: KeyRange[] = [];
+    for (let at = 0; at < ranges.length; at += commandsMax) {
+      const replies = await Promise.all(
+        ranges.slice(at, at + commandsMax).map((range) => {
+          const bytes = encodeStep(op, { ...binaryRange(range), number, attempt: 0 });
+          return orderAt<MoveResult>(context, { service: kvService, group, bytes, what }, true, options);
+        }),
+      );
+      replies.forEach(({ result }, index) => {
+        if (result.kind === "moving" && result.more) kept.push(ranges[at + index]!);
+      });
+    }
+    return kept;
+  };
   const kept = (await Promise.all(pending.map((fence) => order(opFence, fence, fence.away)))).flat();
   await Promise.all(pending.map((fence) => order(opUnfence, fence, without(fence.back, kept))));
   MARK: mark?.("edited file: a key was written before the fence", kept.length > 0);

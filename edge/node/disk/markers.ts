@@ -4,7 +4,7 @@
  */
 import type { Disk } from "../../runtime.ts";
 
-/** `Value` is what follows the name, as in `hold-level-3`: one number, or nothing. */
+/** `Value` is what follows the name, as in `hold-level-6`: one number, or nothing. */
 class Marker<Value extends readonly [] | readonly [number]> {
   readonly #name: string;
 

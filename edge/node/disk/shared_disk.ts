@@ -72,7 +72,6 @@ export class SharedDisk {
     const down = silentIn(this.#node.view());
     const near = nodes.filter((node) => node !== own && mayShareMachine(own, node)).map(({ id }) => id);
     const up = near.filter((id) => !down.includes(id));
-    // A release before 0.4.0 fails the call.
     const replies = await askNodes(this.#context.peers, claimCall, up, null, {
       what: () => "ask for a node's disk",
       options: { timeoutMs },

@@ -39,7 +39,7 @@ const timeoutMs: Millis = 1_500;
 /** The time that docs/design/store.md promises. */
 const erasureMs: Millis = 30 * 60_000;
 
-const listCall = handledCall<{ readonly version: 2 } | null, NodeGoals>("unmet.list");
+const listCall = handledCall<{ readonly version: 2 }, NodeGoals>("unmet.list");
 
 export class Unmet {
   readonly #options: UnmetOptions;
@@ -65,12 +65,7 @@ export class Unmet {
     this.#queues = new QueueWatch(options.context);
     this.#hidden = new HiddenKeys(options.context);
     this.unknownPeers = new UnknownPeers(options.context.orderer.topology, this.#mono);
-    options.context.peers.handle(listCall, (asked) => {
-      const { derived, reported } = this.own();
-      // 0.4.0 sends null. It does not know that this kind names a log, and would show it to any observer.
-      const known = reported.filter(({ kind }) => asked !== null || kind !== "job-stuck");
-      return bounded({ derived, reported: known });
-    });
+    options.context.peers.handle(listCall, () => bounded(this.own()));
   }
 
   /** Each controller needs one of its own. */
@@ -113,7 +108,6 @@ export class Unmet {
     const parts = await askNodes(context.peers, listCall, up, { version: 2 }, {
       what: () => "list the unmet goals",
       options: { timeoutMs, ...signal && { signal } },
-      // A release before 0.4.0 fails the call too.
       onFailure: (error) => error instanceof CarillonError && !signal?.aborted ? null : Promise.reject(error),
     });
     return {

@@ -26,6 +26,7 @@ import type { Outage } from "../../../core/outage.ts";
 import type { LogProgress } from "../../../core/persistence.ts";
 import type { Leap, Times } from "../../../core/timekeeper.ts";
 import type { NodeView } from "../../../core/view.ts";
+import { mustSync } from "../../../services/machines/must_sync.ts";
 import type { Journal } from "../../storage/journal/journal.ts";
 import type { Clock } from "../../runtime.ts";
 import { SyncHolds } from "./sync_holds.ts";
@@ -334,7 +335,7 @@ export class Host {
   #holdForSync(records: readonly JournalRecord[]): boolean {
     let needsSync = false;
     for (const record of records) {
-      const group = this.#core.persistence.awaitingSync(record);
+      const group = this.#core.persistence.awaitingSync(record, mustSync);
       if (group === null) continue;
       this.#syncHolds.add(group, this.#handed);
       needsSync = true;

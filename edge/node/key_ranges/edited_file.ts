@@ -409,7 +409,7 @@ export class EditedFile {
   #runWith(next: Topology): void {
     const { topology, node, services } = this.#options;
     if (this.#isOverridden) return;
-    replaceTopology(topology, withLeaseHolders(next, services.commandLevel()));
+    replaceTopology(topology, withLeaseHolders(next));
     node.configure();
     services.remap();
     node.connect();

@@ -4,7 +4,7 @@ import type { Millis, NodeId } from "../../../core/ids.ts";
 import type { ClusterStatus } from "../../../services/api.ts";
 import type { Context } from "../../../services/call/context.ts";
 import { handledCall } from "../../../services/call/peers/operations.ts";
-import { relayedReport, relayedStatus, reportOf } from "../../admin/node_reports.ts";
+import { relayedStatus, reportOf } from "../../admin/node_reports.ts";
 import type { Owner } from "../../cluster/document/layout.ts";
 import type { NodeReport } from "../../cluster/recovery/evidence.ts";
 import type { ReportSource } from "../../cluster/recovery/inquiry.ts";
@@ -75,7 +75,7 @@ export class PeerReports implements ReportSource {
   }
 
   async of(node: NodeId, missing: readonly NodeId[]): Promise<NodeReport | null> {
-    const { peers, orderer } = this.#context;
+    const { peers } = this.#context;
     try {
       return await peers.call(reportCall, [], missing, {
         what: () => "ask a peer",
@@ -84,11 +84,7 @@ export class PeerReports implements ReportSource {
       });
     } catch (error) {
       if (!(error instanceof CarillonError)) throw error;
-      if (error.code !== "joining") return null;
+      return null;
     }
-    // Releases before 0.4.0 lack the call, but serve their status over the link.
-    const { api, token } = this.#reporter;
-    const report = await relayedReport(api.fetch, nameOf(orderer.topology.nodes)(node), timeoutMs, token());
-    return report && { ...report, isTentative: true };
   }
 }

@@ -3,12 +3,9 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { Millis, NodeId } from "../../../core/ids.ts";
 import { reworded } from "../../../core/reasons.ts";
 import type { GroupView } from "../../../core/view.ts";
-import type { ClusterStatus } from "../../../services/api.ts";
 import { askNodes } from "../../../services/call/peers/ask_nodes.ts";
 import { handledCall } from "../../../services/call/peers/operations.ts";
 import type { Services } from "../../../services/services.ts";
-import { relayedStatus } from "../../admin/node_reports.ts";
-import { notReadyReasonsOf } from "../../admin/older_reasons.ts";
 import { type ClusterDocument, initialDocument } from "../../cluster/document/document.ts";
 import type { Change } from "../../cluster/document/change.ts";
 import { domainsOf } from "../../cluster/document/domains.ts";
@@ -38,8 +35,6 @@ export interface StopInquiryOptions {
 /** Enough for a new link to a far region. */
 const timeoutMs: Millis = 2_000;
 const behindMsMax: Millis = 1_000;
-/** What an older node may lack. It does not report for how long. */
-const olderLagEntriesMax = 1_000;
 /** How long this node waits for a configuration that a peer has. */
 const adoptMs: Millis = 1_000;
 const pollMs: Millis = 50;
@@ -93,7 +88,7 @@ export class StopInquiry implements Stops {
     }
     const reports = await this.#gather();
     return (document, down) => {
-      const located = this.#options.services.commandLevel() < 4 ? document : this.#located(document, reports);
+      const located = this.#located(document, reports);
       const next = change(located, down);
       return next === located ? document : next;
     };
@@ -110,14 +105,16 @@ export class StopInquiry implements Stops {
   own(): Fitness {
     const { node, reporter, resolved: { advertised: { domains } } } = this.#options;
     const { groups, sick = [] } = this.#options.view();
-    const { trouble, reaches } = fitnessIn(reporter.status());
+    const status = reporter.status();
+    const reason = status.notReadyReasons.find(({ kind }) => kind !== "drained");
+    const trouble = reason === undefined ? null : `is not ready (${reason.text})`;
     const pod = this.#probe.state;
     return {
       version: this.#document.version,
       ...pod && { pod },
       ...domains && { domains },
       trouble: node.orderer.full ? symptoms["disk-full"] : trouble,
-      reaches,
+      reaches: status.nodes.filter(({ connected }) => connected).map(({ id }) => id),
       groups: groups.map((group) => this.#inGroup(group, sick)),
     };
   }
@@ -149,15 +146,13 @@ export class StopInquiry implements Stops {
   async #gather(): Promise<ReadonlyMap<NodeId, Fitness>> {
     const { resolved: { self }, node, services: { context: { peers } } } = this.#options;
     const silent = silentIn(node.wholeView());
-    const up = new Map(
-      this.#document.nodes.filter(({ id }) => !silent.includes(id)).map(({ id, name }) => [id, name]),
-    );
-    const reports = new Map<NodeId, Fitness>(up.has(self) ? [[self, this.own()]] : []);
-    const others = [...up.keys()].filter((id) => id !== self);
+    const up = this.#document.nodes.map(({ id }) => id).filter((id) => !silent.includes(id));
+    const reports = new Map<NodeId, Fitness>(up.includes(self) ? [[self, this.own()]] : []);
+    const others = up.filter((id) => id !== self);
     const replies = await askNodes(peers, fitnessCall, others, null, {
       what: () => "ask a peer",
       options: { timeoutMs },
-      onFailure: (error, id) => this.#fitnessOfOlder(up.get(id)!, error),
+      onFailure: (error) => error instanceof CarillonError ? null : Promise.reject(error),
     });
     for (const [at, reply] of replies.entries()) if (reply !== null) reports.set(others[at]!, reply);
     return reports;
@@ -172,30 +167,10 @@ export class StopInquiry implements Stops {
     return { ...document, nodes };
   }
 
-  /** Releases before 0.4.0 lack the call, but serve their status over the link. */
-  async #fitnessOfOlder(name: string, error: unknown): Promise<Fitness | null> {
-    if (!(error instanceof CarillonError)) throw error;
-    if (error.code !== "joining") return null;
-    const { api, token } = this.#options.reporter;
-    const status = await relayedStatus(api.fetch, name, timeoutMs, token());
-    return status && fitnessIn(status);
-  }
-
   get #document(): ClusterDocument {
     const { configStore, resolved: { topology } } = this.#options;
     return configStore?.newest ?? initialDocument(topology, {});
   }
-}
-
-function fitnessIn(status: ClusterStatus): Fitness {
-  const reason = notReadyReasonsOf(status).find(({ kind }) => kind !== "drained");
-  return {
-    trouble: reason === undefined ? null : `is not ready (${reason.text})`,
-    reaches: status.nodes.filter(({ connected }) => connected).map(({ id }) => id),
-    groups: status.groups.concat(status.configurationGroup ?? []).map(({ id, coordinator, decided, lag }) => (
-      { id, hasCoordinator: coordinator !== null, decided, isBehind: lag > olderLagEntriesMax }
-    )),
-  };
 }
 
 function idsOf(document: ClusterDocument, names: string): NodeId[] {

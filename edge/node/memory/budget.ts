@@ -29,8 +29,6 @@ export interface Budget {
   readonly valueBytes: number;
   /** For idempotency records. More of them reduce `keyBytes`. */
   readonly recordBytes: number;
-  /** The same below command level 5, where records are in memory whole. */
-  readonly wholeRecordBytes: number;
   /** For the commands that wait for other groups, and for the caches of counters. */
   readonly parkedBytes: number;
   readonly counterBytes: number;
@@ -87,9 +85,6 @@ export function budgetOf(
     keyBytes,
     valueBytes: Math.floor(bytes / 2),
     recordBytes: Math.floor(bytes / 8),
-    wholeRecordBytes: Math.floor(
-      Math.max(bytes / 8, Math.min(bytes / 2, bytes - workingBytes / 2) - keyBytes),
-    ),
     parkedBytes: Math.floor(bytes / 16),
     counterBytes: Math.floor(bytes / 32),
     historyBytes: Math.floor(bytes / 8),

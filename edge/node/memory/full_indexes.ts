@@ -2,7 +2,7 @@
  * Tracks which state has used up its share of the memory budget, on this node and its peers. Every replica must apply what
  * is ordered, so a full node tells the nodes that propose for its groups to refuse that growth too.
  */
-import { type AdvisoryOn, asIndex, type Growth, type Shortfall } from "../../../core/advisory.ts";
+import { type AdvisoryOn, type Growth, type Shortfall } from "../../../core/advisory.ts";
 import type { GroupId, Millis, NodeId } from "../../../core/ids.ts";
 import { replicates, type Topology } from "../../../core/topology.ts";
 import type { StateBytes } from "../../../services/api/status.ts";
@@ -36,9 +36,7 @@ export interface FullIndexesOptions {
   readonly readers?: Readers;
   /** Of all groups of this node. */
   readonly measure: () => StateBytes;
-  readonly largeRecordBytes: () => number;
-  readonly commandLevel: () => number;
-  readonly send: (to: readonly NodeId[], message: AdvisoryOn<"index" | "memory">) => void;
+  readonly send: (to: readonly NodeId[], message: AdvisoryOn<"memory">) => void;
   readonly log: (message: string) => void;
 }
 
@@ -67,12 +65,7 @@ export class FullIndexes implements KeySpace {
     this.#cancel();
   }
 
-  onAdvisory(from: NodeId, advisory: AdvisoryOn<"index" | "memory">): void {
-    const shortfalls: readonly Shortfall[] = advisory.topic === "memory"
-      ? advisory.shortfalls
-      : advisory.limitBytes === 0
-      ? []
-      : [{ growth: "entries", kind: "keys", limitBytes: advisory.limitBytes }];
+  onAdvisory(from: NodeId, { shortfalls }: AdvisoryOn<"memory">): void {
     if (shortfalls.length === 0) this.#peers.delete(from);
     else this.#peers.set(from, { shortfalls, until: this.#options.clock.now().mono + reportMs });
     if (!this.isShort) this.#poll();
@@ -114,10 +107,8 @@ export class FullIndexes implements KeySpace {
     return readers && peerRoom(readers, signal);
   }
 
-  /** The limits at the cluster's command level. */
   get limits(): StateLimits {
-    const { limits, commandLevel } = this.#options;
-    return commandLevel() < 5 ? { ...limits, recordBytes: limits.wholeRecordBytes } : limits;
+    return this.#options.limits;
   }
 
   #poll(): void {
@@ -133,14 +124,9 @@ export class FullIndexes implements KeySpace {
 
   /** Returns the bytes until the next refusal. */
   #assess(): number {
-    const { self, topology, clock, measure, commandLevel, largeRecordBytes, log } = this.#options;
+    const { self, topology, clock, measure, log } = this.#options;
     const before = this.own;
-    const { shortfalls, roomBytes } = assess(
-      measure(),
-      this.limits,
-      before,
-      commandLevel() < 5 ? largeRecordBytes() : 0,
-    );
+    const { shortfalls, roomBytes } = assess(measure(), this.limits, before);
     this.own = shortfalls;
     this.isShort = shortfalls.length > 0 || this.#peers.size > 0;
     const added = shortfalls.filter(({ growth }) => before.every((one) => one.growth !== growth));
@@ -159,15 +145,14 @@ export class FullIndexes implements KeySpace {
 
   /** Only a node with a replica of a group proposes its commands. */
   #report(isForAll: boolean): void {
-    const { self, topology, clock, commandLevel, send } = this.#options;
+    const { self, topology, clock, send } = this.#options;
     this.#reportedAt = clock.now().mono;
     const nodes = isForAll
       ? topology.nodes.map(({ id }) => id)
       : topology.groups.filter((group) => replicates(group, self)).flatMap(({ learners }) => learners);
     const others = [...new Set(nodes)].filter((node) => node !== self);
     if (others.length === 0) return;
-    const advisory = { kind: "advisory", topic: "memory", shortfalls: this.own } as const;
-    send(others, commandLevel() >= 5 ? advisory : asIndex(advisory));
+    send(others, { kind: "advisory", topic: "memory", shortfalls: this.own });
   }
 }
 

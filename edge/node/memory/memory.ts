@@ -1,7 +1,7 @@
 /** Enforces a node's memory budget while it runs, and reports its use. */
 import type { MemoryStatus, StateBytes } from "../../../services/api/status.ts";
 import { sharedBytes } from "../../../services/call/memory/key_space.ts";
-import { blockedBytes, heldBytes, largeRecordBytes } from "../../../services/replica/held.ts";
+import { blockedBytes, heldBytes } from "../../../services/replica/held.ts";
 import type { Services } from "../../../services/services.ts";
 import { CounterTrimmer } from "../../../services/dispatch/txn/counter_trimmer.ts";
 import type { Admission } from "../../access/admission.ts";
@@ -67,14 +67,10 @@ export class NodeMemory {
         );
         return { ...state, parked: state.parked - blocked };
       },
-      largeRecordBytes: () => largeRecordBytes(services().context.replicas),
-      commandLevel: () => services().commandLevel(),
       send: (to, message) => node.link?.send({ to, message }),
       log,
     });
-    node.onAdvisories.push((from, one) =>
-      (one.topic === "index" || one.topic === "memory") && this.indexes.onAdvisory(from, one)
-    );
+    node.onAdvisories.push((from, one) => one.topic === "memory" && this.indexes.onAdvisory(from, one));
     let noticedAt = -Infinity;
     this.guard = new MemoryGuard({
       clock,

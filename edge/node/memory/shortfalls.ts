@@ -6,7 +6,7 @@ import type { Budget } from "./budget.ts";
 
 export type StateLimits = Pick<
   Budget,
-  "keyBytes" | "parkedBytes" | "recordBytes" | "wholeRecordBytes" | "valueBytes"
+  "keyBytes" | "parkedBytes" | "recordBytes" | "valueBytes"
 >;
 
 /** This part of the share comes on top of it, so that existing logs and queues keep working on a full node. */
@@ -30,7 +30,6 @@ export function assess(
   state: StateBytes,
   limits: StateLimits,
   before: readonly Shortfall[],
-  largeRecordBytes: number,
 ): Assessment {
   const shortfalls: Shortfall[] = [];
   let roomBytes = Infinity;
@@ -55,14 +54,6 @@ export function assess(
     if (isOver && state.queues >= reserveBytes) check("leases", "queues", extended, share + reserveBytes);
   }
   check("parked", "parked", state.parked, limits.parkedBytes);
-  if (largeRecordBytes > 0) {
-    // They may also take the part of the share that they would reduce, while it is unused.
-    const unused = Math.min(
-      Math.max(0, limits.keyBytes - used - state.values),
-      Math.floor(limits.keyBytes / 2),
-    );
-    check("records", "idempotency", largeRecordBytes, limits.recordBytes + unused);
-  }
   if (state.values > 0) check("values", "values", used + state.values, limits.valueBytes);
   return { shortfalls, roomBytes };
 }

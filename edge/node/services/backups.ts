@@ -49,7 +49,6 @@ export async function prepareBackups(settings: BackupSettings): Promise<NodeBack
       // The limit on clients' backups does not apply: the schedule takes each part once at a time.
       const take: ScheduleOptions["take"] = (options = {}) =>
         backupFile((options) => carillon.backup(options), nowMs, sources, options);
-      const commandLevel = async (): Promise<number> => (await carillon.status()).commandLevel ?? 0;
       schedule = new Schedule({
         ...node,
         plan,
@@ -57,7 +56,6 @@ export async function prepareBackups(settings: BackupSettings): Promise<NodeBack
         nowMs,
         shiftMs: () => shiftMs(health),
         take,
-        commandLevel,
       });
     },
     status: () => schedule && { ...schedule.status(), isEncrypted: plan.recipients.length > 0 },

@@ -33,7 +33,6 @@ export class Balancing {
     this.#balancer = new Balancer({
       ...options,
       view,
-      isUpgrading: () => services.commandLevel() < 4,
       usageAt: (node, request) => usageAt(context, node, request),
       logs: () => selectedLogs(context, { prefix: "" }),
       mono: () => clock.now().mono,

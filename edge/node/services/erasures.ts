@@ -233,7 +233,7 @@ export class Erasures implements Erasing {
         return [{
           kind: "unreachable",
           node,
-          text: `${node} does not respond, or runs a release before 0.4.0`,
+          text: `${node} does not respond`,
         }];
       }
       const { journals, oldest, copies } = report;

@@ -79,13 +79,13 @@ export function growthOf(
 function ofRecord(store: Store, operations: readonly Operation[], writes: boolean): Growths {
   const isLarge = (some: readonly Operation[]): boolean =>
     some.reduce((sum, { key }) => sum + key.length, 0) > smallNamesBytes;
-  if (writes) return isLarge(operations) ? ["records", "values"] : [];
+  if (writes) return isLarge(operations) ? ["values"] : [];
   const deletions = operations.filter(({ kind }) => kind === "delete" || kind === "erase");
   if (!isLarge(deletions)) return [];
   const isIdle = (one: Operation): boolean =>
     "to" in one ? store.machine.keys({ from: one.key, to: one.to }, 1).length === 0 : !exists(store, one.key);
   const idle = deletions.filter(isIdle);
-  return 2 * idle.length > deletions.length && isLarge(idle) ? ["records", "values"] : ["records"];
+  return 2 * idle.length > deletions.length && isLarge(idle) ? ["values"] : [];
 }
 
 /** For a smaller holder of leases, these take the same reserve as appends. */

@@ -3,7 +3,6 @@ import { expect, test } from "bun:test";
 import { readdirSync } from "node:fs";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
-import { abandonRecovery } from "../../../edge/cluster/recovery/abandon.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { slow } from "../../harness/slow.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
@@ -113,13 +112,12 @@ slow.test("a contested recovery can still be finished", async () => {
   await expectAt(cluster, ["n3"], "survivor");
 });
 
-test("a recovery is not abandoned at its survivor, with other flags, or below level 5", async () => {
+test("a recovery is not abandoned at its survivor, or with other flags", async () => {
   await using cluster = await forced();
   const run = async (...flags: string[]) =>
     (await cluster.carillon("n3", ["recover", "--abandon", ...flags])).stderr;
   expect(await run()).toContain("this node follows its history");
   expect(await run("--lose", "n1")).toContain("cannot be combined with --lose");
-  expect(() => abandonRecovery(topology, cluster.running("n3").view(), 4)).toThrow("needs command level 5");
 });
 
 slow.test.each(["abandoned", "finished"])(

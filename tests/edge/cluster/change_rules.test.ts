@@ -33,7 +33,6 @@ import {
   advanceBatch,
   cancelLogMoves,
   endBatch,
-  followKeys,
   follows,
   startLogMoves,
 } from "../../../edge/cluster/changes/log_moves.ts";
@@ -138,9 +137,8 @@ test.each<[string, ClusterDocument, Change]>([
   ["n1 cannot vote twice", plain, adding("d", "n1", "n1")],
   ["n1 cannot be reached", plain, addGroup("d", group, new Map())],
   ["all group ids are used up", { ...plain, nextGroup: metaId }, adding("d", "n1")],
-  ["together only once the upgrade", plain, addGroups([group], allUp, 3)],
-  ["together only with cluster.merge", roundRobin(plain), addGroups([group], allUp, 4)],
-  ["two groups have the same name", plain, addGroups([group, group], allUp, 4)],
+  ["together only with cluster.merge", roundRobin(plain), addGroups([group], allUp)],
+  ["two groups have the same name", plain, addGroups([group, group], allUp)],
   ["cannot be removed, because group all spans it", spanned, removeGroup("part")],
   ["is the first group", plain, removeGroup("a")],
   ['keys are moving from or to group "b"', moving, removeGroup("b")],
@@ -200,7 +198,6 @@ test.each<[string, ClusterDocument, Change]>([
   ["failing a committed batch", committed, failBatch(logMove, "it differs")],
   ["ending a batch that has advanced", committed, endBatch(logMove, false)],
   ["starting a log move again", moving, startLogMoves({ prefix: "l" }, [1], "b")],
-  ["following a prefix that no log can have", plain, followKeys("a b", [1], "b")],
   ["settling the logs of a job that has ended", plain, settleLogs(fake({ id: 1 }), [1])],
   ["ending a region that is not being removed", regional, endRegion("iad")],
   ["ending a region whose keys are moving", withoutIad, endRegion("iad")],
@@ -371,7 +368,7 @@ test("a shard is not emptied while the queue of jobs is full", () => {
 });
 
 test("only a region with local reads needs what leases need", () => {
-  const check = (next: ClusterDocument) => judged(() => next, { commandLevel: 2 })(document);
+  const check = (next: ClusterDocument) => judged(() => next)(document);
   const document = roundRobin(founded({ fra: 1 }, { regions: [{ name: "fra" }] }));
   expect(check(document)).toBe(document);
   expect(() => check(withFields(document, { localReads: "home" }))).toThrow("local reads need cluster.merge");

@@ -24,7 +24,7 @@ test("any one file may be damaged or missing, and is rewritten", async () => {
   using data = copyOfFixture();
   const disk = await runtime.openDisk(data.path);
   const saved = await readSaved(disk, crc32);
-  await new ConfigFile(disk, crc32).mend(5);
+  await new ConfigFile(disk, crc32).mend();
   for (const file of readdirSync(data.path)) {
     const path = join(data.path, file);
     const bytes = readFileSync(path);
@@ -32,20 +32,17 @@ test("any one file may be damaged or missing, and is rewritten", async () => {
       if (spoiled === null) rmSync(path);
       else writeFileSync(path, spoiled);
       expect((await readSaved(disk, crc32))!.document).toEqual(saved!.document);
-      expect(await new ConfigFile(disk, crc32).mend(5)).toEqual(spoiled === null ? [] : [file]);
+      expect(await new ConfigFile(disk, crc32).mend()).toEqual(spoiled === null ? [] : [file]);
       expect(readFileSync(path)).toEqual(bytes);
     }
   }
 });
 
-test("there is no second copy while an earlier release may return, and never an outdated one", async () => {
+test("the second copy is never outdated", async () => {
   using data = copyOfFixture();
   const disk = await runtime.openDisk(data.path);
   const saved = (await readSaved(disk, crc32))!;
-  const file = new ConfigFile(disk, crc32);
-  await Promise.all([file.mend(4), file.save(saved)]);
-  expect(readdirSync(data.path).sort()).toEqual(readdirSync(fixture).sort());
-  await file.mend(5);
+  await new ConfigFile(disk, crc32).mend();
   await new ConfigFile(disk, crc32).save({ ...saved, self: 9 });
   rmSync(join(data.path, "cluster"));
   expect((await readSaved(disk, crc32))!.self).toBe(9);

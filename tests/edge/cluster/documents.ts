@@ -16,7 +16,6 @@ import { copied, founded, withShard } from "./regional.ts";
 import { forcedGroups } from "../../../edge/cluster/recovery/recovery.ts";
 import type { Facts } from "../../../edge/cluster/rules/rule.ts";
 import { judge } from "../../../edge/cluster/rules/table.ts";
-import { currentLevel } from "../../../services/call/levels/command_levels.ts";
 
 export const allUp = new Map(Array.from({ length: 9 }, (_, at) => [at + 1, 1]));
 
@@ -37,7 +36,6 @@ export const plain = initialDocument(
 export const spanned = addGroups(
   [{ name: "part", acceptors: ["n1"] }, { name: "all", acceptors: ["n1"], spans: ["part"] }],
   allUp,
-  4,
 )(plain);
 
 export const moving = after(plain, startMove("c", "d", "b"), startLogMoves({ prefix: "l" }, [1], "b"));
@@ -96,7 +94,6 @@ export function judged(change: Change, facts: Partial<Facts> = {}): Change {
       view,
       down,
       forced: forcedGroups(before, view),
-      commandLevel: currentLevel,
       usesEtcd: true,
       logHomes: [],
       room: { bytesMax: 1 << 20, boundsSize: 0 },

@@ -1,13 +1,12 @@
 /** A cluster that runs from its file can be changed while a node is dead, and in its first moments. */
 import { expect, spyOn, test } from "bun:test";
-import { reasonOf } from "../../../core/reasons.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import { ConfigFile } from "../../../edge/cluster/store/config_file.ts";
 import { parseInvitation } from "../../../edge/cluster/document/invitation.ts";
 import { join } from "../../../edge/node/membership/join.ts";
 import { runtime } from "#runtime";
-import { currentLevel } from "../../../services/call/levels/command_levels.ts";
+import { baseLevel, currentLevel } from "../../../services/call/levels/command_levels.ts";
 import { Upgraded } from "../../../services/call/levels/upgraded.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
@@ -25,19 +24,14 @@ function start(policy?: object, nodes = 3): Promise<Cluster> {
 
 /** Node 3 dies at this command level, and no process that has heard from it is left. */
 async function withDeadNode(level: number, policy?: object): Promise<Cluster> {
-  const stalls = [
-    spyOn(Upgraded.prototype, "start").mockReturnValue(),
-    spyOn(Upgraded.prototype, "supports").mockReturnValue(false),
-  ];
+  const stall = spyOn(Upgraded.prototype, "start").mockReturnValue();
   const cluster = await start(policy);
   await cluster.ready();
   await cluster.node(1).kv.put("k", "kept");
-  for (const key of level > 2 ? ["commands", "commands/2", `commands/${level}`] : []) {
-    await cluster.at(1).cluster!.put(key, "");
-  }
+  if (level === currentLevel) await cluster.at(1).cluster!.put("commands/7", "");
   await cluster.sleep(1_000);
   cluster.kill(1, 2, 3);
-  for (const stall of stalls) stall.mockRestore();
+  stall.mockRestore();
   await cluster.open(1, 2);
   await cluster.ready(1, 2);
   await cluster.sleep(1_000);
@@ -45,7 +39,7 @@ async function withDeadNode(level: number, policy?: object): Promise<Cluster> {
   return cluster;
 }
 
-slow.test.each([2, 3, 4, currentLevel])(
+slow.test.each([baseLevel, currentLevel])(
   "a machine that has died at command level %d is replaced",
   async (level) => {
     await using cluster = await withDeadNode(level);
@@ -71,14 +65,6 @@ slow.test.each([2, 3, 4, currentLevel])(
   },
 );
 
-slow.test("if the file's shards wait for a dead node's upgrade, the refusal names the way out", async () => {
-  await using cluster = await withDeadNode(3, { shards: "auto" });
-  const { next } = reasonOf(await failure(cluster.node(1).admin.removeNode("fra-3")))!;
-  expect(await cluster.carillon(1, next!.split(" ").slice(1))).toMatchObject({ code: 0 });
-  await until("the policy is stored without an operator", () => cluster.control(1).config().version > 0);
-  expect(await cluster.carillon(1, ["nodes", "remove", "fra-3"])).toMatchObject({ code: 0 });
-});
-
 slow.test("a new group on a node that has yet to start can be asked for again", async () => {
   await using cluster = await withDeadNode(currentLevel);
   expect(await failure(cluster.node(1).admin.addGroup("side", { acceptors: ["fra-3"] }))).toMatchObject({
@@ -87,8 +73,8 @@ slow.test("a new group on a node that has yet to start can be asked for again", 
   });
 });
 
-test("a change in the first moments waits for the command level", async () => {
-  using late = spyOn(Upgraded.prototype, "start").mockReturnValue();
+test("a change in the first moments needs no recorded level", async () => {
+  using _late = spyOn(Upgraded.prototype, "start").mockReturnValue();
   await using cluster = await start();
   await cluster.ready();
   const { admin } = cluster.node(1);
@@ -96,10 +82,6 @@ test("a change in the first moments waits for the command level", async () => {
     admin.addGroups([{ name: "side", acceptors: cluster.names }]),
     admin.beginRestore("monday"),
   ]);
-  await cluster.sleep(300);
-  expect(cluster.at(1).commandLevel()).toBe(2);
-  late.mockRestore();
-  cluster.at(1).context.upgraded.start();
   expect((await changes)[0].groups).toHaveLength(2);
 });
 

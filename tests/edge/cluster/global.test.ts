@@ -44,15 +44,14 @@ import { judged } from "./documents.ts";
 
 const three = { fra: 3, iad: 3, sin: 3 };
 const regions = Object.keys(three).map((name) => ({ name }));
-const withGlobal = founded(three, { regions, global: {} });
 
 /** As the configuration store does. */
 function apply(document: ClusterDocument, ...changes: Change[]): ClusterDocument {
   return changes.reduce((before, change) => {
-    const after = withLeaseHolders(judged(change, { commandLevel: 3 })(before), 3);
+    const after = withLeaseHolders(judged(change)(before));
     assertChange(before, after);
     return after;
-  }, withLeaseHolders(document, 3));
+  }, withLeaseHolders(document));
 }
 
 const groupIn = ({ groups }: ClusterDocument, name = "global") =>
@@ -109,17 +108,6 @@ describe("a region's local reads", () => {
     expect(() => apply(all, setGroup("fra", { shape: "ring" }))).toThrow("cannot both be a ring");
     expect(() => apply(founded(three, { regions, merge: "rr" }), setRegion("fra", { localReads: "home" })))
       .toThrow('need cluster.merge = "ts"');
-  });
-
-  test("wait until every node has leases", () => {
-    for (const change of [setRegion("fra", { localReads: "home" }), adds("global/")]) {
-      expect(() => judged(change, { commandLevel: 2 })(spread)).toThrow("must be upgraded first");
-    }
-    expect(withLeaseHolders(withGlobal, 2)).toBe(withGlobal);
-    // A node that has just started does not know the level, and must not take the leases away.
-    expect(holders(withLeaseHolders(drainNode("fra-1", true)(apply(withGlobal)), 2))).toBe(
-      everyNode.slice(6),
-    );
   });
 });
 

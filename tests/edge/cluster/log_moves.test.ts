@@ -8,7 +8,6 @@ import {
   advanceBatch,
   cancelLogMoves,
   endBatch,
-  followKeys,
   startLogMoves,
   waitsForKeys,
 } from "../../../edge/cluster/changes/log_moves.ts";
@@ -58,11 +57,10 @@ test("logs do not move with the merge rr, or in a group that another spans", () 
   expect(() => start(founded({ merge: "rr" }))).toThrow('cluster.merge = "ts"');
   const spanned = founded({ groups: [...groups, { name: "all", spans: ["eu", "asia"] }] });
   expect(() => start(spanned)).toThrow("another group spans group eu");
-  expect(followKeys("a/", [], "us")(startMove("a/", "a0", "us")(spanned)).logMoves).toBeUndefined();
 });
 
 test("logs follow the keys of their prefix from every group, and are cancelled with them", () => {
-  const both = after(startMove("a/", "a0", "us"), followKeys("a/", [2, 3], "us"));
+  const both = after(startMove("a/", "a0", "us"), startLogMoves({ prefix: "a/" }, [1, 2, 3], "us", true));
   expect(both.logMoves!.map((move) => [move.source, waitsForKeys(both, move)])).toEqual([[1, true], [
     3,
     true,

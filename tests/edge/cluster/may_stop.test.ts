@@ -42,6 +42,7 @@ function ask(
   const reports = document.nodes.filter(({ name }) => states[name] !== null).map((
     { id, name },
   ): [number, Fitness] => [id, {
+    version: 0,
     trouble: null,
     reaches: document.nodes.map(({ id }) => id),
     ...states[name],
@@ -49,6 +50,8 @@ function ask(
       id,
       hasCoordinator: true,
       decided: 20_000,
+      trimmed: 0,
+      voting: true,
       isBehind: false,
       epoch: { number: epoch?.number ?? 0, acceptors, isSettled: true },
       ...id === 1 && { ...states["all"], ...states[name] },

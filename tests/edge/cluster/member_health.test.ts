@@ -5,8 +5,6 @@ import type { MemberView } from "../../../core/view.ts";
 import { setMetaVoters } from "../../../edge/cluster/changes/membership.ts";
 import { knownHosts } from "../../../edge/cluster/controllers/known_hosts.ts";
 import { MemberHealth } from "../../../edge/cluster/controllers/member_health.ts";
-import { expectedFailure } from "../../harness/expected_failure.ts";
-import { reaching } from "../../harness/marks.ts";
 import { founded } from "./regional.ts";
 
 type State = Partial<MemberView> & {
@@ -76,7 +74,6 @@ test("votes wait for a node that has a host to announce, or may have one", async
       context: { peers: { call, handle() {} } } as never,
       self: 1,
       own: { host: "a" },
-      commandLevel: () => 5,
     })(
       before,
       setMetaVoters(before, [2, 3]),
@@ -84,18 +81,4 @@ test("votes wait for a node that has a host to announce, or may have one", async
   expect(await knows(() => Promise.resolve({}))).toBe(true);
   expect(await knows(() => Promise.resolve({ host: "b" }))).toBe(false);
   expect(await knows(() => Promise.reject(new CarillonError("timeout", "It is down")))).toBe(false);
-  expect(await knows(() => Promise.reject(new CarillonError("joining", "It is older")))).toBe(true);
 });
-
-test(
-  "votes also wait for the hosts while an upgrade from 0.2.0 is held",
-  reaching(
-    ["hosts: a change is planned while they cannot be stored"],
-    expectedFailure("hold-ignores-hosts", /Expected: false\s+Received: true/, async () => {
-      const before = founded({ fra: 3 });
-      const context = { peers: { call: () => Promise.resolve({ host: "a" }), handle() {} } } as never;
-      const knows = knownHosts({ context, self: 1, own: { host: "a" }, commandLevel: () => 3 });
-      expect(await knows(before, setMetaVoters(before, [2, 3]))).toBe(false);
-    }),
-  ),
-);

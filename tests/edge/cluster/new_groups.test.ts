@@ -182,19 +182,18 @@ const running = (incarnation: number) => new Map([1, 2, 3].map((node) => [node, 
 const added = addGroup("side", { acceptors: founders }, running(1))(founded);
 
 test("only a group that provably has no data is new", () => {
-  const marked = withNewGroups(founded, added, 5);
+  const marked = withNewGroups(founded, added);
   expect(newGroupSets(marked).flat().map(({ name }) => name)).toEqual(["side"]);
-  expect(withNewGroups(founded, added, 4)).toBe(added);
   const recovered = { ...marked, meta: { ...marked.meta, forcedEpoch: 1 } };
-  expect(newGroupSets(withNewGroups(marked, recovered, 5))).toEqual([]);
+  expect(newGroupSets(withNewGroups(marked, recovered))).toEqual([]);
   const givenUp = giveUpGroups([2], { self: 1, now: 1, incarnations: running(2) }, (same) => same)(added);
-  expect(withNewGroups(added, givenUp, 5)).toBe(givenUp);
+  expect(withNewGroups(added, givenUp)).toBe(givenUp);
 });
 
 test("groups that are merged are replaced together, and only by other founders", () => {
   const groups = [{ name: "a" }, { name: "b" }, { name: "apart" }, { name: "both", spans: ["a", "b"] }]
     .map((group) => ({ ...group, acceptors: founders }));
-  const marked = withNewGroups(founded, addGroups(groups, running(1), 5)(founded), 5);
+  const marked = withNewGroups(founded, addGroups(groups, running(1))(founded));
   const [set] = newGroupSets(marked);
   expect(withReplaced(marked, set!, running(1))).toBe(marked);
   expect(withReplaced(marked, set!, running(2)).groups.map(({ id, name, spans }) => `${id} ${name} ${spans}`))

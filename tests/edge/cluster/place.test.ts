@@ -1,13 +1,11 @@
 /** `place` and `locate` in a cluster of three regions, embedded and over HTTP. */
 import { expect, spyOn, test } from "bun:test";
 import { CarillonError } from "../../../core/errors.ts";
-import { parseTopology } from "../../../core/topology.ts";
 import { mayBePlacedSince, withLastJob } from "../../../edge/cluster/changes/last_placements.ts";
 import { type ClusterDocument, withMeta } from "../../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import { type CarillonWithAdmin, open, type Placement } from "../../../mod.ts";
 import { MoveMismatch } from "../../../services/call/ordering/move_steps.ts";
-import { Upgraded } from "../../../services/call/levels/upgraded.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
 import { reaching } from "../../harness/marks.ts";
@@ -213,23 +211,6 @@ for (
     }),
   );
 }
-
-test("beside an earlier release, place and its right are refused, and keys move without a job", async () => {
-  const groups = [{ name: "a", keys: [{}] }, { name: "b" }];
-  const lone = withMeta(parseTopology({ nodes: [{ name: "n1" }], groups }));
-  await using cluster = await Cluster.start(lone, { options: () => ({ token: "root" }) });
-  await cluster.settled();
-  using _supports = spyOn(Upgraded.prototype, "supports").mockImplementation((level) => level < 4);
-  using _level = spyOn(cluster.at(1), "commandLevel").mockReturnValue(3);
-  const { admin, place } = cluster.node(1);
-  const refused = { code: "joining", outcome: "none" };
-  expect(await failure(place("t/", "b"))).toMatchObject(refused);
-  expect(await failure(place("t/", "b", { dryRun: true }))).toMatchObject(refused);
-  const grants = [{ kind: "keys", prefix: "t/", rights: ["place"] }] as const;
-  expect(await failure(admin.createToken("signup", { grants }))).toMatchObject(refused);
-  const { moves, logMoves, moveJobs } = await admin.moveKeys("b", { prefix: "t/" });
-  expect([moves!.length, logMoves!.length, moveJobs]).toEqual([1, 1, undefined]);
-});
 
 slow.test.each(["times out", "loses its node"])(
   "a poll that %s does not undo a later placement",

@@ -142,7 +142,7 @@ test("a layer that a recovery loses before the document that names it is written
     new ConfigEntries({
       kv,
       closing: new AbortController().signal,
-      inlineBytes: () => 0,
+      inlineBytes: 0,
       adopted: () => null,
     });
   const put = kv.put.bind(kv);

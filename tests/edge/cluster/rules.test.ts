@@ -1,12 +1,11 @@
 /** Every rule of the table, for every actor and through every entrance. The manual says who is exempt. */
-import { expect, spyOn, test } from "bun:test";
+import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { reasonOf } from "../../../core/reasons.ts";
 import type { GroupSpec } from "../../../core/topology.ts";
 import type { Admin } from "../../../edge/admin/api.ts";
 import { setGroup, setMetaVoters } from "../../../edge/cluster/changes/membership.ts";
 import { startJob } from "../../../edge/cluster/changes/move_jobs.ts";
-import { setRegion } from "../../../edge/cluster/changes/regions/changes.ts";
 import type { Change } from "../../../edge/cluster/document/change.ts";
 import { withGroupReplaced, withMeta } from "../../../edge/cluster/document/document.ts";
 import { prefixRange } from "../../../edge/cluster/document/prefixes.ts";
@@ -143,16 +142,6 @@ const cases: Readonly<Record<string, Case>> = {
       await edit(cluster, "iad", { forcedEpoch: 0 });
     },
     ...moving("t/", "iad"),
-  },
-  "command-level": {
-    arrange: (cluster) => spyOn(cluster.at(1), "commandLevel").mockReturnValue(3),
-    change: setRegion("sin", { shards: "auto" }),
-    request: {
-      command: "regions set sin --shards auto",
-      http: "PUT /v1/regions/sin?shards=auto",
-      call: (admin) => admin.setRegion("sin", { shards: "auto" }),
-    },
-    place: ["t/", "iad"],
   },
   "quota": {
     async arrange(cluster, admin) {

@@ -44,7 +44,6 @@ import {
 import { addGlobal, removeGlobal } from "../../../edge/cluster/changes/regions/global.ts";
 import { withPolicyReplaced } from "../../../edge/cluster/document/policy.ts";
 import { placedAll, withRoles } from "../../../edge/cluster/changes/regions/roles.ts";
-import { droppedSharding, withoutSharding } from "../../../edge/cluster/regions/sharding.ts";
 import {
   emptyingProblem,
   hasShardStep,
@@ -61,7 +60,6 @@ import { judged } from "./documents.ts";
 import { markChecked } from "../../../edge/cluster/document/unchecked.ts";
 
 const automatically = (change: Change) => judged(change, { actor: "automatic", usesEtcd: false });
-const atLevel3 = (change: Change) => judged(change, { commandLevel: 3 });
 
 /** As the configuration store does. */
 const apply = (document: ClusterDocument, ...changes: Change[]): ClusterDocument =>
@@ -204,28 +202,6 @@ describe("the fields", () => {
     expect(() => set({ shards: "off" })(sharded(6))).toThrow("regions set fra --shards 1");
     expect(() => set({ shards: 2 })(founded({ fra: 3 }, { merge: "rr", regions: [{ name: "fra" }] })))
       .toThrow('merge = "ts"');
-  });
-
-  test("need command level 4, but other changes do not", () => {
-    const plain = founded({ fra: 3 }, { regions: [{ name: "fra" }] });
-    for (const [field, value] of Object.entries(all).filter(([field]) => field !== "spares")) {
-      expect(() => atLevel3(set({ [field]: value }))(plain)).toThrow(
-        "need all nodes to run 0.3.0",
-      );
-    }
-    expect(policyIn(atLevel3(set({ localReads: "home" }))({ ...sharded(3), version: 1 })).localReads).toBe(
-      "home",
-    );
-    const file = founded({ fra: 3 }, { regions: [{ name: "fra", ...all }] });
-    expect(() => atLevel3((same) => same)(file)).toThrow(
-      "settings for shards and repair of region fra need all nodes",
-    );
-    expect([withoutSharding(file), withoutSharding(plain)]).toEqual([plain, plain]);
-    expect([droppedSharding(file, plain), droppedSharding(file, file)]).toEqual([[
-      expect.stringContaining(
-        "carillon regions set fra --shards auto --spares 1 --together 'fra/tenant/*/' --replace-after 90s --balance off",
-      ),
-    ], []]);
   });
 
   test("are read from a stored configuration, whose emptying continues", () => {

@@ -118,10 +118,8 @@ describe("a node's zone and host", () => {
     expect(() => resolveOptions({ host: "" }, null, resources)).toThrow("the option host");
   });
 
-  test("are announced from level 4, and withdrawn with the setting", () => {
+  test("are announced, and withdrawn with the setting", () => {
     const [document, facts] = [announced("a1@x"), { region: "fra", domains: { host: "b" } }];
-    expect(announce(1, { ...facts, level: 3 })(document)).toBe(document);
-    expect(announce(1, { ...facts, level: 3 })(withFields(document, { shards: 1 })).nodes[0]!.host).toBe("b");
     expect(announce(1, { region: "fra" })(document)).toBe(document);
     const moved = announce(1, facts)(document);
     expect(moved.nodes.map(({ zone, host }) => [zone, host])).toEqual([[undefined, "b"]]);
@@ -214,7 +212,6 @@ describe("shards", () => {
     const names = "a1 b1 c1 d1 e1 f1 iad-a1 iad-b1 iad-c1 iad-d1 iad-e1 iad-f1 sin-a1 sin-b1";
     const all = withLeaseHolders(
       sharded(names, { survive: "region", replicas: "all", localReads: "all" }),
-      4,
     );
     expect(replicas(all)).toEqual([
       "a1 b1 c1 iad-a1 iad-b1 iad-c1 sin-a1 sin-b1",

@@ -5,7 +5,6 @@ import { parseTopology, type Topology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { clusterStatus } from "../../../edge/health/status.ts";
 import { adoptDirectory } from "../../../edge/storage/journal/superblock.ts";
-import { Upgraded } from "../../../services/call/levels/upgraded.ts";
 import { Decider } from "../../../services/replica/legacy/decider.ts";
 import { failure } from "../../harness/failure.ts";
 import { Cluster, wipe } from "../../harness/cluster.ts";
@@ -146,29 +145,3 @@ test("the groups of a new cluster vote on its very first transaction", async () 
   await Promise.all(cluster.ids.map((node) => cluster.at(node).txn().put("0", "").put("1", "").commit()));
   expect(unvoted.mock.calls.filter(([, operations]) => operations.length > 1)).toHaveLength(0);
 });
-
-for (const how of ["wiped", "restarted"]) {
-  slow.test(`a ${how} node that learns the command level late keeps its history across a restart`, async () => {
-    // A checkpoint with history would prove the level.
-    let hasRestarted = false;
-    await using cluster = await Cluster.start(oneGroup("aaa", { acceptors }), {
-      durability: "sync",
-      options: (name) => name === "n3" && hasRestarted ? { checkpoints: { everyMs: 200, lookMs: 100 } } : {},
-    });
-    await cluster.node(1).kv.put("key", "first");
-    const { position } = await cluster.node(1).kv.read("key");
-    await cluster.node(1).kv.put("key", "second");
-    await cluster.sleep(1_000);
-    {
-      using _ = spyOn(Upgraded.prototype, "start").mockReturnValue();
-      hasRestarted = true;
-      await cluster.restart([3], how === "wiped" ? wipe : undefined);
-      await cluster.sleep(3_000);
-      expect((await cluster.node(3).kv.get("key", { consistency: "local" }))?.text()).toBe("second");
-      expect(cluster.at(3).commandLevel()).toBe(2);
-    }
-    await cluster.restart([3]);
-    await cluster.ready(3);
-    expect((await cluster.node(3).kv.get("key", { at: position }))?.text()).toBe("first");
-  });
-}

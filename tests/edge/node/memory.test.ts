@@ -261,45 +261,13 @@ test.each<[Partial<StateBytes>, string]>([
   [{ parked: 10 }, "parked: parked"],
   [{ keys: 50, values: 350 }, "values: values"],
 ])("a node with %j refuses [%s]", (state, refused) => {
-  const { shortfalls } = assess({ ...empty, ...state }, limits, [], 0);
+  const { shortfalls } = assess({ ...empty, ...state }, limits, []);
   expect(shortfalls.map(({ growth, kind }) => `${growth}: ${kind}`).join(", ")).toBe(refused);
 });
 
-test.each<[Partial<StateBytes> & { idempotency: number }, string]>([
-  [{ keys: 99, idempotency: 300 }, ""],
-  [{ keys: 10, idempotency: 349 }, ""],
-  [{ keys: 10, idempotency: 350 }, "records: idempotency"],
-  [{ keys: 90, idempotency: 310 }, "entries: keys, records: idempotency"],
-])("during a hold, a node with %j in large records refuses [%s]", (state, refused) => {
-  const clock = new ManualClock();
-  const notices: string[] = [];
-  const indexes = new FullIndexes({
-    self: 1,
-    topology: parseTopology({ nodes: [{ name: "n1" }] }),
-    clock,
-    limits,
-    commandLevel: () => 4,
-    measure: () => ({ ...empty, ...state }),
-    largeRecordBytes: () => state.idempotency,
-    send() {},
-    log: (notice) => void notices.push(notice),
-  });
-  indexes.start();
-  indexes.close();
-  expect(indexes.own.map(({ growth, kind }) => `${growth}: ${kind}`).join(", ")).toBe(refused);
-  for (const notice of notices) expect(notice).toContain(". Give that node more memory (node.memoryMb), or ");
-});
-
-test("during a hold, idempotency records leave room for the runtime and the keys", () => {
-  const mebibytes = [128, 192, 256, 4_096].map((memoryMb) =>
-    budgetOf(memoryMb, 1, runtime.resources).wholeRecordBytes / mebibyte
-  );
-  expect(mebibytes).toEqual([16, 40, 96, 512]);
-});
-
-test.each([4, 5])(
-  "at level %d, a full node makes the other replicas of its groups refuse new keys, until it has room or is gone",
-  async (level) => {
+test(
+  "a full node makes the other replicas of its groups refuse new keys, until it has room or is gone",
+  async () => {
     const clock = new ManualClock();
     const topology = parseTopology({
       nodes: [{ name: "n1" }, { name: "n2" }],
@@ -313,25 +281,20 @@ test.each([4, 5])(
     const node = (
       self: number,
       usedBytes: () => number,
-      send: (message: AdvisoryOn<"index" | "memory">) => void,
+      send: (message: AdvisoryOn<"memory">) => void,
     ): FullIndexes => {
       const options = {
         self,
         topology,
         clock,
         limits,
-        commandLevel: () => level,
-        largeRecordBytes: () => 0,
         log: () => {},
       };
       const measure = (): StateBytes => ({ ...empty, keys: usedBytes() });
       return new FullIndexes({ ...options, measure, send: (_, message) => send(message) });
     };
     const n1 = node(1, () => 0, () => {});
-    const n2 = node(2, () => used, (message) => {
-      expect(message.topic).toBe(level < 5 ? "index" : "memory");
-      n1.onAdvisory(2, message);
-    });
+    const n2 = node(2, () => used, (message) => n1.onAdvisory(2, message));
     n2.start();
     const after = async (bytes: number, ms = 500): Promise<unknown[]> => {
       used = bytes;

@@ -1,170 +1,127 @@
-/** The first command that needs a level records it in the configuration group, which may still be electing its coordinator. */
+/** The switch of an upgrade, and the commands that wait for it. */
 import { expect, test } from "bun:test";
 import { CarillonError } from "../../../core/errors.ts";
-import { currentLevel } from "../../../services/call/levels/command_levels.ts";
-import { outageMs } from "../../../services/call/outages.ts";
+import { parseTopology } from "../../../core/topology.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Upgraded } from "../../../services/call/levels/upgraded.ts";
+import { order } from "../../../services/call/order.ts";
+import { kvService } from "../../../services/machines/command.ts";
+import { Cluster } from "../../harness/cluster.ts";
+import { failure } from "../../harness/failure.ts";
+import { heldAtLevel } from "../../harness/held.ts";
 
-/** One of two current nodes. Its writes to the configuration group are refused until `group.isElected`. */
-function start(outage = null as { missing: number[]; forMs: number } | null, more = {}) {
-  const group = { isElected: false, isBehind: false, keys: new Map<string, string>() };
-  const kv = {
-    get(key: string, { consistency }: { consistency?: string }) {
-      if (!group.isBehind) return Promise.resolve(group.keys.get(key) ?? null);
-      if (consistency === "local") return Promise.resolve(null);
-      return group.isElected
-        ? Promise.resolve(group.keys.get(key) ?? null)
-        : Promise.reject(new CarillonError("no-quorum", "no coordinator", { retryable: true }));
-    },
-    put: (key: string, value: string) =>
-      group.isElected
-        ? Promise.resolve(group.keys.set(key, value))
-        : Promise.reject(new CarillonError("no-quorum", "no coordinator", { retryable: true })),
-  };
+type Setup = {
+  nodes?: number;
+  keys?: readonly string[];
+  startedEmpty?: boolean;
+  hasOlderPeer?: () => boolean;
+};
+
+/** n2 responds to polls with `response`. n3, if listed, has never been heard. */
+function start(response: number[] | null, { nodes = 2, keys = [], ...more }: Setup = {}) {
+  const group = { isWritable: true, keys: new Set(keys) };
   let onNote = (_from: number, _bytes: Uint8Array) => {};
   const orderer = {
     self: 1,
-    topology: { nodes: [{ id: 1, name: "n1" }, { id: 2, name: "n2" }], groups: [] },
-    outage: () => outage,
-    coordinatorOf: () => 0,
+    topology: { nodes: [1, 2, 3].slice(0, nodes).map((id) => ({ id, name: `n${id}` })), groups: [] },
+    coordinatorOf: () => 1,
     heardNodes: () => [2],
-    listen: (listener: (from: number, bytes: Uint8Array) => void) => onNote = listener,
-    tell: () => queueMicrotask(() => onNote(2, Uint8Array.of(17, currentLevel))),
+    listen: (listener: typeof onNote) => onNote = listener,
+    tell: () => response && queueMicrotask(() => onNote(2, Uint8Array.of(17, ...response))),
     ...more,
   };
   const timers = new Set<{ at: number; callback: () => void }>();
   let now = 0;
-  const upgraded = new Upgraded(orderer as never, kv as never, (ms, callback) => {
-    const timer = { at: now + ms, callback };
-    timers.add(timer);
-    return () => void timers.delete(timer);
+  const upgraded = new Upgraded({
+    orderer: orderer as never,
+    cluster: {
+      get: () => Promise.resolve(null),
+      put: (key: string) =>
+        group.isWritable
+          ? Promise.resolve(group.keys.add(key))
+          : Promise.reject(new CarillonError("disk-full", "The disk is full")),
+    } as never,
+    has: (key) => group.keys.has(key),
+    after(ms, callback) {
+      const timer = { at: now + ms, callback };
+      timers.add(timer);
+      return () => void timers.delete(timer);
+    },
   });
   upgraded.start();
-  const call = { state: "pending" };
-  upgraded.check(() => "create a log", {}, 3)!.then(
-    () => call.state = "done",
-    ({ code, outcome }) => call.state = `${code}, outcome ${outcome}`,
-  );
   const advance = async (ms: number): Promise<void> => {
     for (const end = now + ms; now < end; now += 50) {
       for (const timer of [...timers]) if (timer.at <= now && timers.delete(timer)) timer.callback();
       await new Promise(setImmediate);
     }
   };
-  return { upgraded, group, call, advance };
+  return { upgraded, group, advance };
 }
 
+const what = () => "try this";
+
 test.each([
-  ["with all acceptors", null],
-  ["before all acceptors have started", { missing: [2], forMs: -500 }],
-])("a call waits for the first election of the configuration group, %s", async (_, outage) => {
-  const { group, call, advance } = start(outage);
-  await advance(300);
-  expect(call.state).toBe("pending");
-  group.isElected = true;
-  await advance(600);
-  expect([call.state, ...group.keys.keys()]).toEqual([
-    "done",
-    "commands",
-    "commands/2",
-    `commands/${currentLevel}`,
-  ]);
-});
-
-test("it is refused if the election does not end", async () => {
-  const { call, advance } = start();
-  await advance(1_600);
-  expect(call.state).toBe("no-quorum, outcome none");
-});
-
-test("it is refused immediately if the group has lost its quorum", async () => {
-  const { call, advance } = start({ missing: [2], forMs: outageMs });
-  await advance(50);
-  expect(call.state).toBe("no-quorum, outcome none");
-});
-
-test("level 2 may be used from the start, but is recorded only once every node has reported it", async () => {
-  const { upgraded, group, advance } = start(null, { tell: () => {} });
-  group.isElected = true;
-  const agreed: number[] = [];
-  upgraded.onLevel((level) => agreed.push(level));
-  expect(upgraded.reached(2)).toBe(true);
-  await advance(2_000);
-  expect([agreed, [...group.keys]]).toEqual([[], []]);
-});
-
-test("it ends when the node closes", async () => {
-  const { upgraded, call, advance } = start();
-  await advance(100);
-  upgraded.close();
-  await advance(50);
-  expect(call.state).toBe("no-quorum, outcome none");
-});
-
-test.each([true, false])(
-  "a wiped node asks for the level before it falls back (quorum: %p)",
-  async (hasQuorum) => {
-    const { upgraded, group, advance } = start(null, { startedEmpty: true, tell: () => {} });
-    for (const key of ["commands", "commands/2", "commands/3"]) group.keys.set(key, "1");
-    Object.assign(group, { isBehind: true, isElected: hasQuorum });
-    const supports = upgraded.supports(3);
-    await advance(1_600);
-    expect(await supports).toBe(hasQuorum);
-  },
-);
-
-/** n2 responds to polls with `response`. n3, if listed, has never been heard. */
-async function levelWith(response: number[], { isSparse = false, startedEmpty = true, nodes = 3 } = {}) {
-  let onNote = (_from: number, _bytes: Uint8Array) => {};
-  const { upgraded, group, advance } = start(null, {
-    topology: {
-      nodes: [1, 2, 3].slice(0, nodes).map((id) => ({ id, name: `n${id}` })),
-      groups: isSparse ? [{ id: 1, spans: [], acceptors: [1], learners: [1], proposers: [1] }] : [],
-    },
-    startedEmpty,
-    listen: (listener: typeof onNote) => onNote = listener,
-    tell: () => queueMicrotask(() => onNote(2, Uint8Array.of(17, ...response))),
-    coordinatorOf: () => 1,
-    heardNodes: () => [2],
-  });
-  group.isElected = true;
+  ["its peer is upgraded", [7, 0], {}, 7],
+  ["its peer runs 0.5.0", [6, 0], {}, 6],
+  ["its peer holds the upgrade", [6, 0, 7], {}, 6],
+  ["its peer is silent", null, {}, 6],
+  ["a node of a new cluster has never started", [7, 1], { nodes: 3, startedEmpty: true }, 7],
+  ["a node of a cluster with data is down", [7, 0], { nodes: 3, startedEmpty: true }, 6],
+  ["all its nodes were replaced", [7, 1], { nodes: 3, startedEmpty: true, keys: ["commands"] }, 6],
+])("the level of a node if %s", async (_, response, more, level) => {
+  const { upgraded, advance } = start(response, more);
   await advance(3_000);
-  return upgraded.level;
-}
-
-test.each([false, true])("the oldest node determines the level (sparse: %p)", async (isSparse) => {
-  expect(await levelWith([2], { isSparse, nodes: 2 })).toBe(2);
-  expect(await levelWith([3, 0], { isSparse, nodes: 2 })).toBe(3);
-  expect(await levelWith([4, 0], { isSparse, nodes: 2 })).toBe(4);
-  expect(await levelWith([5, 0], { isSparse, nodes: 2 })).toBe(5);
-  expect(await levelWith([6, 0], { isSparse, nodes: 2 })).toBe(6);
+  expect<number>(upgraded.level).toBe(level);
 });
 
-test.each([false, true])(
-  "only a new cluster ignores a node that has not started (sparse: %p)",
-  async (isSparse) => {
-    expect(await levelWith([3, 1], { isSparse })).toBe(3);
-    expect(await levelWith([3, 0], { isSparse })).toBe(2);
-    expect(await levelWith([3, 1], { isSparse, startedEmpty: false })).toBe(2);
-    expect(await levelWith([2], { isSparse })).toBe(2);
-  },
-);
+test("a restarted node has the recorded level before its first poll", () => {
+  expect(start(null, { keys: ["commands/7"] }).upgraded.check(what, {})).toBeUndefined();
+});
 
-test.each([
-  ["nobody responds", null, true, "joining"],
-  ["this node had data", null, false, false],
-  ["a node with data responds below the level", [17, 2, 0], true, false],
-])(
-  "a strict call falls back only in a cluster that cannot be new: %s",
-  async (_, note, startedEmpty, wanted) => {
-    let onNote = (_from: number, _bytes: Uint8Array) => {};
-    const { upgraded, group, advance } = start(null, {
-      startedEmpty,
-      listen: (listener: typeof onNote) => onNote = listener,
-      tell: () => note && queueMicrotask(() => onNote(2, Uint8Array.from(note))),
-    });
-    group.isElected = true;
-    await advance(2_000);
-    expect(await Promise.resolve(upgraded.supports(3, {}, true)).catch(({ code }) => code)).toBe(wanted);
-  },
-);
+test("a new command waits for the record, or names the nodes that are not upgraded", async () => {
+  const [upgrading, mixed] = [start([7, 0]), start([6, 0])];
+  const calls = [upgrading.upgraded.check(what, {}), failure(mixed.upgraded.check(what, {})!)];
+  await Promise.all([upgrading.advance(2_000), mixed.advance(2_000)]);
+  expect(await Promise.all(calls)).toMatchObject([undefined, {
+    code: "joining",
+    outcome: "none",
+    message: "Cannot try this yet: n2 cannot be reached, or must be upgraded first",
+  }]);
+});
+
+test("beside 0.5.0, no command is proposed until the cluster is known to have level 6", async () => {
+  const { upgraded, group, advance } = start([5, 0, 6], { hasOlderPeer: () => true, keys: ["commands/5"] });
+  const refused = failure(upgraded.checkBase(what, {})!);
+  await advance(2_000);
+  expect(await refused).toMatchObject({ code: "joining", outcome: "none" });
+  group.keys.add("commands/6");
+  expect(upgraded.checkBase(what, {})).toBeUndefined();
+});
+
+test("a new standalone node is native although it cannot record that yet, and records it later", async () => {
+  const { upgraded, group, advance } = start(null, { nodes: 1, startedEmpty: true });
+  group.isWritable = false;
+  await advance(1_000);
+  expect([await upgraded.isNative(), ...group.keys]).toEqual([true]);
+  group.isWritable = true;
+  await advance(1_000);
+  expect([await upgraded.isNative(), ...group.keys]).toEqual([true, "commands/native"]);
+});
+
+test("a wiped node does not take an old cluster for a native one", async () => {
+  const { upgraded, group, advance } = start([7, 1], { startedEmpty: true, keys: ["commands"] });
+  await advance(1_000);
+  expect([await upgraded.isNative(), ...group.keys]).toEqual([false, "commands", "commands/7"]);
+});
+
+test("a hold keeps back only the commands that declare themselves new", async () => {
+  const topology = withMeta(parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }] }));
+  await using cluster = await Cluster.start(topology, heldAtLevel(6));
+  await cluster.settled();
+  const command = { service: kvService, group: 1, bytes: new Uint8Array(32), what, options: {}, isNew: true };
+  const propose = () => failure(order(cluster.at(2).context, command));
+  expect((await cluster.node(2).kv.put("k", "v")).ok).toBe(true);
+  expect(await propose()).toMatchObject({ code: "joining", message: expect.stringContaining("is held") });
+  await cluster.node(1).admin.finishUpgrade();
+  expect((await propose()).message).toContain("the replicas could not read the command");
+});

@@ -7,7 +7,7 @@ import type { Change } from "../../document/change.ts";
 import { type ClusterDocument, isMoving, withGroupReplaced } from "../../document/document.ts";
 import { addGroup } from "../keys.ts";
 import { checkLearnersMutable, learnersOf } from "../learners.ts";
-import { startAtOnce, type StartMoves } from "../move_jobs.ts";
+import { startJob, type StartMoves } from "../move_jobs.ts";
 import { prefixRange } from "../../document/prefixes.ts";
 import { canVote, groupNamed, isInvited, namesOf, quote, quoted, refuse } from "../../document/refusals.ts";
 import { removeGroup } from "../removal.ts";
@@ -37,7 +37,7 @@ export function addRegion(
   given: NewRegion,
   incarnations: Incarnations,
   homes?: readonly GroupId[],
-  start: StartMoves = startAtOnce,
+  start: StartMoves = startJob,
 ): Change {
   return (document, down = []) => {
     if (name === globalPolicy.name) refuse(`a region cannot be called ${quote(name)}`, "global add --help");
@@ -86,7 +86,7 @@ export function removeRegion(
   name: string,
   { to, keepGroup = false }: RegionRemoval,
   withLogs: readonly GroupId[] = [],
-  start: StartMoves = startAtOnce,
+  start: StartMoves = startJob,
 ): Change {
   return (document) => {
     const policy = document.regions?.find((one) => one.name === name);

@@ -8,7 +8,7 @@ import type { Change } from "../../document/change.ts";
 import { type ClusterDocument, isMoving } from "../../document/document.ts";
 import { checkLearnersMutable } from "../learners.ts";
 import { canMoveLogs } from "../log_moves.ts";
-import { startAtOnce, type StartMoves } from "../move_jobs.ts";
+import { startJob, type StartMoves } from "../move_jobs.ts";
 import { prefixRange } from "../../document/prefixes.ts";
 import { allWithin, contains, overlap } from "../../document/ranges.ts";
 import { groupNamed, quote, quoted, refuse } from "../../document/refusals.ts";
@@ -30,7 +30,7 @@ export function addGlobal(
   { group: named }: NewGlobal,
   homes: readonly GroupId[],
   incarnations: Incarnations,
-  start: StartMoves = startAtOnce,
+  start: StartMoves = startJob,
 ): Change {
   return (document, down = []) => {
     const declared = document.regions?.some(isGlobal)
@@ -53,7 +53,7 @@ export function removeGlobal(
   prefix: string,
   { to, keepGroup = false }: GlobalRemoval,
   homes: readonly GroupId[] = [],
-  start: StartMoves = startAtOnce,
+  start: StartMoves = startJob,
 ): Change {
   return (document) => {
     const policy = document.regions?.find(isGlobal);

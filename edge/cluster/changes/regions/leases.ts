@@ -6,17 +6,8 @@ import { isSame, learnersOf } from "../learners.ts";
 import { isInvited } from "../../document/refusals.ts";
 import { policyOf, type RegionalTopology } from "../../document/policy.ts";
 
-/** Nodes below this command level cannot apply the entries that name holders. */
-export const leaseLevel = 3;
-
-/**
- * Returns the same object if its groups have the right holders. `level`: the cluster's command level, which a node that
- * has just started may underestimate.
- */
-export function withLeaseHolders<T extends RegionalTopology>(topology: T, level: number): T {
-  if (level < leaseLevel && topology.groups.every(({ leaseHolders }) => leaseHolders === undefined)) {
-    return topology;
-  }
+/** Returns the same object if its groups have the right holders. */
+export function withLeaseHolders<T extends RegionalTopology>(topology: T): T {
   const groups = topology.groups.map((group): GroupSpec => {
     const { leaseHolders = [], ...rest } = group;
     const holders = holdersOf(topology, group);

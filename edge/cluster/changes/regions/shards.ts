@@ -55,7 +55,7 @@ export function lastKnown(incarnations: Incarnations, node: NodeId): number {
   return incarnations.get(node) ?? incarnations.seen?.get(node) ?? 0;
 }
 
-/** The next step of creating, emptying or removing a shard, or the same object. Needs command level 4. */
+/** The next step of creating, emptying or removing a shard, or the same object. */
 export function stepShards(
   document: ClusterDocument,
   policy: RegionPolicy,

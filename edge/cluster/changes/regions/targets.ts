@@ -9,7 +9,7 @@ import type { Change } from "../../document/change.ts";
 import { type ClusterDocument, isActive, movesOf } from "../../document/document.ts";
 import { cancelMoves, splitKeys } from "../keys.ts";
 import { cancelLogMoves, startLogMoves } from "../log_moves.ts";
-import type { MoveRequest, StartMoves } from "../move_jobs.ts";
+import { type MoveRequest, startJob, type StartMoves } from "../move_jobs.ts";
 import { prefixRange } from "../../document/prefixes.ts";
 import { overlap } from "../../document/ranges.ts";
 import { groupNamed } from "../../document/refusals.ts";
@@ -31,14 +31,14 @@ export function intoRegion(
  * An operator's move. One to a region releases the pins of its keys, and one to a shard pins them there. Without `pins`,
  * a region's name means its first shard.
  */
-export function byOperator(start: StartMoves, pins: boolean): StartMoves {
+export function byOperator(pins: boolean): StartMoves {
   return (request) => (document) => {
     const region = pins ? shardedRegion(document, request.target) : undefined;
     if (region !== undefined) {
-      return withPin(start(intoRegion(document, region, request))(document), request);
+      return withPin(startJob(intoRegion(document, region, request))(document), request);
     }
     const target = shardNamed(document, request.target);
-    const next = start({ ...request, target: target.name })(document);
+    const next = startJob({ ...request, target: target.name })(document);
     return withPin(next, request, pins ? target.id : undefined);
   };
 }

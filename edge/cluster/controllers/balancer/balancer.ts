@@ -81,7 +81,6 @@ export interface BalancerOptions {
   readonly configStore: Pick<ConfigStore, "change" | "document" | "newest">;
   readonly self: NodeId;
   readonly view: () => NodeView;
-  readonly isUpgrading: () => boolean;
   readonly usageAt: (node: NodeId, request: UsageRequest) => Promise<NodeUsage>;
   readonly logs: () => Promise<readonly Homed[]>;
   readonly mono: () => Millis;
@@ -461,7 +460,7 @@ export class Balancer {
   }
 
   #obstacle({ document, policy }: Region): Verdict | null {
-    return obstacleTo(document, policy, this.#options.view(), this.#options.isUpgrading());
+    return obstacleTo(document, policy, this.#options.view());
   }
 
   #runsHere({ document, policy }: Region): boolean {

@@ -17,7 +17,6 @@ export function obstacleTo(
   document: ClusterDocument,
   policy: RegionPolicy,
   view: NodeView,
-  isUpgrading: boolean,
 ): Verdict | null {
   const { name, balance, emptying, successor } = policy;
   const groups = groupsOfShards(document, policy);
@@ -49,7 +48,7 @@ export function obstacleTo(
   if (drained !== undefined) {
     return until(`node ${drained.name} ${drained.isLeaving ? "has left" : "is no longer drained"}`);
   }
-  return isUpgrading ? until("the upgrade is complete") : null;
+  return null;
 }
 
 function movingVerdict(document: ClusterDocument, groups: readonly GroupSpec[]): Verdict {

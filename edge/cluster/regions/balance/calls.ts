@@ -1,4 +1,4 @@
-/** The peer calls of the balancer. Only regions with shards make them, so all nodes have command level 4. */
+/** The peer calls of the balancer. */
 import { CarillonError } from "../../../../core/errors.ts";
 import type { Millis, NodeId } from "../../../../core/ids.ts";
 import type { NodeView } from "../../../../core/view.ts";

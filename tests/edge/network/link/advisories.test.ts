@@ -1,4 +1,4 @@
-/** Advisories keep their bytes in both forms, and the command level decides which form is sent. */
+/** Advisories keep their bytes. */
 import { expect, spyOn, test } from "bun:test";
 import type { Advisory } from "../../../../core/advisory.ts";
 import type { Message } from "../../../../core/message.ts";
@@ -6,9 +6,6 @@ import { parseTopology } from "../../../../core/topology.ts";
 import { withMeta } from "../../../../edge/cluster/document/document.ts";
 import { DecodeError, Writer } from "../../../../edge/codec/bytes.ts";
 import { decodeMessage, encodeMessage } from "../../../../edge/codec/message.ts";
-import { fromLevel3, toLevel3 } from "../../../../edge/network/link/level_3_advisories.ts";
-import { ReleaseGate } from "../../../../edge/network/link/release_gate.ts";
-import { currentLevel } from "../../../../services/call/levels/command_levels.ts";
 import written from "../../../data/advisories_4.json";
 import ofMemory from "../../../data/advisories_5.json";
 import { Cluster } from "../../../harness/cluster.ts";
@@ -32,11 +29,10 @@ function hexOf(message: Message): string {
 const decode = (hex: string): Message => decodeMessage(new Uint8Array(Buffer.from(hex, "hex")));
 
 test.each(Object.keys(advisories) as (keyof typeof advisories)[])(
-  "%s keeps its bytes at both levels",
+  "%s keeps its bytes",
   (name) => {
-    const [advisory, { level3, level4 }] = [advisories[name], written[name]];
-    expect([hexOf(toLevel3(advisory)), hexOf(advisory)]).toEqual([level3, level4]);
-    expect([fromLevel3(decode(level3)), decode(level4)]).toEqual([advisory, advisory]);
+    const [advisory, { level4 }] = [advisories[name], written[name]];
+    expect([hexOf(advisory), decode(level4)]).toEqual([level4, advisory]);
   },
 );
 
@@ -58,27 +54,17 @@ test.each([
   expect(() => decode(hex)).toThrow(DecodeError);
 });
 
-test("a request for a checkpoint is no advisory", () => {
-  const seek = { kind: "seek", request: 1, replica: "keys@2" } as const;
-  expect(fromLevel3(seek)).toBe(seek);
+// 0.5.0 sends this form for a moment after its start, and repeats the advisory in today's form.
+test("an advisory in the form of a checkpoint request is ignored", async () => {
+  await using cluster = await Cluster.start(
+    withMeta(parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }] })),
+    { durability: "sync" },
+  );
+  await cluster.settled();
+  using handled = spyOn(cluster.running("n2").disks, "onAdvisory");
+  for (const { level3 } of Object.values(written)) {
+    cluster.running("n1").link!.send({ to: [2], message: decode(level3) });
+  }
+  await cluster.sleep(100);
+  expect([handled.mock.calls, (await cluster.node("n2").kv.put("k", "v")).ok]).toEqual([[], true]);
 });
-
-test.each([[3, "seek"], [4, "advisory"]] as const)(
-  "at level %d, an advisory arrives as %s",
-  async (level, form) => {
-    await using cluster = await Cluster.start(
-      withMeta(parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }] })),
-    );
-    await cluster.sleep(2_000);
-    const [n1, n2] = [cluster.running("n1"), cluster.running("n2")];
-    expect(n1.releases.clusterLevel).toBe(currentLevel);
-    Object.defineProperty(n1.releases, "clusterLevel", { value: level });
-    using received = spyOn(ReleaseGate.prototype, "mayReceive");
-    using handled = spyOn(n2.disks, "onAdvisory");
-    n1.link!.send({ to: [2], message: advisories.room });
-    await cluster.sleep(100);
-    expect(received.mock.calls.map(([, { kind }]) => kind).filter((kind) => /seek|advisory/.test(kind)))
-      .toEqual([form]);
-    expect(handled.mock.calls).toEqual([[1, advisories.room]]);
-  },
-);

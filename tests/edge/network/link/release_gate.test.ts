@@ -1,130 +1,87 @@
-/** No message passes between this node and one that could not apply its commands. */
+/** Which releases a node links with, by the level of its directory. */
 import { expect, test } from "bun:test";
 import type { Message } from "../../../../core/message.ts";
 import { parseTopology } from "../../../../core/topology.ts";
 import { ReleaseGate } from "../../../../edge/network/link/release_gate.ts";
 
-const heartbeats = {
-  "0.1.1": { kind: "heartbeat" },
-  "0.1.2": { kind: "heartbeat", mode: "neighbour" },
-  "0.2.0": { kind: "heartbeat", mode: "neighbour", level: 3 },
-  "0.3.0": { kind: "heartbeat", mode: "neighbour", level: 4 },
-  "0.4.0": { kind: "heartbeat", mode: "neighbour", level: 5 },
-  current: { kind: "heartbeat", mode: "neighbour", level: 6 },
-};
-const kinds = ["heartbeat", "submit", "accept", "entries", "piece"];
+const topology = parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }, { name: "n3" }] });
+const of = (kind: string, more = {}) => ({ kind, ...more }) as unknown as Message;
+const beat = (level?: number) => of("heartbeat", { level });
 
-/** The gate of n1, one of three nodes. */
-function start(markedLevel = 0, document = {}) {
-  const state = { now: 0, marks: [] as number[], logged: [] as string[] };
+function start(markedLevel: number) {
+  const node = { now: 0, logged: [] as string[], marks: [] as (() => void)[] };
   const gate = new ReleaseGate({
-    topology: { ...parseTopology({ nodes: ["n1", "n2", "n3"].map((name) => ({ name })) }), ...document },
+    topology,
     markedLevel,
-    mark: (level) => state.marks.push(level),
-    now: () => state.now,
-    log: (sentence) => state.logged.push(sentence),
+    mark: () => new Promise((resolve) => node.marks.push(resolve)),
+    now: () => node.now,
+    log: (sentence) => node.logged.push(sentence),
   });
-  return Object.assign(state, {
-    gate,
-    hears: (node: number, release: keyof typeof heartbeats) =>
-      gate.mayReceive(node, heartbeats[release] as Message),
-    sends: (node: number) => kinds.filter((kind) => gate.maySend(node, { kind } as Message)),
-  });
+  const completeMark = async () => {
+    node.marks[0]!();
+    await Promise.resolve();
+  };
+  return { gate, node, completeMark };
 }
 
-test("a node that has not shown its release gets only heartbeats, although a current one is served", () => {
-  const { hears, sends } = start();
-  expect(hears(2, "current")).toBe(true);
-  expect([sends(2), sends(3)]).toEqual([kinds, ["heartbeat"]]);
+test.each([
+  [6, undefined, false],
+  [6, 5, false],
+  [6, 6, true],
+  [6, 7, true],
+  [6, 8, true],
+  [7, 6, false],
+  [7, 7, true],
+  [5, 5, false],
+  [5, 6, false],
+  [0, 6, false],
+])("a directory of level %d links with a peer of level %p: %p", (marked, level, isAdmitted) => {
+  const { gate, node } = start(marked);
+  expect([gate.mayReceive(2, beat(level)), gate.mayReceive(2, of("accept")), gate.maySend(2, of("accept"))])
+    .toEqual([isAdmitted, isAdmitted, isAdmitted]);
+  expect([gate.hasOlderPeer, node.marks.length]).toEqual([isAdmitted && level === 6, 0]);
 });
 
-test.each([["0.1.1", 0], ["0.1.2", 0], ["0.1.2", 2]] as const)(
-  "%s is refused, and the way is named once (directory marked %d)",
-  (release, marked) => {
-    const { gate, hears, sends, logged } = start(marked, { unmixedVersion: 1 });
-    expect([hears(3, release), hears(3, release), sends(3)]).toEqual([false, false, []]);
-    expect(gate.mayReceive(3, { kind: "vote" } as Message)).toBe(false);
-    expect(logged).toEqual([`Cannot link: ${gate.refusals().get(3)}`]);
-    expect(logged[0]).toMatch(
-      /node n3 is refused, because it runs 0\.1\.x.* to 0\.2\.0 first.* or stop all nodes/,
-    );
-  },
-);
-
-test("a node of 0.1.x that an upgrade has left out must follow", () => {
-  const { hears, logged } = start(3);
-  expect([hears(3, "0.1.2"), logged]).toEqual([false, [expect.stringContaining("upgrade it too")]]);
+test.each([
+  [6, 5, "it runs a release before 0.5.0. Stop all nodes, and upgrade them together"],
+  [5, 6, "it runs 0.5.0, and this node's data is below command level 6. Stop all nodes"],
+  [7, 6, "it runs 0.5.0, which cannot apply this node's commands. Upgrade it"],
+])("a directory of level %d says once what to do about level %d", (marked, level, advice) => {
+  const { gate, node } = start(marked);
+  for (let beats = 0; beats < 2; beats++) gate.mayReceive(2, beat(level));
+  const refusal = expect.stringContaining(`node n2 is refused, because ${advice}`);
+  expect([node.logged, [...gate.refusals()]]).toEqual([[refusal], [[2, refusal]]]);
 });
 
-test("a refused node that has stopped is no longer reported, and is admitted when it returns upgraded", () => {
-  const node = start();
-  node.hears(3, "0.1.1");
+test("an earlier directory receives nothing until its mark is durable, and never admits 0.5.0", async () => {
+  const { gate, node, completeMark } = start(5);
+  expect([gate.mayReceive(2, of("prepare")), gate.maySend(2, of("prepare"))]).toEqual([false, false]);
+  expect([gate.mayReceive(2, beat(7)), gate.mayReceive(2, beat(7))]).toEqual([false, false]);
+  expect([gate.mayReceive(2, of("accept")), node.marks.length, node.logged]).toEqual([false, 1, []]);
+  await completeMark();
+  expect([gate.mayReceive(2, of("accept")), gate.isUnmarked]).toEqual([true, false]);
+  // That peer may run any release, since the cluster has recorded no level yet.
+  expect([gate.maySend(3, of("accept")), gate.mayReceive(3, beat(6))]).toEqual([false, false]);
+});
+
+test("the end of the upgrade marks the directory, and refuses 0.5.0 immediately", () => {
+  const { gate, node } = start(6);
+  gate.mayReceive(2, beat(6));
+  gate.finish();
+  expect([gate.maySend(2, of("accept")), gate.hasOlderPeer, node.marks.length]).toEqual([false, false, 1]);
+});
+
+test("a peer that has yet to send a heartbeat gets requests, but no entries", () => {
+  const { gate } = start(6);
+  expect(["heartbeat", "accept", "entries", "piece"].map((kind) => gate.maySend(2, of(kind))))
+    .toEqual([true, true, false, false]);
+});
+
+test("a refused peer that has stopped gets heartbeats again, and may return upgraded", () => {
+  const { gate, node } = start(6);
+  gate.mayReceive(2, beat(5));
+  expect(gate.maySend(2, beat())).toBe(false);
   node.now = 3_000;
-  expect([node.sends(3), node.gate.refusals().size]).toEqual([["heartbeat"], 0]);
-  expect([node.hears(3, "current"), node.sends(3)]).toEqual([true, kinds]);
-});
-
-test("once the cluster has had a level, requests need not wait for a peer's heartbeat", () => {
-  const recorded = start();
-  recorded.gate.raise(2);
-  for (const { sends } of [start(3, { unmixedVersion: 1 }), recorded]) {
-    expect(sends(3)).toEqual(["heartbeat", "submit", "accept"]);
-  }
-});
-
-test("a node whose directory is at level 2 refuses 0.2.0 until the cluster has level 3", () => {
-  const { gate, hears, sends, marks, logged } = start(2);
-  gate.raise(2);
-  expect([sends(2), hears(2, "0.2.0"), sends(2), hears(3, "current")]).toEqual([
-    ["heartbeat"],
-    false,
-    [],
-    true,
-  ]);
-  expect(logged).toEqual([expect.stringContaining("until they report command level 3")]);
-  gate.onCommands();
-  expect(marks).toEqual([]);
-  gate.raise(3);
-  expect([hears(2, "0.2.0"), sends(2), marks]).toEqual([true, kinds, [3]]);
-});
-
-test("an empty node keeps its peers of 0.2.0 while it reads the levels in order", () => {
-  const { gate, hears, marks } = start();
-  gate.raise(2);
-  expect([hears(2, "0.2.0"), marks]).toEqual([true, []]);
-});
-
-test.each([0, 3])("0.2.0 is admitted until the cluster has level 4 (directory marked %d)", (marked) => {
-  const { gate, hears, sends, marks } = start(marked);
-  expect([hears(2, "0.2.0"), sends(2), marks.includes(4)]).toEqual([true, kinds, false]);
-  gate.raise(4);
-  expect([hears(2, "0.2.0"), sends(2), marks.at(-1)]).toEqual([false, [], 4]);
-});
-
-test.each([0, 2, 3, 4])("0.3.0 is admitted until the cluster has level 5 (directory marked %d)", (marked) => {
-  const { gate, hears, sends, marks } = start(marked);
-  expect([hears(2, "0.3.0"), sends(2), marks.includes(5)]).toEqual([true, kinds, false]);
-  gate.raise(5);
-  expect([hears(2, "0.3.0"), sends(2), marks.at(-1)]).toEqual([false, [], 5]);
-});
-
-test("0.4.0 is admitted until the cluster has level 6", () => {
-  const { gate, hears, sends, marks } = start(5);
-  expect([hears(2, "0.4.0"), sends(2), marks]).toEqual([true, kinds, []]);
-  gate.raise(6);
-  expect([hears(2, "0.4.0"), sends(2), marks]).toEqual([false, [], [6]]);
-});
-
-test("a node that restarts at level 4 refuses 0.2.0 from its first heartbeat", () => {
-  const { hears, logged } = start(4, { unmixedVersion: 1 });
-  expect([hears(2, "0.2.0"), hears(3, "current")]).toEqual([false, true]);
-  expect(logged).toEqual([expect.stringContaining("cannot apply the commands of level 4")]);
-});
-
-test("a node can go back to its earlier release until it has exchanged commands", () => {
-  const { gate, hears, marks } = start();
-  hears(2, "current");
-  hears(3, "0.1.1");
-  expect([gate.mayReceive(3, { kind: "accept" } as Message), marks]).toEqual([false, []]);
-  expect([gate.mayReceive(2, { kind: "accept" } as Message), marks]).toEqual([true, [3]]);
+  expect([gate.maySend(2, beat()), gate.refusals().size]).toEqual([true, 0]);
+  expect(gate.mayReceive(2, beat(7))).toBe(true);
 });

@@ -295,7 +295,7 @@ test("changes of the cluster that cannot be made now", async () => {
       invite: wait,
       change: wait,
       stops: { withHosts: () => Promise.resolve() },
-      recovery: { finishRecovery: wait, abandonRecovery: wait, wasForcedUnannounced: () => false },
+      recovery: { finishRecovery: wait, abandonRecovery: wait },
       repair: wait,
       finishUpgrade: wait,
       announceRestore: wait,
@@ -352,7 +352,6 @@ test("a recovery that leaves damage", async () => {
   const control = {
     recovery: {
       finishRecovery: () => Promise.reject(new CarillonError("corrupt", "Cannot finish the recovery")),
-      wasForcedUnannounced: () => false,
     },
     recording: (): object => control,
   };
