@@ -64,7 +64,7 @@ code=0
 from_debian age busybox chromium curl dash etcd:etcd-server etcdctl:etcd-client faketime fish gcc git ip:iproute2 \
   kubectl:kubernetes-client mount nats-server nginx:nginx-light nghttp:nghttp2-client openssl patroni promtool:prometheus \
   ps:procps python3 shellcheck spin ssh:openssh-client sshd:openssh-server strace systemd-analyze:systemd unshare:util-linux unzip \
-  wget zsh '/usr/lib/postgresql/*/bin/postgres:postgresql' /usr/lib/python3/dist-packages/etcd:python3-etcd \
+  wget xz:xz-utils zsh '/usr/lib/postgresql/*/bin/postgres:postgresql' /usr/lib/python3/dist-packages/etcd:python3-etcd \
   /usr/include/stdio.h:libc6-dev || code=1
 from_conda_forge kube-apiserver kubernetes-server=1.34.3 || code=1
 from_conda_forge kube-controller-manager kubernetes-server=1.34.3 || code=1
