@@ -236,7 +236,6 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     replicas,
     commitsKept: limits.commitsKept,
     readSynced: (replica, read) => readSynced(context, replica, read),
-    hasLevel3: () => upgraded.reached(3),
     refusal: (replica, part, command, elsewhere) =>
       refusalOfPart(orderer, replica, part) ?? refusalOfGrowth(context, replica, part) ??
         // This node has reserved room for its own commands already.
@@ -303,12 +302,6 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     after: options.after,
     hold: options.levelHold,
   });
-  replicas.storeHistory();
-  replicas.storeScopes();
-  replicas.storeMessages();
-  replicas.storeSpans();
-  replicas.storeMetadata();
-  replicas.storeEvictions();
   replicas.withdrawals = withdrawalsOf(context);
   const restoreGate = new RestoreGate();
   restoreGate.adopt(orderer.topology, replicas.all);

@@ -33,7 +33,7 @@ export interface ErasureRemainder {
   /**
    * - `erasing`: the node is working on it.
    * - `behind`: the node has yet to learn of it.
-   * - `unreachable`: the node does not respond, or runs a release before 0.4.0.
+   * - `unreachable`: the node does not respond.
    * - `copy`: the node has files that were set aside, which only an operator deletes.
    * - `move`: the move is unfinished.
    * - `superseded`: it was cancelled, or followed by another.

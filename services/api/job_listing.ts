@@ -24,7 +24,7 @@ export interface Queue extends JobLog {
 /** The job of a handler. */
 export interface WorkerJob extends RunningJob {
   readonly key: string;
-  /** Redelivers the job after `afterMs`, without counting this attempt, as after a 429. With nodes before 0.5.0, it counts. `NaN` means `backoff.firstMs`. */
+  /** Redelivers the job after `afterMs`, without counting this attempt, as after a 429. `NaN` means `backoff.firstMs`. */
   postpone(afterMs: number): Promise<void>;
 }
 

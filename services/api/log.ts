@@ -33,7 +33,7 @@ export interface DropOptions {
 
 export interface LogInfo {
   readonly name: string;
-  /** Rises whenever a log of this name is deleted and created again; see `GenerationOptions`. Older nodes omit it. */
+  /** Rises whenever a log of this name is deleted and created again; see `GenerationOptions`. */
   readonly generation?: number;
   /** The group that orders the log. */
   readonly group: string;
@@ -128,7 +128,7 @@ export interface LogPage {
   readonly next: number;
   /** The offset the next record of the log will get. */
   readonly tail: number;
-  /** Store it with `next`; see `GenerationOptions`. Older nodes omit it. */
+  /** Store it with `next`; see `GenerationOptions`. */
   readonly generation?: number;
   readonly position: Version;
 }

@@ -55,7 +55,7 @@ export interface Placed extends Home {
   readonly from: readonly Home[];
   /** Keys leave a region, which erases them. Reads with `at` and reverts then cannot reach before the move. */
   readonly endsHistory: boolean;
-  /** The id for `carillon.erasure`. Absent after a dry run, and from a node before 0.4.0. */
+  /** The id for `carillon.erasure`. Absent after a dry run. */
   readonly erasure?: string;
   /** Only after a dry run with the option `lastJob`. */
   readonly lastJob?: number;

@@ -30,6 +30,6 @@ export interface Purged {
   readonly groups: readonly string[];
   /** The nodes that have not confirmed the purge in time, if there are any. They may serve old values until they catch up. */
   readonly unconfirmed?: readonly string[];
-  /** The id for `carillon.erasure`. Absent from a node before 0.4.0. */
+  /** The id for `carillon.erasure`. */
   readonly erasure?: string;
 }

@@ -28,14 +28,13 @@ export interface TakeOptions extends HandingOut, CallOptions {
   readonly limit?: number;
   /** Long polling: how long to wait if no record is available. */
   readonly waitMs?: number;
-  /** Leases nothing: it returns no jobs, as soon as some may be available. Nodes before 0.4.0 ignore it. */
+  /** Leases nothing: it returns no jobs, as soon as some may be available. */
   readonly waitOnly?: boolean;
-  /** Throws `not-found` instead of creating the consumer. Set it after a worker's first take. Nodes before 0.5.0 ignore it. */
+  /** Throws `not-found` instead of creating the consumer. Set it after a worker's first take. */
   readonly mustExist?: boolean;
   /**
    * For a worker that dead-letters failed jobs itself, and reports `start` for suspects (see `Job.crashes`). The take then dead-letters a
-   * job only if it has used `maxTries` and has crashed 4 times in a row, or once with `maxTries: 1`. No job is `isolated`. It is
-   * ignored until all nodes run 0.5.0.
+   * job only if it has used `maxTries` and has crashed 4 times in a row, or once with `maxTries: 1`. No job is `isolated`.
    */
   readonly countCrashes?: boolean;
   /** The `generation` from an earlier take. Throws `not-found` if the log has been recreated since, or the consumer forgotten. */
@@ -75,7 +74,7 @@ export interface Delay {
   readonly untilMs: number;
 }
 
-/** What identifies a job across its attempts. Nodes before 0.5.0 report none of it. */
+/** What identifies a job across its attempts. */
 export interface JobNames {
   /**
    * The same at every attempt, and after a move, restore or replay. No other job has it, in any queue or for any consumer. Pass it to
@@ -108,7 +107,7 @@ export interface Taken {
   readonly jobs: readonly Job[];
   /** The job is delivered alone because its lease keeps expiring: it may be crashing its workers. */
   readonly isolated?: true;
-  /** Changes when the log is deleted and recreated. Older nodes omit it. */
+  /** Changes when the log is deleted and recreated. */
   readonly generation?: number;
   readonly position: Version;
 }
@@ -119,7 +118,7 @@ export interface Settlement extends CallOptions {
   readonly done?: readonly string[];
   /** Redelivers these jobs after `afterMs` (default 0). */
   readonly retry?: readonly string[];
-  /** Like `retry`, but the attempt does not count. It acts as `retry` until all nodes run 0.5.0. */
+  /** Like `retry`, but the attempt does not count. */
   readonly postpone?: readonly string[];
   readonly afterMs?: number;
   /** Returns jobs that were not started. They are redelivered immediately, and the attempt does not count. */
@@ -132,7 +131,7 @@ export interface Settlement extends CallOptions {
   /** Moves these jobs to the dead-letter log immediately, with `reason`. */
   readonly fail?: readonly string[];
   readonly reason?: string;
-  /** With `fail`: a stack trace for the dead letter, of which 4 000 characters are kept. Nodes before 0.5.0 omit it. */
+  /** With `fail`: a stack trace for the dead letter, of which 4 000 characters are kept. */
   readonly stack?: string;
   readonly failures?: string;
 }
@@ -175,11 +174,11 @@ export interface ConsumerInfo {
   readonly retried: number;
   /** The number of records moved to the dead-letter log. */
   readonly failed: number;
-  /** How many of those are neither replayed, discarded nor trimmed. Older nodes omit it. */
+  /** How many of those are neither replayed, discarded nor trimmed. */
   readonly deadLetters?: number;
-  /** For how long the oldest job that a worker could take has been due. Absent if there is none, and from older nodes. */
+  /** For how long the oldest job that a worker could take has been due. Absent if there is none. */
   readonly oldestDueMs?: number;
-  /** The job whose current attempt has run longest, if that is a minute or more. Older nodes omit it. */
+  /** The job whose current attempt has run longest, if that is a minute or more. */
   readonly longestRunning?: { readonly offset: number; readonly ms: number };
   /** The offset of the oldest unfinished record. It precedes the log's first one if retention has passed a waiting job. */
   readonly needed: number;

@@ -31,8 +31,8 @@ import type { NamedSummary } from "./log_lists.ts";
 import { floorKey } from "../machines/log/floor.ts";
 
 export type SourceRequest =
-  /** `isPaged`: the reader understands `hasMore`, which 0.3.0 does not. */
-  | { readonly kind: "take"; readonly position: Position; readonly isPaged?: true }
+  /** Without `isPaged`, 0.5.0 sends the whole summary at once. */
+  | { readonly kind: "take"; readonly position: Position; readonly isPaged: true }
   /** For the remaining pages of the summary. */
   | { readonly kind: "logs" }
   /** `copies`: indexes into `moving`, followed by `unassigned`. */
@@ -43,15 +43,15 @@ export interface ViewSummary {
   readonly size: Size;
   /** With the amounts by which `size` is smaller if the range is omitted. */
   readonly moving: readonly (MovingEntries & { readonly omitted: Size })[];
-  /** Absent if there are none, and before 0.3.0. */
+  /** Absent if there are none. */
   readonly unassigned?: ViewSummary["moving"];
   /** Null if the serving node has no replica of the group's logs. */
   readonly logs: readonly NamedSummary[] | null;
   /** The catalog, if this group held it at the position. */
   readonly listed: readonly Listed[] | null;
   readonly undecided: Undecided | null;
-  /** A log below this generation has been deleted, unless it is in `logs`. Absent before command level 5. */
-  readonly floor?: number;
+  /** A log below this generation has been deleted, unless it is in `logs`. */
+  readonly floor: number;
   /** `logs` and `listed` are only the first page. */
   readonly hasMore?: true;
 }
@@ -75,11 +75,11 @@ export type SourceItem =
 
 interface SourceArgs extends Pick<BackupOptions, "partial" | "scheduled" | "timeoutMs"> {
   readonly group: GroupId;
-  /** Always set, because 0.2.0 otherwise fails instead of reporting `absentLogs`. */
-  readonly mayOmitLogs?: boolean;
+  /** Always set. 0.5.0 ignores it. */
+  readonly mayOmitLogs: true;
   /** The reader is on this node, which limits its own backups. */
   readonly isLocal?: boolean;
-  /** Of the group's ranges in the reader's topology; see kv/shares.ts. From command level 4. */
+  /** Of the group's ranges in the reader's topology; see kv/shares.ts. */
   readonly digest?: number;
 }
 
@@ -139,7 +139,7 @@ export const backupStream: PeerStream<SourceArgs, SourceItem, SourceRequest> = p
           request.kind === "take"
             ? {
               kind: "take",
-              taken: take(source, request.position, request.isPaged).catch((error) => requests.fail(error)),
+              taken: take(source, request.position).catch((error) => requests.fail(error)),
             }
             : request,
         );
@@ -216,7 +216,7 @@ async function* respond(source: Source, requests: AsyncIterable<Pending>): Async
   }
 }
 
-async function take(source: Source, position: Position, isPaged = false): Promise<SourceItem> {
+async function take(source: Source, position: Position): Promise<SourceItem> {
   const { context, replicas, cuts, options } = source;
   if (replicas.some(({ applied }) => comparePositions(applied, position) > 0)) {
     return { kind: "invalidated", why: `group ${replicas[0]!.name} had passed the position of the backup` };
@@ -245,7 +245,7 @@ async function take(source: Source, position: Position, isPaged = false): Promis
   source.omissible = [...moving, ...keys.unassigned];
   const unassigned = keys.unassigned.length > 0 && { unassigned: keys.unassigned.map(measured) };
   const logs = viewWith(cuts, "logs") ?? null;
-  const pages = source.pages = pagesOf(logs, listed, isPaged ? logsPerStep : Infinity);
+  const pages = source.pages = pagesOf(logs, listed, logsPerStep);
   const page = pages.next().value!;
   const first = {
     floor: logs?.logs?.logs.floor.get(floorKey) ?? 0,

@@ -102,8 +102,7 @@ export interface KeySpan {
 /** Null if the key did not change. */
 export type Replaced = {
   readonly entry: Stored | null;
-  /** Absent before 0.3.0. */
-  readonly change?: Replacement;
+  readonly change: Replacement | null;
 } | null;
 
 export interface Replacement {

@@ -31,9 +31,8 @@ export interface CommitOptions extends Pick<ResolverOptions, "readSynced"> {
   readonly codec: Codec;
   readonly requests: Requests;
   readonly replicas: Replicas;
-  /** For this and the next, see `ResolverOptions`. */
+  /** See `ResolverOptions`. */
   readonly commitsKept: number;
-  readonly hasLevel3: () => boolean;
   readonly refusal: DelegateOptions["refusal"];
 }
 

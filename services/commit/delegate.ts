@@ -127,7 +127,7 @@ export class Delegate {
     const attempt = {
       groups,
       at,
-      hasCommitVotes: true,
+      hasCommitVotes: true as const,
       delegatedBy: from,
       payloads: new Map([[group, payloads]]),
     };

@@ -98,8 +98,8 @@ export class Ledger {
 
   /**
    * Call when a group reports the command as absent. It may have voted and lost its part, and another may have committed
-   * since its own yes. A recovery rules that out (losses/settle.ts), unless some node runs an earlier release. For that case, and
-   * for a power failure under `async`, asking again makes a split less likely. Returns whether a vote was dropped.
+   * since its own yes. A recovery rules that out (losses/settle.ts). After a power failure under `async`,
+   * asking again makes a split less likely. Returns whether a vote was dropped.
    */
   dropOldVotes(entry: Entry): boolean {
     if (entry.isRefreshed || entry.participants.length <= 2) return false;

@@ -41,8 +41,6 @@ export interface ResolverOptions extends Pick<ExchangeOptions, "readSynced"> {
   readonly replicas: Pick<Replicas, "ofUsers" | "replicaOf">;
   /** From this number of stored commits on, a group is told which it may drop. */
   readonly commitsKept: number;
-  /** False while a node of 0.1.2 may still log decisions, behind a peer of 0.2.0. */
-  readonly hasLevel3: () => boolean;
 }
 
 /** Times are those of the ledger. */
@@ -152,7 +150,7 @@ export class Resolver {
       if (parked.outcome === null && parked.decision === null) this.#decide(replica!, parked, entry);
       if (this.#speaksFor(group)) this.#exchange.announceVote(group, parked);
       if (isMisrouted(parked)) this.#giveUp(replica!, parked);
-      if (isReady(parked)) this.#markReady(entry, parked.isVoid);
+      if (isReady(parked)) this.#markReady(entry);
       else isUndecided ||= parked.outcome === null;
     }
     if (!isUndecided && !entry.isReady && entry.successors !== null) this.#trace(entry);
@@ -196,7 +194,7 @@ export class Resolver {
     // The other replicas get the decisions from their group's log.
     const speaks = this.#options.replicas.ofUsers.some(({ home }) => this.#speaksFor(home));
     if (isForeign && speaks) { for (const group of participants) this.#exchange.follow(group); }
-    if (this.#isReady(entry, statuses)) this.#markReady(entry, statuses.some(isAbsent));
+    if (this.#isReady(entry, statuses)) this.#markReady(entry);
   }
 
   /** If predecessors are not ready, they are examined, and the command is examined again after them. */
@@ -216,10 +214,7 @@ export class Resolver {
     return isReady;
   }
 
-  #markReady(entry: Entry, isVoid: boolean): void {
-    // 0.1.2 voids a superseded command without waiting for its predecessors. So the successors wait for a vote that no
-    // longer names it.
-    if (isVoid && !this.#options.hasLevel3()) return;
+  #markReady(entry: Entry): void {
     entry.isReady = true;
     this.#wakeSuccessors(entry);
   }

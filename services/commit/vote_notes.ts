@@ -12,8 +12,7 @@
  *
  *   groups: count u16 · each u16
  *
- * Votes are also sent unasked; for a follower, the asking group is 0. Kinds 18, 19, 23 and 24 are reserved: 0.2.0 sends them
- * until it has read the command level, and repeats its queries as 25.
+ * Votes are also sent unasked; for a follower, the asking group is 0.
  */
 import type { GroupId } from "../../core/ids.ts";
 import { Reader, Writer } from "../memory/bytes.ts";

@@ -49,7 +49,6 @@ export function kindsOf(cbor: Cbor, times: () => Times = () => noTimes): readonl
       "job",
       OneJob,
       (job) => [job.id, packRecord(job), ...packJobFacts(job)] as const,
-      // Nodes before 0.5.0 send no facts, and ignore them.
       ([id, record, facts]) => Object.assign(new OneJob(unpackRecord(record), parseJobId(id), cbor), facts),
     ),
     kind<OneJobInfo, readonly [PackedRecord, JobFacts]>(

@@ -70,7 +70,7 @@ export function earlierAttempt(
   if (options?.idempotencyKey === undefined) return null;
   const now = predicted(context);
   const { group, bounds } = routeAdd(context, partitions, adding, now);
-  if (bounds === undefined || !context.upgraded.reached(4)) return null;
+  if (bounds === undefined) return null;
   const keyAt = (position: Position): string => adding.key + formatPosition(position);
   const { ageMax } = idempotencyLimits(context.orderer.topology.order, Infinity);
   const lookBackMicros = resendsOf(options)?.token === undefined ? unmarkedMicros : ageMax;

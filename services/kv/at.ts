@@ -13,7 +13,7 @@ import type { OwnedKeys } from "./owned_keys.ts";
 
 export interface Snapshot {
   readonly position: Position;
-  /** It shows several groups, or a write that was parked at its position. Earlier releases omit this. */
+  /** It shows several groups, or a write that was parked at its position. */
   readonly needsCheck: boolean;
 }
 

@@ -44,7 +44,7 @@ export function readAcrossMoves(
   });
 }
 
-/** The key's first change after the position, in whichever group. Null if there is none, or 0.2.0 has made it. */
+/** The key's first change after the position, in whichever group. Null if there is none. */
 export async function firstChange(
   context: Context,
   machine: KvMachine,
@@ -98,5 +98,5 @@ export async function replacedIn(context: Context, span: KeySpan, options: CallO
   const change = firstChangeIn(machine, key, after);
   const entry = await machine.replaced(key, after, until);
   if (entry === undefined) return null;
-  return { entry, ...change !== null && { change } };
+  return { entry, change };
 }

@@ -28,7 +28,7 @@ export interface Erasing {
   readonly group: GroupId;
   /** Sorted. */
   readonly ranges: readonly Share[];
-  /** The ranges before this key are done. From command level 4. */
+  /** The ranges before this key are done. */
   readonly rest?: string | undefined;
 }
 

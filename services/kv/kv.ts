@@ -236,7 +236,7 @@ export class KvStore implements OnOneKey {
     options: IdempotentOptions | undefined,
   ): Promise<WriteResult> {
     const context = this.#context;
-    const { replicas, orderer, upgraded } = context;
+    const { replicas, orderer } = context;
     const what = (): string => `${verb} ${quoted(key)}`;
     const group = this.#partitions.groupOf(key);
     const { machine } = replicas.kv(group);
@@ -244,8 +244,7 @@ export class KvStore implements OnOneKey {
       isPlain
         ? this.#orderIn(group, key, verb, encodePut(key, content.type, content.bytes, wanted), options)
         : order<TxnResult>(context, { ...keepingPut(group, key, content, wanted, options), what });
-    const isPossible = group !== metaId && orderer.topology.order.merge === "ts" &&
-      (upgraded.reached(4) || await upgraded.supports(4, options));
+    const isPossible = group !== metaId && orderer.topology.order.merge === "ts";
     const isPlain = !isPossible || lacksTtl(machine, key, wanted);
     // An earlier attempt with this idempotency key may have had the other form.
     const isOtherForm = (error: unknown): boolean =>

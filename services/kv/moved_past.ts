@@ -11,7 +11,6 @@ import type { Context } from "../call/context.ts";
 import { passed } from "../call/ready.ts";
 import type { KeyRange } from "../machines/keys.ts";
 import type { Arrival } from "../machines/kv/arrivals.ts";
-import { compactedError } from "../machines/kv/historical_entries.ts";
 import type { KvMachine } from "../machines/kv/machine.ts";
 import type { Stored } from "../machines/kv/outcome.ts";
 import { rangeClaim } from "../machines/parking/claims.ts";
@@ -45,7 +44,6 @@ export async function traceMoves(
 ): Promise<Trace | null> {
   const arrivals = owned.arrivalsIn(context.replicas.kv(owned.group).machine, at);
   if (arrivals.length === 0) return null;
-  if (!await context.upgraded.supports(4, options)) throw compactedError(at, arrivals.at(-1)!.at, true);
   const moved = arrivals.flatMap((arrival) =>
     owned.within(arrival).map((range) => ({ ...arrival, ...range }))
   );

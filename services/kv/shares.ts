@@ -12,7 +12,7 @@ import { Hash } from "../memory/hash.ts";
 import { textBinary } from "../memory/text.ts";
 
 export interface Share extends KeyRange {
-  /** Of the group's ranges within the bounds. Absent if it owns all these keys. From command level 4. */
+  /** Of the group's ranges within the bounds. Absent if it owns all these keys. */
   readonly digest?: number | undefined;
 }
 
@@ -32,9 +32,8 @@ export interface ShareRanges {
 const directMax = 64;
 const digestModulus = 2 ** 52;
 
-/** The shares of the groups that own some of the keys, in the order of their first keys. Below command level 4, one for each range. */
+/** The shares of the groups that own some of the keys, in the order of their first keys. */
 export function sharesOf(context: Context, partitions: Partitions, { from, to }: KeyRange): GroupShare[] {
-  if (!context.upgraded.reached(4)) return partitions.within(from, to, false);
   const shares: GroupShare[] = [];
   for (const { id: group, keys } of groupsOf(context, partitions)) {
     const [start, end] = indexesOf(keys, { from, to });

@@ -264,13 +264,12 @@ export class Changes {
   /** Continues at another node for each lagging replica that has nothing left to emit. */
   #leaveLagging(sources: OtherSources): void {
     const { after } = this.#watched;
-    const { upgraded } = this.#context;
     const merger = this.#merger;
     for (const local of [...this.#local]) {
       if (this.#feed!.hasEnded || this.#hasMoved) return;
       // The replica may have passed changes of another group, so only the emitted position is safe to continue from.
       if (this.#isBetweenOwners(local) || this.#hasArrivals(local.hosted)) {
-        if (sources.avoids(local.group) && upgraded.reached(3)) this.interrupt();
+        if (sources.avoids(local.group)) this.interrupt();
         continue;
       }
       if (local.head !== null || local.isLost || local.hasRenewals) continue;

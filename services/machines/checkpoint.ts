@@ -6,7 +6,7 @@
  *   section: kind u8 · group or service number u16 · items, then an end mark
  *   kinds:   1: idempotency table, 2: machine, 3: data files, 4: adopted idempotency records, if there are any,
  *            5: the history of the machine before it, 6: gaps and borrowed positions, 7: retained messages,
- *            9: etcd's revision, and from command level 6, 8: a group's applied resends, if there are any, 10: evicted idempotency records,
+ *            9: etcd's revision, 8: a group's applied resends, if there are any, 10: evicted idempotency records,
  *            12: the mark of a reserve of idempotency records
  *
  * The sections and their order depend on the replica's groups and machines, so a replica rejects the checkpoint of a
@@ -106,25 +106,14 @@ export class CheckpointItems implements Items {
   /** The section whose items come next, after its head. −1 before the version, null after the end. */
   #at: number | null = -1;
   #head = true;
-  readonly #version: number;
 
-  /** Without `hasHistory`, 0.1.2 can read the checkpoint. Without `hasMetadata`, which requires it, 0.3.0 can. */
-  constructor(
-    sections: readonly Section[],
-    position: Position,
-    files: DataFiles,
-    hasHistory = false,
-    hasMetadata = false,
-  ) {
-    this.#version = hasMetadata ? version : hasHistory ? versionWithoutMetadata : versionWithoutHistory;
-    this.files = new FilesItems(files, hasHistory, hasMetadata);
+  constructor(sections: readonly Section[], position: Position, files: DataFiles) {
+    this.files = new FilesItems(files);
     this.#sections = [
       { kind: filesKind, number: 0, items: this.files },
       ...sections.filter(({ state }) => state.isBlank !== true).flatMap(({ kind, number, state }) => [
-        { kind, number, items: state.snapshot(position, hasMetadata) },
-        ...hasHistory && state.snapshotHistory
-          ? [{ kind: historyKind, number, items: state.snapshotHistory() }]
-          : [],
+        { kind, number, items: state.snapshot(position, true) },
+        ...state.snapshotHistory ? [{ kind: historyKind, number, items: state.snapshotHistory() }] : [],
       ]),
     ];
   }
@@ -143,7 +132,7 @@ export class CheckpointItems implements Items {
   write(writer: Writer): void {
     const at = this.#at!;
     if (at < 0) {
-      writer.u8(this.#version);
+      writer.u8(version);
       this.#at = 0;
     } else if (at === this.#sections.length) {
       writer.u8(0);
@@ -179,7 +168,7 @@ export class CheckpointLoader implements Loader {
   #parts: readonly SectionLoader[] = [];
   /** The parts that the checkpoint omits. */
   readonly #missing: SectionLoader[] = [];
-  #version = 0;
+  #hasMetadata = false;
   #at = 0;
   #head = true;
   /** The loader of data file items, by service number. */
@@ -202,19 +191,6 @@ export class CheckpointLoader implements Loader {
   /** The full data files that the checkpoint refers to. */
   get needed(): readonly Needed[] {
     return this.#list.needed;
-  }
-
-  /** Whether the checkpoint has the version with history. */
-  get hasHistory(): boolean {
-    return this.#list.hasHistory;
-  }
-
-  get hasMetadata(): boolean {
-    return this.#version > versionWithoutMetadata;
-  }
-
-  get hasMessages(): boolean {
-    return this.#messages !== null;
   }
 
   measure(bytes: Uint8Array, at: number, end: number): number {
@@ -322,14 +298,14 @@ export class CheckpointLoader implements Loader {
     if (found < oldVersion || found > version) {
       throw corrupt(`its format is version ${found}, and this program supports ${oldVersion} to ${version}`);
     }
-    this.#version = found;
+    this.#hasMetadata = found > versionWithoutMetadata;
     this.#list.hasHistory = found > versionWithoutHistory;
     const parts = this.#sections.flatMap(({ kind, number, state }): SectionLoader[] => {
       const loader: Loader | ItemLoader =
         (found === oldVersion ? state.restoreOld?.(this.#position, this.#files) : undefined) ??
-          state.restore(this.#position, this.#files, this.hasMetadata);
+          state.restore(this.#position, this.#files, this.#hasMetadata);
       const clear = state.clear === undefined ? null : () => state.clear!(this.#position, this.#files);
-      const history = this.hasHistory ? (loader as Partial<ItemLoader>).history : undefined;
+      const history = this.#list.hasHistory ? (loader as Partial<ItemLoader>).history : undefined;
       return [
         { kind, number, clear, loader },
         ...history === undefined ? [] : [{ kind: historyKind, number, clear: () => {}, loader: history }],
@@ -344,7 +320,7 @@ export class CheckpointLoader implements Loader {
     const address = this.#files.address(file, item);
     if (file.isRetained(item)) {
       const loader = head.bytes[head.at] === multicastService ? this.#messages : this.#history;
-      // A blank machine is left out with its history, and messages are left out below command level 4.
+      // A blank machine is left out with its history, and checkpoints up to 0.2.0 have no messages.
       return loader === null ? this.#files.free(address) : loader.takeRetained(head, address);
     }
     const service = head.u8();
@@ -359,7 +335,7 @@ export class CheckpointLoader implements Loader {
   #owner(tag: number, head: Reader): Loader {
     const section = ownerOf(this.#sections, tag, head);
     const part = this.#parts.find(({ kind, number }) => kind === section?.kind && number === section.number);
-    if (!this.hasMetadata || part?.loader.takeMetadata === undefined) {
+    if (!this.#hasMetadata || part?.loader.takeMetadata === undefined) {
       throw corrupt("an item belongs to an unknown section");
     }
     if (!namesGroup(tag)) this.#owners[tag] = part.loader;

@@ -6,7 +6,7 @@
  *   service u8 + 128 · request 6 bytes · fingerprint 16 · 0 u8 · is first u8 · since u53 · key length u8 · key · body
  *
  * The request number is meaningful only to the proposing process. The second form carries the client's idempotency
- * key and a fingerprint of the request, so that replicas need not compute it. The third also has a bound, from command level 6.
+ * key and a fingerprint of the request, so that replicas need not compute it. The third also has a bound.
  */
 import type { Delivery } from "../../core/effects.ts";
 import type { Origin } from "../../core/ids.ts";

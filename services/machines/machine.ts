@@ -42,8 +42,7 @@ export interface Outcomes {
 /** A state that can be written to a checkpoint and restored from one. */
 export interface State {
   /**
-   * True if the state is empty and always has been. Checkpoints then omit it, because older versions do not expect
-   * this machine in this group. Absent if every checkpoint must include it.
+   * True if the state is empty and always has been. Checkpoints then omit it. Absent if every checkpoint must include it.
    */
   readonly isBlank?: boolean;
   /**
@@ -98,7 +97,7 @@ export interface Machine extends Partial<State> {
   /** KV machine only: etcd's revision, which has a checkpoint section of its own, and adds to the claims of commands. */
   readonly revisions?: State & { claims(position: Position, claims: readonly Claim[]): readonly Claim[] };
   /** Multicast machine only: the messages for listeners, which have a checkpoint section of their own. */
-  readonly retained?: State & { storesSpans: boolean };
+  readonly retained?: State;
   /** Called instead of `apply` for a command whose idempotency key has been used before. */
   passOver?(position: Position): void;
   /**

@@ -32,7 +32,7 @@ import { cursorBodyOf } from "./letter_backup.ts";
 export const anyLog = "-";
 /** A page has one record of the largest size, or less. */
 export const jobPageBytesMax: number = 3 << 19;
-/** 0.3.0 reads at most 100 000 CBOR items in a block. A delay or a `needed` takes five, and an offset in `unfinished` one. */
+/** A block of a backup has at most 100 000 CBOR items. A delay or a `needed` takes five, and an offset in `unfinished` one. */
 export const listedMax = { delays: 19_000, waiting: 16_660 } as const;
 const neededMax = 900;
 
@@ -48,7 +48,7 @@ export interface BackedUpConsumer {
   readonly delays?: readonly Delay[];
   /** A digit for each of `delays`, with its `dueTraits`. Absent if all are 0. */
   readonly traits?: string;
-  /** A page with the counts of its dead letters, in base64. Earlier releases ignore it here, and would refuse a block. */
+  /** A page with the counts of its dead letters, in base64. */
   readonly letters?: string;
 }
 

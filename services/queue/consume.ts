@@ -19,7 +19,6 @@ import { parseCount } from "../call/arguments/parse.ts";
 import { policies, retry, type RetryHost, type RetryPolicy } from "../call/retry.ts";
 import { openMax } from "../machines/queue/consumer.ts";
 import { awaitsDeadLetterLog } from "./dead_letter_wait.ts";
-import { jobKeys } from "./job_key.ts";
 import type { FailuresOptions } from "./options.ts";
 import { type JobAction, Settler } from "./settler.ts";
 import { leaseMsDefault, parseDelay, parseLease, recordsMax } from "./times.ts";
@@ -235,7 +234,6 @@ export class JobIterator implements AsyncIterableIterator<LeasedJob> {
   /** Durations are validated here, because an invalid one would fail a settlement shared with other jobs. */
   #leased(job: Job): LeasedJob {
     const { id } = job;
-    if (job.key === undefined) this.#addKey(job);
     return Object.assign(job, {
       done: () => this.settle({ id, kind: "done", more: "" }),
       retry: async (afterMs?: number) => await this.settle({ id, kind: "retry", more: parseDelay(afterMs) }),
@@ -244,12 +242,6 @@ export class JobIterator implements AsyncIterableIterator<LeasedJob> {
       extend: async (ms = this.#options.leaseMs) =>
         await this.settle({ id, kind: "extend", more: parseLease(ms) }),
     });
-  }
-
-  /** For nodes before 0.5.0. */
-  #addKey(job: Job): void {
-    const { consumer = "", offset, appendedAtMs } = job;
-    Object.assign(job, { key: jobKeys(this.#log, consumer)({ offset, appendedAtMs, bytes: job.bytes() }) });
   }
 
   /** Resolves when no request is in progress. */

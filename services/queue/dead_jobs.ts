@@ -133,7 +133,6 @@ export async function clearDead(
     const { failures, before, letter, job } = match;
     const isLast = matches.length === 1;
     if (!discard && letter.content === null) throw withoutContent(what(), log, consumer, key);
-    await context.upgraded.check(what, options, 6);
     const replayed = isLast && !discard ? replayedJobOf(job.record, letter) : null;
     const { reply } = await orderFor<QueueResult>(context, log, {
       service: queueService,

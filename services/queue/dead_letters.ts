@@ -7,18 +7,11 @@ import { followingRedirects } from "../call/peers/redirects.ts";
 import { find, findToRead, hasArrived, knownLog, withoutConsistency } from "../log/find.ts";
 import { type Homed, plainName } from "../machines/log/command.ts";
 import type { Extent } from "../machines/log/outcome.ts";
-import type { StoredRecord } from "../machines/log/tail_run.ts";
 import { countCleared } from "../machines/queue/cleared.ts";
 import { deadLetterLogsOf, lettersOf } from "../machines/queue/letters.ts";
 import type { Letter } from "./letter.ts";
 import { spanRecordsMax } from "./letter_index.ts";
-import {
-  type Anchored,
-  type Candidates,
-  type LetterPage,
-  LetterScan,
-  type WantedLetters,
-} from "./letter_scan.ts";
+import { type Candidates, type LetterPage, LetterScan, type WantedLetters } from "./letter_scan.ts";
 
 /** Those that are neither replayed nor discarded, but no more than their logs are known to hold. */
 export function deadLetterCount(
@@ -49,16 +42,13 @@ function extentOf(context: Context, log: Homed): Extent | undefined {
   return machine.extent(log.name);
 }
 
-/** Null if the dead-letter log does not exist. Throws `joining` if a node of 0.4.0 serves it. */
-export async function readLetters(
+/** Null if the dead-letter log does not exist. */
+export function readLetters(
   context: Context,
   wanted: WantedLetters,
   options: CallOptions | undefined,
 ): Promise<LetterPage | null> {
-  const read = await readLettersOrJobs(context, wanted, options);
-  if (read === null || "letters" in read) return read;
-  await context.upgraded.check(reading(wanted), options, 6);
-  return await readLetters(context, wanted, options);
+  return callAtLog(context, pageCall, { ...wanted, version: 2 }, options);
 }
 
 /** The wanted letters, the newest first. */
@@ -92,24 +82,6 @@ export async function* findLetters(
   }
 }
 
-/** A page as 0.4.0 has it. */
-export interface JobsOfLetters extends Anchored {
-  /** The failed records, each with its offset in the queue, and the position and time of its letter. */
-  readonly jobs: readonly StoredRecord[];
-  /** The number of letters without content. */
-  readonly empty: number;
-  readonly end: number;
-}
-
-/** Like `readLetters`, but a node of 0.4.0 can serve it. */
-export function readLettersOrJobs(
-  context: Context,
-  wanted: WantedLetters,
-  options: CallOptions | undefined,
-): Promise<LetterPage | JobsOfLetters | null> {
-  return callAtLog(context, pageCall, { ...wanted, version: 2 }, options);
-}
-
 async function callAtLog<Args extends WantedLetters, Result>(
   context: Context,
   call: PeerCall<Args, Result>,
@@ -133,17 +105,10 @@ const candidatesCall: PeerCall<WantedLetters, Candidates> = peerCall(
   (context, wanted, options) => scanning(context, wanted, options, (scan) => scan.candidates()),
 );
 
-const pageCall: PeerCall<WantedLetters & { readonly version?: 2 }, LetterPage | JobsOfLetters> = peerCall(
+/** Without `version`, 0.5.0 responds in another form. */
+const pageCall: PeerCall<WantedLetters & { readonly version: 2 }, LetterPage> = peerCall(
   "queue.letters",
-  async (context, wanted, options) => {
-    const page = await scanning(context, wanted, options, (scan) => scan.page());
-    if (wanted.version !== undefined) return page;
-    const { letters, next, anchor, end } = page;
-    const jobs = letters.flatMap(({ offset, position, failedAtMs, content }) =>
-      content === null ? [] : { offset, position, appendedAtMs: failedAtMs, ...content }
-    );
-    return { jobs, empty: letters.length - jobs.length, next, anchor, end };
-  },
+  (context, wanted, options) => scanning(context, wanted, options, (scan) => scan.page()),
 );
 
 async function scanning<T>(

@@ -2,7 +2,6 @@
 import { CarillonError } from "../../core/errors.ts";
 import { type Micros, wallBeginsAtMs } from "../../core/ids.ts";
 import { formatPosition } from "../../core/position.ts";
-import { errorFrom } from "../../core/reasons.ts";
 import type { CallOptions, Cancelled, Delay, IdempotentOptions, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import type { Homed } from "../machines/log/command.ts";
@@ -17,12 +16,10 @@ import {
   encodeAppendJobs,
   encodeCancel,
   encodeDelay,
-  opDelay,
-  opDelayJobs,
   type Timing,
 } from "../machines/queue/command.ts";
 import { delayedMax } from "../machines/queue/consumer.ts";
-import type { QueueResult, TooManyDelays } from "../machines/queue/machine.ts";
+import type { QueueResult } from "../machines/queue/machine.ts";
 import { checkTimed, unixMs } from "../call/time.ts";
 import type { Reply } from "../machines/machine.ts";
 import type { Times } from "../../core/timekeeper.ts";
@@ -58,27 +55,19 @@ export async function appendDelayed(
 ): Promise<{ readonly log: Found; readonly reply: Reply<LogResult> }> {
   checkTimed(context, "delay records");
   const { delayMs = 0, dueAt, id } = job;
-  // Earlier releases have such appends too. A retry has their fingerprint, in case the level has risen meanwhile.
-  const isReleased = dueAt === undefined && id === undefined && delayMs <= msMax;
+  // Stored idempotency records have this fingerprint for a plain delay.
+  const isPlain = dueAt === undefined && id === undefined && delayMs <= msMax;
   const identify = (log: Homed): Uint8Array =>
-    isReleased
+    isPlain
       ? encodeAppendDelayed(log.name, delayMs * 1_000, records, encode(log))
       : encodeAppendJobs(log.name, timingOf(job), encode(log));
-  // A needless pause would let later appends overtake this one.
-  const supports = !isReleased || context.upgraded.supports(5, options);
-  const hasTables = typeof supports === "boolean" ? supports : await supports;
-  const { log, reply } = await orderFor<LogResult | TooManyDelays>(context, name, {
+  return await orderFor<LogResult>(context, name, {
     service: queueService,
-    encode: hasTables
-      ? (log) => encodeAppendJobs(log.name, timingOf(job, context.times()), encode(log))
-      : identify,
+    encode: (log) => encodeAppendJobs(log.name, timingOf(job, context.times()), encode(log)),
     identify,
     what,
     options,
   });
-  const { result } = reply;
-  if (result.kind === "too-many-delays") throw tooManyDelays(name, what());
-  return { log, reply: { ...reply, result } };
 }
 
 /** See `JobLog.cancel`. */
@@ -113,14 +102,12 @@ export async function delayRecords(
   checkTimed(context, "delay records");
   const dues = parseDelays(delays, delayedMax, context.times());
   const what = (): string => `delay records of log "${name}"`;
-  const op = await context.upgraded.supports(5, options) ? opDelayJobs : opDelay;
   const { reply: { result, position } } = await orderFor<QueueResult>(context, name, {
     service: queueService,
-    encode: (log) => encodeDelay(log.name, dues, op),
+    encode: (log) => encodeDelay(log.name, dues),
     what,
     options: withoutConsistency(options),
   });
-  if (result.kind === "too-many-delays") throw tooManyDelays(name, what());
   if (result.kind === "past-tail") {
     throw pastTail(name, `${what()} at`, dues.find(([offset]) => offset >= result.next)![0], result.next);
   }
@@ -142,12 +129,4 @@ export function parseDelays(delays: readonly Delay[], max: number, times: Times)
 
 export function delayOf([offset, due]: readonly [number, Micros], times: Times): Delay {
   return { offset, untilMs: unixMs(due, times) };
-}
-
-function tooManyDelays(log: string, what: string): CarillonError {
-  return errorFrom("too-large", {
-    action: what,
-    text: `a log can have at most ${delayedMax} delayed records until all nodes are upgraded`,
-    remark: ". Nothing was written; wait until some are due, or spread them over several logs",
-  }, { facts: { log, limit: delayedMax } });
 }

@@ -1,7 +1,7 @@
 /** Refuses a take whose consumer has been forgotten. */
 import { CarillonError } from "../../core/errors.ts";
 import type { TakeOptions } from "../api.ts";
-import { findToRead, type Found, knownLog, withoutConsistency } from "../log/find.ts";
+import { findToRead, type Found, withoutConsistency } from "../log/find.ts";
 import { asOperands } from "../log/consumers.ts";
 import type { ConsumerRef } from "./settle.ts";
 
@@ -14,13 +14,6 @@ export function noConsumer({ log, consumer }: ConsumerRef): CarillonError {
       `To list the consumers, run: carillon queue ls ${asOperands(log)}`,
     { facts: { log, consumer } },
   );
-}
-
-/** Whether this node's replica has the consumer. It may be behind. */
-export function isKnownHere({ logs: { context }, log, consumer }: ConsumerRef): boolean {
-  const known = knownLog(context, log);
-  return known !== undefined &&
-    context.replicas.queues.get(known.home)?.machine.consumer(known.name, consumer) !== undefined;
 }
 
 /** Throws `noConsumer`, by a linearizable read. */

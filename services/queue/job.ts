@@ -19,7 +19,7 @@ export interface JobId extends LeasedRecord {
 export class OneJob extends OneRecord implements Job {
   readonly id: string;
   readonly tries: number;
-  /** Absent if a node before 0.5.0 has delivered the job. */
+  /** A job from another node gets it with its other facts. */
   declare readonly key?: string;
 
   constructor(

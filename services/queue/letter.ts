@@ -27,7 +27,7 @@ export interface Letter {
   readonly offset: number;
   /** Null if the record was trimmed or corrupt when the job failed. */
   readonly content: { readonly type: string; readonly bytes: Uint8Array } | null;
-  /** Absent before 0.5.0, like the names. */
+  /** Absent in the letters of releases before 0.5.0, like the names. */
   readonly appendedAtMs?: number;
   readonly appendedId?: string;
   readonly schedule?: string;

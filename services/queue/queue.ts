@@ -46,7 +46,7 @@ import {
   takeMustNotRevive,
 } from "../machines/queue/command.ts";
 import { delayedMax, openMax } from "../machines/queue/consumer.ts";
-import { findWithConsumer, isKnownHere, noConsumer } from "./forgotten.ts";
+import { findWithConsumer, noConsumer } from "./forgotten.ts";
 import { infoOf } from "./info.ts";
 import { parseDelays } from "./delays.ts";
 import { leasesWithinQuotas } from "../call/quotas/log_demands.ts";
@@ -54,8 +54,6 @@ import { awaitsDeadLetterLog } from "./dead_letter_wait.ts";
 import { namesOf, OneJob, parseJobId } from "./job.ts";
 import { jobKeys } from "./job_key.ts";
 import type { DispositionResult, LeasedRecord, QueueResult } from "../machines/queue/machine.ts";
-import { hasLevel6, supportedSettlement } from "./level.ts";
-import { needsLevel6 } from "./older_settlement.ts";
 import { parseSettlement, parseTake, parseUnfinished, type Taking } from "./options.ts";
 import { QueuePostponement } from "./postponement.ts";
 import { type ConsumerRef, deadLetter, orderSettlement } from "./settle.ts";
@@ -133,8 +131,7 @@ export class OneConsumer implements Consumer {
 
   async settle(settlement: Settlement): Promise<Settled> {
     const { logs: { context }, log: name } = this.#ref;
-    const supported = needsLevel6(settlement) ? await supportedSettlement(context, settlement) : settlement;
-    const { dispositions, fail, reason, failures } = parseSettlement(name, supported);
+    const { dispositions, fail, reason, failures } = parseSettlement(name, settlement);
     const what = () => `settle records of log "${name}"`;
     // Before the first command, so that the call can still be redirected.
     const log = fail.length > 0
@@ -185,7 +182,7 @@ export class OneConsumer implements Consumer {
       const log = await findToRead(context, name, withoutConsistency(options), what);
       checkSeek(context, log, { name: this.name, from, spared: dues.map(([offset]) => offset) }, what);
     }
-    const op = delays.length > 0 && await context.upgraded.supports(5, options) ? opSeekV3 : opSeekV2;
+    const op = delays.length > 0 ? opSeekV3 : opSeekV2;
     const { result, position } = await this.#orderWhole({
       service: queueService,
       encode: (log) => encodeSeek(log.name, this.name, wanted, dues, op),
@@ -209,7 +206,7 @@ export class OneConsumer implements Consumer {
         what,
       );
     }
-    const op = this.name !== restoreConsumer && await hasLevel6(context, options) ? opForgetV2 : opForget;
+    const op = this.name === restoreConsumer ? opForget : opForgetV2;
     const { result, position } = await this.#orderWhole({
       service: queueService,
       encode: (log) => encodeForget(log.name, this.name, op),
@@ -246,14 +243,10 @@ export class OneConsumer implements Consumer {
     const checkSignal = (): void => {
       if (signal?.aborted) throw new CarillonError("cancelled", `Cannot ${what()}: it was cancelled`);
     };
-    const hasFlags = context.upgraded.reached(6) || taking.countsCrashes && await hasLevel6(context, options);
     const existence = taking.mustExist ? takeMustExist : takeMustNotRevive;
-    const flags = !hasFlags ? 0 : existence | (taking.countsCrashes ? takeCountsCrashes : 0);
-    if (taking.mustExist && !hasFlags && !isKnownHere(this.#ref)) {
-      await findWithConsumer(this.#ref, { ...options, ...generation !== undefined && { generation } }, what);
-    }
+    const flags = existence | (taking.countsCrashes ? takeCountsCrashes : 0);
     checkSignal();
-    const isBounded = context.upgraded.reached(3) && context.times().steady > 0;
+    const isBounded = context.times().steady > 0;
     const postponement = ({ home }: Homed): QueuePostponement =>
       QueuePostponement.of(context, context.replicas.queue(home));
     const fitting = (log: Homed): Taking =>

@@ -50,8 +50,6 @@ async function poll(requests: Requests, options: TakeOptions, host: Host): Promi
       waitMs: Math.max(1, until - host.mono()),
       waitOnly: true,
     });
-    // Nodes before 0.4.0 ignore `waitOnly`.
-    if (waited.jobs.length > 0) return waited;
     leftMs = until - host.mono();
     if (leftMs <= 0) return waited;
   }

@@ -8,7 +8,7 @@ const lookupMsMax = 1_000;
 
 const reports: WeakSet<Error> = new WeakSet();
 
-/** Resolves to the error to report, or to null. Older nodes have no listing, and a lookup that fails proves nothing. */
+/** Resolves to the error to report, or to null. A lookup that fails proves nothing. */
 export function checkReplaced(
   jobs: Queue["jobs"],
   job: Job,

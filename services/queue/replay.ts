@@ -14,7 +14,7 @@ import { rowsPerStep, scheduledMark } from "../machines/queue/jobs.ts";
 import { encodeReplay, type Letters, type ReplayedJob } from "../machines/queue/letters.ts";
 import type { QueueResult } from "../machines/queue/machine.ts";
 import { textBinary } from "../memory/text.ts";
-import { type JobsOfLetters, readLettersOrJobs } from "./dead_letters.ts";
+import { readLetters } from "./dead_letters.ts";
 import type { Letter } from "./letter.ts";
 import { spanRecordsMax } from "./letter_index.ts";
 import { LetterOwner } from "./letter_owner.ts";
@@ -85,7 +85,6 @@ class Replay {
   }
 
   async run(failures: string | undefined): Promise<Replayed> {
-    await this.#context.upgraded.check(this.#what, this.#options, 5);
     const owner = await this.#owner();
     this.#result.position = formatPosition(owner.queue.replica.applied);
     for (const one of failures === undefined ? owner.deadLetterLogs() : [parseLogName(failures)]) {
@@ -96,7 +95,6 @@ class Replay {
 
   async pass(failures: string): Promise<void> {
     const [context, log, consumer, result] = [this.#context, this.#log, this.#consumer, this.#result];
-    const isLevel6 = await context.upgraded.supports(6, this.#options);
     let end: number | null = null;
     /** It is read before `end`, so all these letters precede that. */
     let total: number | undefined;
@@ -108,20 +106,18 @@ class Replay {
         countCleared(owner.queues.rows, owner.queue.name, consumer, failures, range);
       const limit = Math.min(spanRecordsMax, Math.max(1, this.#limit - result.count + rowsIn(allOffsets)));
       const wanted = { log, consumer, failures, next: before.next, anchor: before.anchor, limit };
+      const page: LetterPage | null = await readLetters(context, { ...wanted, end }, this.#options);
+      end = page?.end ?? 0;
       // A missing log keeps its cursor and its rows, since a restore may bring it back.
-      const page: LetterPage | JobsOfLetters =
-        await readLettersOrJobs(context, { ...wanted, end }, this.#options) ??
-          { next: before.next, anchor: before.anchor, jobs: [], empty: 0, end: 0 };
-      end = page.end;
-      const step = await ("letters" in page
-        ? this.#stepOf(owner, failures, before, page)
-        : stepOfJobs(owner, failures, page));
+      const step: Step = page === null
+        ? { next: before.next, anchor: before.anchor, jobs: [], empty: 0, foreign: 0, isCut: false }
+        : await this.#stepOf(owner, failures, before, page);
       if (!owner.isValid) {
         continue;
       }
       // Rows beyond the tail are left from a deleted log of the same name.
-      const kept: OffsetRange = "letters" in page ? [step.next, page.tail] : allOffsets;
-      const freed = isLevel6 ? rowsIn(allOffsets) - rowsIn(kept) : 0;
+      const kept: OffsetRange = page === null ? allOffsets : [step.next, page.tail];
+      const freed = rowsIn(allOffsets) - rowsIn(kept);
       const isAtEnd = step.next >= end;
       const isLast = freed <= rowsPerStep &&
         (isAtEnd || step.isCut || this.#limit > 0 && result.count + step.jobs.length >= this.#limit);
@@ -134,8 +130,7 @@ class Replay {
       const jobs = this.#discards ? [] : step.jobs;
       const { reply } = await orderFor<QueueResult>(context, log, {
         service: queueService,
-        encode: ({ name }) =>
-          encodeReplay(name, consumer, failures, cursor, jobs, isLevel6 ? kept : undefined),
+        encode: ({ name }) => encodeReplay(name, consumer, failures, cursor, jobs, kept),
         what: this.#what,
         options: { ...this.#options, generation: generationOf(owner.queue.name) },
       });
@@ -171,23 +166,4 @@ class Replay {
   #owner(): Promise<LetterOwner> {
     return LetterOwner.find(this.#context, this.#log, this.#consumer, this.#options, this.#what);
   }
-}
-
-/** For a page of 0.4.0. No letter is cleared out of order while such a node runs. */
-async function stepOfJobs(
-  owner: LetterOwner,
-  failures: string,
-  { next, anchor, empty, jobs: all }: JobsOfLetters,
-): Promise<Step> {
-  const jobs: StoredRecord[] = [];
-  for (const { offset, position, appendedAtMs, type, bytes } of all) {
-    const record = await owner.recordOf(failures, {
-      offset,
-      position,
-      failedAtMs: appendedAtMs,
-      content: { type, bytes },
-    }, false);
-    if (record !== null) jobs.push(record);
-  }
-  return { next, anchor, jobs, empty, foreign: all.length - jobs.length, isCut: false };
 }

@@ -9,7 +9,7 @@ import { findToRead, type Found, orderFor, withoutConsistency } from "../log/fin
 import { queueService } from "../machines/command.ts";
 import { restoreConsumer } from "../machines/log/names.ts";
 import type { Reply } from "../machines/machine.ts";
-import { encodeRestoreRows, opRestoreRowsV2 } from "../machines/queue/command.ts";
+import { encodeRestoreRows } from "../machines/queue/command.ts";
 import { rowsPerStep } from "../machines/queue/jobs.ts";
 import { isRecord } from "../machines/queue/kept.ts";
 import type { QueueResult } from "../machines/queue/machine.ts";
@@ -20,10 +20,8 @@ import { fromBase64 } from "../memory/text.ts";
 import { anyLog, converted, jobPageBytesMax } from "./backup.ts";
 import { stampAt } from "./delays.ts";
 import { withAdoptions } from "./letter_backup.ts";
-import { hasLevel6 } from "./level.ts";
 import { restoredLetters } from "./restore_letters.ts";
 import { type LettersStep, readStep, type RestoreStep } from "./restore_steps.ts";
-import { restoringOp } from "./schedule/calls.ts";
 
 export async function restoreJobs(
   context: Context,
@@ -63,12 +61,9 @@ class RestoreCall {
     const context = this.#context;
     // 0 stands for a job that is due.
     const dueOf = (ms: number): Micros => ms && stampAt(ms, context.times());
-    const restored = await withAdoptions(context, rows, this.#options);
-    const op = await hasLevel6(context, this.#options)
-      ? opRestoreRowsV2
-      : await restoringOp(context, rows, this.what, this.#options);
+    const restored = withAdoptions(rows);
     const { log, reply } = await this.#order((log) =>
-      encodeRestoreRows(log, encodeRows(converted(restored, log, dueOf)), op)
+      encodeRestoreRows(log, encodeRows(converted(restored, log, dueOf)))
     );
     const jobs = context.replicas.queues.get(log.home)?.machine.jobs(log.name);
     const missing = rows.filter(({ kind, key }) => kind === "waiting" && jobs?.isGone(offsetOf(key))).length;
@@ -76,10 +71,6 @@ class RestoreCall {
   }
 
   async take(step: RestoreStep): Promise<JobsRestored> {
-    // Older nodes respond with this code too, and the restore then does without steps.
-    if (!await hasLevel6(this.#context, this.#options)) {
-      throw this.#refusal("this step needs command level 6");
-    }
     if (step.kind === "letters") return await this.#letters(step);
     if (step.kind === "place" && step.consumer === restoreConsumer) {
       throw this.#refusal(`the consumer "${restoreConsumer}" belongs to the restore`);

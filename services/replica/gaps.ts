@@ -35,7 +35,7 @@ export class Gaps {
     this.#gaps.push({ before, after });
   }
 
-  /** Whether gaps around this position may have been evicted, as releases up to 0.4.0 did with the oldest. */
+  /** Whether gaps around this position may have been evicted, as in the checkpoints of releases up to 0.4.0. */
   hasForgotten(position: Position): boolean {
     return this.#gaps.length >= gapsMax && comparePositions(position, this.#gaps[0]!.before) <= 0;
   }

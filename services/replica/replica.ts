@@ -82,23 +82,12 @@ export class Replica {
   /** Intervals of the order without commands. Tracked only if the replica subscribes to a single group. */
   readonly gaps = new Gaps();
   readonly borrowed = new BorrowedPositions();
-  readonly #known: Section = {
-    kind: positionsKind,
-    number: 0,
-    state: new KnownPositions(this.gaps, this.borrowed),
-  };
-  /** The section of the retained messages, if this replica has them. */
-  readonly #messages: readonly Section[];
+  /** `sections`, followed by those that are not replicated state. */
+  readonly #checkpointed: readonly Section[];
   /** Called when the replica needs a checkpoint to continue. */
   onLost: () => void = () => {};
   /** Called when the replica is blocked before transactions with groups of which this node has no replica. */
   onBlocked: NonNullable<SubscribeOptions["onBlocked"]> = () => {};
-  /** Whether its checkpoints include the history, which 0.1.2 cannot read. Never becomes false again. */
-  storesHistory = false;
-  /** The same for the retained messages, which 0.2.0 cannot read. */
-  storesMessages = false;
-  /** The same for metadata items, which 0.3.0 cannot read. */
-  storesMetadata = false;
   /** Why callers must not get this replica now; null if they may. */
   withheld: string | null = null;
   /** Called when a reason to withhold it has been added. */
@@ -202,8 +191,6 @@ export class Replica {
       answer: (request, reply) => this.#answer(request, reply),
       report: (error) => this.#orderer.report(error),
     });
-    const retained = machines[multicastService]?.retained;
-    this.#messages = retained === undefined ? [] : [{ kind: messagesKind, number: 0, state: retained }];
     const revisions = this.#machines[kvService]?.revisions;
     this.sections = [
       ...this.idempotency.sections,
@@ -213,6 +200,12 @@ export class Replica {
         hasState(machine) ? [{ kind: machineKind, number, state: machine }] : []
       ),
     ];
+    const retained = machines[multicastService]?.retained;
+    this.#checkpointed = [...this.sections, {
+      kind: positionsKind,
+      number: 0,
+      state: new KnownPositions(this.gaps, this.borrowed),
+    }, ...retained === undefined ? [] : [{ kind: messagesKind, number: 0, state: retained }]];
     // A checkpoint omits blank sections, so it could not tell two with the same head apart.
     const heads = new Set(this.sections.map(({ kind, number }) => `${kind} ${number}`));
     assert(
@@ -279,12 +272,7 @@ export class Replica {
       }`,
     );
     this.idempotency.reached(position);
-    // Such records prove command level 5, of which this node may not have learned yet.
-    if (this.idempotency.needsMetadata) this.storesHistory = this.storesMetadata = true;
-    const messages = this.storesMessages ? this.#messages : [];
-    const sections = this.storesHistory ? [...this.sections, this.#known, ...messages] : this.sections;
-    const hasMetadata = this.storesHistory && this.storesMetadata;
-    const items = new CheckpointItems(sections, position, this.#files, this.storesHistory, hasMetadata);
+    const items = new CheckpointItems(this.#checkpointed, position, this.#files);
     const chunker = new Chunker(items);
     return {
       position,
@@ -309,7 +297,7 @@ export class Replica {
       }`,
     );
     const files = this.#files.another();
-    const loader = new CheckpointLoader([...this.sections, this.#known, ...this.#messages], position, files);
+    const loader = new CheckpointLoader(this.#checkpointed, position, files);
     const assembler = new Assembler(loader);
     return {
       files,
@@ -334,10 +322,6 @@ export class Replica {
         this.#files = files;
         this.#hooks.skip(position);
         this.idempotency.reached(position);
-        // After a restart, the node learns the cluster's level only a moment later.
-        this.storesHistory ||= loader.hasHistory;
-        this.storesMessages ||= loader.hasMessages;
-        this.storesMetadata ||= loader.hasMetadata;
         // The state must not be treated as current until the replica has subscribed again.
         this.#isLost = this.#started || this.#isSuspended;
         if (this.#started && !this.#isSuspended) this.#subscribe();
@@ -511,7 +495,7 @@ export class Replica {
 
   #parks(position: Position, bytes: Uint8Array, origin: Origin): boolean {
     const [participants, isShared] = [this.#participants, this.#isShared];
-    // This node's replicas decide such a transaction together and immediately: see decider.ts.
+    // This node's replicas decide such a transaction together and immediately: see legacy/decider.ts.
     if (isShared && bytes[0]! % keyedBit === txnService) return false;
     const isDelegated = this.#delegatedBy !== undefined;
     return this.parking.take({
@@ -524,12 +508,6 @@ export class Replica {
     }) ||
       // The batch's origin is not the command's, so the request number would be mistaken for one of this node.
       isDelegated;
-  }
-
-  /** See `RetainedMessages.storesSpans`. */
-  storeSpans(): void {
-    const retained = this.#machines[multicastService]?.retained;
-    if (retained !== undefined) retained.storesSpans = true;
   }
 
   readonly #run: Visit = (position, bytes, at, end, origin) => {

@@ -120,12 +120,6 @@ export class Replicas {
   /** Bytes of newest changes that each partition keeps. */
   readonly #historyBytes: number;
   readonly #files: DataFilesOptions;
-  #storesHistory = false;
-  #storesScopes = false;
-  #storesMessages = false;
-  #storesMetadata = false;
-  #storesEvictions = false;
-  #storesSpans = false;
   /** The groups that this node served at the last call of `haveLeft`. */
   #served: readonly GroupId[];
 
@@ -162,43 +156,6 @@ export class Replicas {
   /** The first group that spans no others. It changes only if that group is given up. */
   get firstGroup(): GroupId | undefined {
     return this.#orderer.topology.groups.find(({ spans }) => spans.length === 0)?.id;
-  }
-
-  /** From now on, checkpoints include the history. Call it once all nodes have command level 3. */
-  storeHistory(): void {
-    this.#storesHistory = true;
-    for (const replica of this.all) replica.storesHistory = true;
-  }
-
-  /** Like `storeHistory`, for the scopes of idempotency records and the erased ranges, and command level 4. */
-  storeScopes(): void {
-    this.#storesScopes = true;
-    for (const replica of this.all) replica.idempotency.storeScopes();
-    for (const { machine } of this.kvs.values()) machine.history.storesErased = true;
-  }
-
-  /** Like `storeHistory`, for the retained messages and command level 4. */
-  storeMessages(): void {
-    this.#storesMessages = true;
-    for (const replica of this.all) replica.storesMessages = true;
-  }
-
-  /** The same for the spans between evicted messages, and command level 5. */
-  storeSpans(): void {
-    this.#storesSpans = true;
-    for (const replica of this.all) replica.storeSpans();
-  }
-
-  /** The same for metadata items. */
-  storeMetadata(): void {
-    this.#storesMetadata = true;
-    for (const replica of this.all) replica.storesMetadata = true;
-  }
-
-  /** The same for evicted idempotency records, and command level 6. */
-  storeEvictions(): void {
-    this.#storesEvictions = true;
-    for (const replica of this.all) replica.idempotency.storeEvictions();
   }
 
   /** Frees space on a full disk. Each group keeps enough for listeners that merely reconnect. */
@@ -373,7 +330,6 @@ export class Replicas {
     const kv = group.spans.length === 0
       ? new KvMachine({ ...this.#limits, historyBytes: this.#historyBytes, isKeyless }, files)
       : null;
-    if (kv !== null) kv.history.storesErased = this.#storesScopes;
     kv?.losses.succeed(topology.lostGroups?.find(({ successor }) => successor === group.id));
     const log =
       group.id !== metaId && group.spans.length === 0 && reaching.every((id) => this.#replicates(id))
@@ -481,12 +437,6 @@ export class Replicas {
       keysMax: this.#limits.idempotencyKeys,
       limits: this.#limits,
     });
-    replica.storesHistory = this.#storesHistory;
-    replica.storesMessages = this.#storesMessages;
-    replica.storesMetadata = this.#storesMetadata;
-    if (this.#storesSpans) replica.storeSpans();
-    if (this.#storesScopes) replica.idempotency.storeScopes();
-    if (this.#storesEvictions) replica.idempotency.storeEvictions();
     replica.parking.events = {
       onCommitVote: (command, vote) => this.parkingEvents.onCommitVote(command, vote),
       changed: (command) => this.parkingEvents.changed(command),

@@ -38,9 +38,9 @@ export interface Plan {
   readonly from: Version;
   /** How far timestamps have leapt since `to`. A TTL does not count that. */
   readonly skipped: Micros;
-  /** The caller writes attachments. A node of 0.2.0 does not. */
-  readonly attaches?: true;
-  /** The keys whose erasure must wait for it. Absent for a dry run, and from a node before 0.4.0. */
+  /** Without it, 0.5.0 skips the keys of leases that have ended. */
+  readonly attaches: true;
+  /** The keys whose erasure must wait for it. Absent for a dry run. */
   readonly guarded?: KeyRange | undefined;
 }
 
@@ -287,7 +287,7 @@ async function differenceOf(
     deadline,
   };
   if (!etcd?.lostGrant) return write;
-  if (!plan.attaches || partitions.groupOf(etcd.lostGrant) !== group) return skip("lease");
+  if (partitions.groupOf(etcd.lostGrant) !== group) return skip("lease");
   const attachment = etcd.attachment(await load(etcd.lostGrant, plan.from), plan.to);
   return attachment === null ? absent("lease") : { ...write, attachment };
 }

@@ -45,16 +45,6 @@ export function inexact(action: string, key: string): CarillonError {
   }, { facts: { key: binaryText(key) } });
 }
 
-/** During an upgrade, a concurrent sum can take a number out of range after this node has checked it. */
-export function rounded(position: Version): CarillonError {
-  return new CarillonError(
-    "bad-request",
-    `Cannot return an exact number: ${exactRange}, and nodes of an earlier release may have rounded the result of this ` +
-      `transaction; ${applied}`,
-    { outcome: "applied", facts: { position } },
-  );
-}
-
 /** For an error that occurs after the transaction has been committed at `position`. */
 export function committed(cause: unknown, position: Version): CarillonError {
   const error = cause instanceof CarillonError

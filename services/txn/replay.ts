@@ -16,7 +16,7 @@ export function distinctResults(
     results.filter((one) => {
       if (one.kind !== "erase") return true;
       const { number, part } = one;
-      // Below level 3, parts have no numbers. A group that has none of the range certainly reports a copy.
+      // In the records of releases before 0.2.0, parts have no numbers. A group that has none of the range certainly reports a copy.
       if (part === undefined) {
         return operations.some((own) => own.kind === "erase" && own.number === number && own.group === group);
       }

@@ -82,11 +82,11 @@ interface Unrenewed {
 /** A transaction of an adapter. */
 export interface UpdatingTxn extends Txn {
   /**
-   * A put whose content the replicas compute: see machines/txn/updates.ts. It needs command level 3. If the rule refuses
+   * A put whose content the replicas compute: see machines/txn/updates.ts. If the rule refuses
    * the entry, the commit throws `bad-request` with the number of the `operation` in its facts.
    */
   update(key: Key, rule: RuleName, operand: Content, options?: { readonly ttlMs?: number }): this;
-  /** See machines/txn/etcd.ts. It needs command level 3, and its result is a `number`. */
+  /** See machines/txn/etcd.ts. Its result is a `number`. */
   etcd(key: Key, action: EtcdAction): this;
 }
 

@@ -10,7 +10,6 @@ import { withTrail } from "../../services/call/peers/trail.ts";
 import { bundleBytesMax } from "../../services/call/peers/transport.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { failure } from "../harness/failure.ts";
-import { heldAtLevel } from "../harness/held.ts";
 import { reaching } from "../harness/marks.ts";
 import { PeerNetwork } from "../harness/peer_network.ts";
 import { settled } from "../harness/sequencer.ts";
@@ -235,13 +234,12 @@ test("a bundle and its reply keep their bytes", async () => {
   ]);
 });
 
-test.each([3, 4])(
-  "a cluster at command level %d sends bundles only if all nodes can read them",
-  async (level) => {
-    const kinds = level === 3 ? ["call", "call"] : ["calls"];
+test(
+  "concurrent calls of a client travel in one bundle",
+  async () => {
     const groups = [{ name: "eu", acceptors: ["n1"], learners: ["n1"], keys: [{ from: "" }] }];
     const topology = withMeta(parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }], groups }));
-    await using cluster = await Cluster.start(topology, heldAtLevel(level));
+    await using cluster = await Cluster.start(topology);
     const client = await cluster.client("n2");
     await times(2, () => client.kv.put("a", "1"));
     await cluster.sleep(2_000);
@@ -251,7 +249,7 @@ test.each([3, 4])(
       return send(node, request, ...rest);
     });
     const results = await times(2, () => client.kv.increment("n"));
-    expect([results.map(({ value }) => value), sent]).toEqual([[1, 2], kinds]);
+    expect([results.map(({ value }) => value), sent]).toEqual([[1, 2], ["calls"]]);
   },
 );
 

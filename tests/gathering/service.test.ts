@@ -41,7 +41,6 @@ beforeAll(async () => {
     }),
     { peers },
   );
-  await until("all are upgraded", () => cluster.nodes.every(({ services }) => services.commandLevel() >= 2));
 });
 afterAll(() => cluster[Symbol.asyncDispose]());
 

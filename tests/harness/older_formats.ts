@@ -1,12 +1,14 @@
-/** What only c2bd5cb wrote. It can still be in a journal or in the stored configuration after an upgrade. */
+/** What only earlier releases wrote. It can still be in a journal or in the stored configuration after an upgrade. */
 import type { Change } from "../../edge/cluster/document/change.ts";
 import { startMove } from "../../edge/cluster/changes/keys.ts";
 import { headerBytes } from "../../services/machines/command.ts";
 import type { OffsetSpec } from "../../services/machines/log/command.ts";
 import {
+  beginForLog,
+  type Disposition,
   encodeSeek,
   encodeSettle,
-  encodeTake,
+  type encodeTake,
   opSeek,
   opSettle,
   opTake,
@@ -23,8 +25,32 @@ export function startOlderMove(from: string, to: string | null, target: string):
   };
 }
 
-export const encodeOlderTake: typeof encodeTake = (...args) => withOp(opTake, encodeTake(...args));
-export const encodeOlderSettle: typeof encodeSettle = (...args) => withOp(opSettle, encodeSettle(...args));
+/** Op 1 or 5. */
+export function encodeOlderTake(
+  log: string,
+  consumer: string,
+  { limit, leaseMicros, triesMax }: Parameters<typeof encodeTake>[2],
+  op: number = opTake,
+): Uint8Array {
+  return beginForLog(op, log, 12 + consumer.length).u8(consumer.length).binary(consumer)
+    .u16(limit).u53(leaseMicros).u16(triesMax).out;
+}
+
+/** Op 2 or 6, in which a retry has no reason. */
+export function encodeOlderSettle(
+  log: string,
+  consumer: string,
+  failures: string,
+  all: readonly Disposition[],
+  op: number = opSettle,
+): Uint8Array {
+  const head = encodeSettle(log, consumer, failures, []);
+  new Writer(0).reset(head, head.length - 2).u16(all.length);
+  const bodies = all.map((one) =>
+    encodeSettle(log, consumer, failures, [one]).subarray(head.length, one.kind === "retry" ? -2 : undefined)
+  );
+  return withOp(op, new Uint8Array(Buffer.concat([head, ...bodies])));
+}
 
 /** Its unfinished records have no due timestamps. */
 export function encodeOlderSeek(
@@ -39,7 +65,7 @@ export function encodeOlderSeek(
   return withOp(opSeek, writer.out);
 }
 
-function withOp(op: number, command: Uint8Array): Uint8Array {
+export function withOp(op: number, command: Uint8Array): Uint8Array {
   command[headerBytes] = op;
   return command;
 }

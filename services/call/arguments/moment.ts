@@ -40,7 +40,6 @@ export function parseMoment(moment: Moment): ParsedMoment {
 /** As a request carries it. Throws `bad-position`. */
 export function momentText(moment: Moment): string {
   if (typeof moment === "string") {
-    // The client refuses it too, because an older node would take it for minutes.
     const trouble = monthsTrouble(moment);
     if (trouble === null) return moment;
     throw unusableMoment(moment, `the age ${trouble}`);

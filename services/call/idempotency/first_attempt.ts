@@ -40,9 +40,9 @@ export function withBegan<T extends object>(options: T, began: number): T {
 }
 
 /** Whether the call has yet to pass `asFirstAttempt`. Without peers, a resend takes the same way and cannot overtake it. */
-export function lacksBound({ upgraded, peers }: Context, options: IdempotentOptions | undefined): boolean {
+export function lacksBound({ peers }: Context, options: IdempotentOptions | undefined): boolean {
   return options?.idempotencyKey !== undefined && beganOf(options) === undefined &&
-    resendsOf(options)?.token === undefined && upgraded.reached(6) && peers.isReady;
+    resendsOf(options)?.token === undefined && peers.isReady;
 }
 
 /** Runs the call with a bound. A refusal may only mean that this node was behind, so it is overcome like that of a resend. */
@@ -66,7 +66,6 @@ export function asFirstAttempt<T>(
 
 /** The `Keyed.since` of a first attempt; undefined for a call without a bound. */
 export function firstSince(context: Context, command: Proposed, key: string): number | undefined {
-  if (!context.upgraded.reached(6)) return undefined;
   // A group opens its reserve at the first key of a credential that has a bound. This one refuses nothing.
   return boundOf(context, command, key) ?? (holderNumber(key) === 0 ? undefined : Number.MAX_SAFE_INTEGER);
 }

@@ -13,14 +13,13 @@ interface Resent {
   readonly options: CallOptions | undefined;
 }
 
-/** See `Keyed.since`. Undefined below command level 6, where a resend is like a first attempt. */
-export async function resentSince(
-  { upgraded, orderer }: Context,
-  { group, groups = [group], options }: Resent,
+/** See `Keyed.since`. */
+export function resentSince(
+  { orderer }: Context,
+  { group, groups = [group] }: Resent,
   key: string,
   token: string,
-): Promise<number | undefined> {
-  if (!await upgraded.supports(6, options)) return undefined;
+): number {
   let since = 0;
   for (const item of token.split(",")) {
     // Under `rr`, no write is ordered after its client's position.

@@ -171,7 +171,7 @@ function ofQueue(context: Context, group: GroupId, reader: Reader): Growths {
     const { machine } = context.replicas.queues.get(group)!;
     return addsRow(machine.current, reader.binary(reader.u8()), reader) ? ["entries"] : [];
   }
-  const isTake = op === queue.opTakeV2 || op === queue.opTakeBy || op === queue.opTakeFlagged;
+  const isTake = op === queue.opTakeFlagged;
   if (!isTake && op !== queue.opSeekV2 && op !== queue.opCreateConsumer) return [];
   const { machine } = context.replicas.queues.get(group)!;
   const name = reader.binary(reader.u8());

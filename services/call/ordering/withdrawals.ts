@@ -32,7 +32,7 @@ export function withdrawalsOf(context: Context): Withdrawals {
   return {
     request(group, parked, blockedBy) {
       // A group that blocks itself cannot log the withdrawal either.
-      if (!context.upgraded.reached(6) || blockedBy.includes(group)) return false;
+      if (blockedBy.includes(group)) return false;
       if (requested.has(parked)) return true;
       requested.add(parked);
       // This may be called during a delivery. After a failure, the next search for blocked commands asks again.

@@ -19,7 +19,6 @@ const unchanged: ReadonlySet<string> = new Set([
   "refused",
   "stale",
   "too-large",
-  "too-many-delays",
   "too-many-schedules",
   "unexpected",
   "unfit",

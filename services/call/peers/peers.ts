@@ -321,8 +321,7 @@ export class Peers {
 
   /** Only a whole request can be cancelled at the serving node, and its replies wait for each other. */
   #mayBundle({ isSmall = false, isRenewal, waitMs, options }: Calling): boolean {
-    return isSmall && !isRenewal && !waitMs && options?.signal === undefined &&
-      this.#context.upgraded.reached(4);
+    return isSmall && !isRenewal && !waitMs && options?.signal === undefined;
   }
 
   async *#items(node: NodeId, replies: AsyncGenerator<unknown>): AsyncGenerator<unknown> {

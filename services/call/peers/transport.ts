@@ -51,15 +51,15 @@ export interface CallHead {
   readonly load?: Load | undefined;
   /** See `Trail.uncheckedToken`. */
   readonly token?: string | undefined;
-  /** Only of a long poll. Releases before 0.5.0 omit and ignore it. */
+  /** Only of a long poll. */
   readonly holder?: Holder | undefined;
   /** Asks for `phases` in the reply. */
   readonly timed?: true | undefined;
-  /** It serves a node or a restore, so it may use closed data. 0.2.0 omits and ignores it. */
+  /** It serves a node or a restore, so it may use closed data. */
   readonly own?: true | undefined;
-  /** See `Resends.token`. Releases before 0.5.0 omit and ignore it. */
+  /** See `Resends.token`. */
   readonly resend?: string;
-  /** See `beganOf`. Releases before 0.5.0 omit and ignore it. */
+  /** See `beganOf`. */
   readonly began?: number | undefined;
 }
 
@@ -70,10 +70,10 @@ export interface CallRun {
 }
 
 export type PeerRequest =
-  /** With `behind`, the reply lists the groups in which the node has yet to catch up. 0.2.0 ignores it. */
+  /** With `behind`, the reply lists the groups in which the node has yet to catch up. */
   | { readonly kind: "ping"; readonly behind?: true }
   | { readonly kind: "call"; readonly args: unknown } & CallHead
-  /** A bundle, from command level 4. The value of each reply is a list of `BundledReply`. */
+  /** A bundle. The value of each reply is a list of `BundledReply`. */
   | { readonly kind: "calls"; readonly runs: readonly CallRun[] }
   | {
     readonly kind: "open";

@@ -70,7 +70,7 @@ export function ofAcknowledgement(
 
 export function ofQueue(context: Context, group: GroupId, reader: Reader): readonly Demand[] {
   const [op, name] = [reader.u8(), reader.binary(reader.u8())];
-  if (op === queue.opSettleV2 || op === queue.opSettleV3) return ofDeadLetters(context, group, reader);
+  if (op === queue.opSettleV3) return ofDeadLetters(context, group, reader);
   if (!isChecked(context, group, name)) return [];
   switch (op) {
     case queue.opAppendJobs: {
@@ -115,8 +115,6 @@ export function ofQueue(context: Context, group: GroupId, reader: Reader): reado
     case queue.opCreateConsumer:
     case queue.opSeekV2:
     case queue.opSeekV3:
-    case queue.opTakeV2:
-    case queue.opTakeBy:
     case queue.opTakeFlagged:
       return ofConsumer(context, group, name, op, reader);
     default:
@@ -175,7 +173,6 @@ function ofConsumer(
     const leases = reader.u16() - (consumer?.open.size ?? 0);
     return [{ group, name, keyMemory: created.keyMemory + rowBytes * rows + leaseBytes * leases }];
   }
-  if (op === queue.opTakeBy) reader.u53();
   if (!queue.mayCreateConsumer(op, reader) && consumer === undefined) return [];
   // Each consumer can always work on one job.
   const leases = reader.u16() -

@@ -40,8 +40,6 @@ export function sendOnBalance<T>(
       if (![...elsewhere.values()].flat().some(frees)) throw error;
       return elsewhere;
     };
-    // A node of 0.4.0 cannot be asked.
-    if (!await context.upgraded.supports(6, command.options)) throw error;
     await ask();
     // One at a time, with new figures, or all would count the same deletion.
     const { balancing } = context.quotas;

@@ -261,7 +261,7 @@ class Connection {
     stop: AbortController,
     isStandby = false,
   ): Promise<Connection> {
-    const { orderer: { topology }, peers, upgraded } = context;
+    const { orderer: { topology }, peers } = context;
     const needed = groupsNeeded(topology, group);
     const isLocal = needed.every((id) => peers.serves(id));
     const stream = await peers.open(
@@ -270,7 +270,7 @@ class Connection {
       {
         group: group.id,
         mayOmitLogs: true,
-        ...upgraded.reached(4) && { digest: rangesIn(context, group.id, { from: "", to: null }).digest },
+        digest: rangesIn(context, group.id, { from: "", to: null }).digest,
         ...isLocal && { isLocal },
         ...partial && { partial },
         ...scheduled && { scheduled },

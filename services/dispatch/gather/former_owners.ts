@@ -48,7 +48,6 @@ export async function formerOwners(
 ): Promise<FormerOwners | null> {
   // Any owner may give its keys away next, so the result holds only up to a position that all have passed as owners.
   const now = await positionOf(context, parts, options, what);
-  if (!await context.upgraded.supports(3, options)) throw notFollowed(now);
   const groups = new Set<GroupId>();
   const moves: { readonly target: GroupId; readonly at: Position }[] = [];
   const trace = async (group: GroupId, shares: readonly Share[], leftAt?: Position): Promise<Arrival[]> => {

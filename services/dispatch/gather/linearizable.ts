@@ -50,7 +50,7 @@ async function validated<T extends Snapshot>(
   context: Context,
   { what, options, ranges, read, covered = () => ranges }: SnapshotRead<T>,
 ): Promise<T> {
-  const { orderer, peers, upgraded, limits } = context;
+  const { orderer, peers, limits } = context;
   const isWanted = options?.at === undefined && (options?.consistency ?? "linearizable") === "linearizable" &&
     !isRelaxed(options);
   const canLock = orderer.topology.order.merge === "ts";
@@ -58,7 +58,6 @@ async function validated<T extends Snapshot>(
   if (all === null || all.size === 0) return await read(options);
   const first = all.size === 1 ? await read(options) : null;
   if (first !== null && !first.needsCheck) return first;
-  if (!await upgraded.supports(3, options)) return first ?? await read(options);
 
   const calling = { what, options: limitsOf(options), avoidsLag: true };
   /** For each group, a position up to which all writes had taken effect when it responded. */

@@ -40,8 +40,6 @@ export type After = Version | "start" | undefined;
 export interface GroupRequest {
   readonly group: GroupId;
   readonly after: After;
-  /** Always set, because 0.2.0 otherwise sends one item in each reply. */
-  readonly takesLists?: boolean;
   /** The reader wants `stalled`. */
   readonly takesStalls?: boolean;
 }
@@ -184,7 +182,7 @@ export class RemoteSource<E, Args> implements GroupSource<E> {
       signal.addEventListener("abort", abort);
       try {
         const takesStalls = onStalled !== undefined;
-        const request = { ...args, group: this.group, after: this.#after, takesLists: true, takesStalls };
+        const request = { ...args, group: this.group, after: this.#after, takesStalls };
         const opening = { what, trail, signal: attempt.signal, avoidsLag: true };
         const connection = await peers.open(stream, [this.group], request, opening);
         for await (const reply of connection) {

@@ -86,7 +86,6 @@ const queuesCall = peerCall(
   "queues",
   (context, asked: Asked, options) => listHere(context, asked, options, false),
 );
-/** 0.4.0 would ignore an argument, and its groups would seem to have no schedules. */
 const schedulesCall = peerCall(
   "queues-and-schedules",
   (context, asked: Asked, options) => listHere(context, asked, options, true),

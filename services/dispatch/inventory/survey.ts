@@ -7,7 +7,7 @@ import type { Context } from "../../call/context.ts";
 import type { PeerCall } from "../../call/peers/operations.ts";
 import type { Homed } from "../../machines/log/command.ts";
 
-/** `joining` is also the response of an earlier release, and of a group that is closed for a restore. */
+/** `joining` is also the response of a group that is closed for a restore. */
 const ofOutage: readonly ErrorCode[] = ["unreachable", "no-quorum", "timeout", "joining", "disk-full"];
 
 /** Asks groups, and notes those that do not respond instead of failing. */

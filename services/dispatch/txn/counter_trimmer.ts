@@ -18,8 +18,7 @@ export class CounterTrimmer {
 
   /** Shrinks each cache that exceeds an equal part of `bytesMax`. The caller repeats this while their sum is too large. */
   trim(context: Context, bytesMax: number): void {
-    const { replicas: { txns }, orderer, upgraded } = context;
-    if (!upgraded.reached(5)) return;
+    const { replicas: { txns }, orderer } = context;
     const part = bytesMax / txns.size;
     for (const [group, { machine: { counters } }] of txns) {
       if (counters.heldBytes <= part || this.#pending.has(group)) continue;

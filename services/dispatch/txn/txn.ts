@@ -18,7 +18,6 @@ import { binaryText } from "../../memory/text.ts";
 import { awaitMove, firstMoved, loadAnywhere } from "./lookups.ts";
 import { learns } from "../../replica/replicas.ts";
 import { partsOf } from "../../txn/ranges.ts";
-import { requireSupport } from "../../txn/renewals.ts";
 import { distinctFailures, distinctResults } from "../../txn/replay.ts";
 import type { Content } from "../../memory/content.ts";
 import { orderParts } from "../../call/order.ts";
@@ -34,11 +33,10 @@ import {
   needsTimestamps,
   noNumber,
   readsTooMuch,
-  rounded,
   unfit,
 } from "../../txn/errors.ts";
 import type { Done, TxnResult as Applied } from "../../machines/txn/machine.ts";
-import { isSafe, numberText, parseExact } from "../../machines/txn/numbers.ts";
+import { numberText, parseExact } from "../../machines/txn/numbers.ts";
 import { checkRanges } from "./unclear_ranges.ts";
 import { isSameType, needsLookup, placeEtcd, splitEtcd } from "./etcd.ts";
 import { headOf, type KnownHead, rules } from "../../machines/txn/updates.ts";
@@ -62,7 +60,6 @@ const numberBytesMax = 1_024;
 interface Attempt {
   readonly options: IdempotentOptions | undefined;
   /** Whether the parts of range deletions are numbered for a replay. */
-  readonly numbersParts: boolean;
   /** Only a retry asks other nodes for numbers and deleted logs. The first attempt rarely needs them. */
   readonly isRetry: boolean;
   /** A replay has lacked the result of an append, so the groups of the logs are confirmed by quorums. */
@@ -97,11 +94,6 @@ export class Transaction extends Steps {
     if (steps.some(isOnJob)) checkTimed(context, "use jobs in a transaction");
     const unclear = checkRanges(context, steps, options);
     if (unclear !== undefined) await unclear;
-    const upgrading = requireSupport(context, steps, options);
-    if (upgrading !== undefined) await upgrading;
-    const numbersParts = options?.idempotencyKey !== undefined &&
-      steps.some(({ kind }) => kind === "erase") &&
-      await context.upgraded.supports(3, options);
     const earlier = options?.idempotencyKey === undefined
       ? []
       : steps.flatMap((step) =>
@@ -109,7 +101,7 @@ export class Transaction extends Steps {
       );
     let position = earlier.length === 0 ? undefined : (await Promise.all(earlier)).find(Boolean);
     for (let [isRetry, confirmsLogs] = [false, false];; isRetry = true) {
-      const attempt: Attempt = { options, numbersParts, isRetry, confirmsLogs, refusal: null, position };
+      const attempt: Attempt = { options, isRetry, confirmsLogs, refusal: null, position };
       // Without lookups it is proposed immediately, as a put is, so that later calls do not overtake it.
       const placed = steps.every((step) => this.#isPlain(step, isRetry))
         ? steps.map((step) => this.#placePlain(step, attempt))
@@ -200,7 +192,7 @@ export class Transaction extends Steps {
     }
   }
 
-  #placePlain(step: PlainStep, { numbersParts, position }: Attempt): Operation | Operation[] {
+  #placePlain(step: PlainStep, { options, position }: Attempt): Operation | Operation[] {
     const { kind, key, number } = step;
     const partitions = this.#partitions;
     const bytesMax = this.#context.limits.pageBytesMax;
@@ -238,7 +230,14 @@ export class Transaction extends Steps {
           }));
       case "erase":
         return partsOf(partitions, rangeOf(step)).map(({ from, to, group }, index, { length: count }) => (
-          { kind, number, group, key: from, to, ...numbersParts && { part: { index, count } } }
+          {
+            kind,
+            number,
+            group,
+            key: from,
+            to,
+            ...options?.idempotencyKey !== undefined && { part: { index, count } },
+          }
         ));
     }
   }
@@ -322,8 +321,6 @@ export class Transaction extends Steps {
     }
     // A part that waits must be able to withdraw, or it would block the ranges of the others for as long.
     const ranged = groups.length > 1 ? operations.filter(spansKeys) : [];
-    const supported = ranged.length > 0 && context.upgraded.supports(6, options);
-    const marksParts = typeof supported === "boolean" ? supported : await supported;
     const bytes = encodeTxn(operations);
     const key = options?.idempotencyKey;
     const isOfFunction = key !== undefined && isFunctionKey(key);
@@ -336,7 +333,7 @@ export class Transaction extends Steps {
       partOf: (group: GroupId) =>
         encodeTxn(
           operations.filter((one) => one.group === group),
-          marksParts && ranged.some((one) => one.group !== group),
+          ranged.some((one) => one.group !== group),
         ),
       identity: key === undefined
         ? bytes
@@ -395,11 +392,9 @@ export class Transaction extends Steps {
     ) {
       throw forgotten();
     }
-    // Only the commands of an earlier release get here with too many reads or a rounded number.
     if (replies.some(({ result }) => result.kind === "done" && result.unread)) {
       throw readsTooMuch(context.limits.pageBytesMax, writes(steps) ? "applied" : "none", { position });
     }
-    if (done.some((one) => one.kind === "number" && !isSafe(one.value))) throw rounded(position);
     const results = this.#outcomes(steps, done, position);
     if (isDone && isOfFunction && !fit(results, steps)) throw forgotten();
     try {
@@ -471,7 +466,7 @@ export class Transaction extends Steps {
 
 /**
  * Returns the step as the caller requested it, without looked-up data. It identifies the transaction under
- * its idempotency key. It omits `unrenewedSince`, which a retry drops for a node of an earlier release.
+ * its idempotency key. It omits `unrenewedSince`, as stored fingerprints do.
  */
 function asked(step: Step): Operation {
   const { key, number } = step;
@@ -482,8 +477,7 @@ function asked(step: Step): Operation {
       // No TTL can be this long, so the fingerprint differs from that of every put.
       return { ...common, kind: "put", micros: Number.MAX_SAFE_INTEGER, content: step.content };
     case "number":
-      // Without a TTL, the fingerprint matches earlier releases, so a request can be retried across an
-      // upgrade.
+      // Stored fingerprints have `exact` only with a TTL.
       return {
         ...step,
         group: 0,

@@ -27,7 +27,7 @@ import { storeItems, StoreLoader } from "./store_snapshot.ts";
 import { ageMicrosMax } from "./table.ts";
 import { plainKey } from "./tenant.ts";
 
-/** From command level 5, this byte precedes the records of a `remember` command. No record begins with it. */
+/** This byte precedes the records of a `remember` command, from 0.4.0 on. No record begins with it. */
 export const storedMark = 0;
 
 /** No request has this idempotency key. */
@@ -38,7 +38,7 @@ const olderPerBatch = 64;
 const none: readonly Known[] = [];
 
 /**
- * From command level 6, this record follows those of a move, and the target stores it at its own position. The source has
+ * This record follows those of a move, and the target stores it at its own position. The source has
  * sent all records of the last `rememberedMs`, and those of all resends after `resendsLostUpTo`.
  */
 export function arrivalRecord(rememberedMs: Millis, resendsLostUpTo: number): KeyedRecord {
@@ -62,7 +62,7 @@ export class AdoptedRecords implements State {
   readonly older: OlderAdoptedRecords;
   /**
    * No evicted record that may be of a resend has a greater major. Replicated. Null until the first resend or arrival, because
-   * replicas below command level 6 did not count.
+   * checkpoints before 0.5.0 have no count.
    */
   resendsEvictedUpTo: number | null = null;
   readonly #countMax: number;
@@ -82,12 +82,7 @@ export class AdoptedRecords implements State {
   }
 
   get isBlank(): boolean {
-    return this.older.size === 0 && !this.needsMetadata;
-  }
-
-  /** Whether only a checkpoint with metadata items can hold the records. */
-  get needsMetadata(): boolean {
-    return this.#store.index.size > 0;
+    return this.older.size === 0 && this.#store.index.size === 0;
   }
 
   get heldBytes(): number {
@@ -169,7 +164,7 @@ export class AdoptedRecords implements State {
     this.keep({ ...first, position, outcome: formatPosition(position) });
   }
 
-  /** Stores a record that stays when data leaves. Requires command level 6. */
+  /** Stores a record that stays when data leaves. */
   keep(record: KeyedRecord): void {
     this.#countEvictions(-1);
     this.#add([record], "", record.position);
@@ -225,9 +220,9 @@ export class AdoptedRecords implements State {
     };
   }
 
-  /** With `hasMetadata`, the store follows the older records. */
-  snapshot(_position: Position, hasMetadata = false): Items {
-    return hasMetadata ? storeItems(this.#store, this.older.snapshot()) : this.older.snapshot();
+  /** The store follows the older records. Checkpoints before version 5 have only those. */
+  snapshot(): Items {
+    return storeItems(this.#store, this.older.snapshot());
   }
 
   restore(_position: Position, files: DataFiles, hasMetadata = false): Loader {

@@ -1,5 +1,5 @@
 /**
- * The checkpoint section of what a replica has evicted from its idempotency records, and how long ago. Requires command level 6.
+ * The checkpoint section of what a replica has evicted from its idempotency records, and how long ago.
  * Only `resends` and `adoptedResends` are replicated state.
  *
  *   size u32 · tables u16 · each: group u16 · own · resends
@@ -29,17 +29,13 @@ export interface Evictions {
 const numberBytes = 7;
 
 export class EvictionsSection implements State {
-  readonly #holder: { evictions: Evictions; readonly storesEvictions: boolean };
+  readonly #holder: { evictions: Evictions };
 
-  constructor(holder: { evictions: Evictions; readonly storesEvictions: boolean }) {
+  constructor(holder: { evictions: Evictions }) {
     this.#holder = holder;
   }
 
-  get isBlank(): boolean {
-    return !this.#holder.storesEvictions;
-  }
-
-  /** The tables then assume what their records allow. */
+  /** Checkpoints before 0.5.0 omit the section. The tables then assume what their records allow. */
   clear(): void {
     MARK: mark?.("idempotency: a checkpoint omits the evictions");
   }

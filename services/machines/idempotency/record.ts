@@ -1,17 +1,16 @@
 /**
- * Serializes whole idempotency records, for moves and for checkpoints below command level 5.
+ * Serializes whole idempotency records, for moves and in checkpoints before version 5.
  *
  *   record: key length u8 · key · fingerprint 16 · position 10 bytes · outcome length u16 · outcome
  *   end:    0 u8
  *
  * A longer outcome has the length 65535 · 0 u8 · length u32. Only JSON gets that long, and it never begins with 0.
- * From command level 4, the top bit of the fingerprint's first byte announces a scope after the outcome: length u32 · scope.
+ * The top bit of the fingerprint's first byte announces a scope after the outcome: length u32 · scope.
  */
 import type { Position } from "../../../core/position.ts";
 import { positionBytes, Reader, readU32, type Writer } from "../../memory/bytes.ts";
 import { fingerprintBytes, type Keyed } from "../command.ts";
 import { corrupt, type Loader } from "../restore.ts";
-import type { Items } from "../snapshot.ts";
 
 const middleBytes = fingerprintBytes + positionBytes;
 const shortBytesMax = 0xffff;
@@ -24,7 +23,7 @@ export interface IdempotencyRecord {
   readonly position: Position;
   /** The result as the machine wrote it; empty if the command had no part for this replica. */
   readonly outcome: string;
-  /** See scope.ts. Absent if the record has passed through a checkpoint or a move below command level 4. */
+  /** See scope.ts. Absent if the record has passed through a checkpoint or a move of a release before 0.3.0. */
   readonly scope?: string | undefined;
 }
 
@@ -47,40 +46,6 @@ export function writeKeyedRecord(
   else writer.u16(outcome.length);
   writer.binary(outcome);
   if (scope !== undefined) writer.u32(scope.length).binary(scope);
-}
-
-export class IdempotencyItems implements Items {
-  readonly #records: Iterator<KeyedRecord, undefined>;
-  readonly #hasScopes: boolean;
-  #next: KeyedRecord | undefined;
-  #ended = false;
-
-  constructor(records: Iterator<KeyedRecord, undefined>, hasScopes: boolean) {
-    this.#records = records;
-    this.#hasScopes = hasScopes;
-    this.#advance();
-  }
-
-  next(): number {
-    if (this.#ended) return 0;
-    return this.#next === undefined ? 1 : keyedRecordBytes(this.#next);
-  }
-
-  write(writer: Writer): void {
-    this.#ended = this.#next === undefined;
-    if (this.#next === undefined) writer.u8(0);
-    else writeKeyedRecord(writer, this.#next);
-    this.#advance();
-  }
-
-  close(): void {
-    this.#ended = true;
-  }
-
-  #advance(): void {
-    const { value } = this.#records.next();
-    this.#next = this.#hasScopes ? value : value && { ...value, scope: undefined };
-  }
 }
 
 /** The next record; null at the end, or if the reader has failed. */

@@ -1,6 +1,6 @@
 /**
  * The records of a group's applied resends, at a replica that cannot keep them among its adopted ones: the replicas of a
- * spanning group have different adopted records. Ordinary writes do not evict them. Requires command level 6.
+ * spanning group have different adopted records. Ordinary writes do not evict them.
  */
 import type { GroupId } from "../../../core/ids.ts";
 import type { Position } from "../../../core/position.ts";

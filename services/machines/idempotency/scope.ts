@@ -2,9 +2,8 @@
  * The scope of an idempotency record: the keys and logs of its command in this group. A move takes along only the records
  * whose scope it touches (docs/design/services.md).
  *
- * Each replica derives the scope from the command. A flag in the command would leave records without a scope whenever the proposer
- * did not know the command level yet. Hashes of keys would be smaller, but cannot be matched with a range. An index of all scopes
- * would slow every write, so a move skips runs by their summaries instead.
+ * Each replica derives the scope from the command. Hashes of keys would be smaller, but cannot be matched with a range.
+ * An index of all scopes would slow every write, so a move skips runs by their summaries instead.
  *
  *   scope: for each part: result u16 · from · to (empty for a single key or log)
  *   name:  bytes shared with the preceding `from` u8 · length of the rest u8 · rest
@@ -166,7 +165,7 @@ export function narrowed<Kept extends IdempotencyRecord>(record: Kept, filter: S
 function outcomeOf(parts: readonly ScopePart[], outcome: string): string {
   if (outcome[0] !== "{") return outcome;
   const whole = JSON.parse(outcome) as { done?: readonly { kind: string; number: number; part?: object }[] };
-  // A range deletion below command level 3 would be counted once for each different outcome that has it.
+  // A range deletion of a release before 0.2.0 would be counted once for each different outcome that has it.
   if (whole.done === undefined || whole.done.some(({ kind, part }) => kind === "erase" && !part)) {
     return outcome;
   }

@@ -2,7 +2,6 @@
  * A set of idempotency records: runs in the data files, and their index in memory (docs/design/services.md). Only the newest run is
  * open. A run is freed with its last record.
  */
-import { assert } from "../../../core/assert.ts";
 import { comparePositions, formatPosition, type Position } from "../../../core/position.ts";
 import { Reader, Writer } from "../../memory/bytes.ts";
 import type { DataFiles } from "../store/data_files.ts";
@@ -61,7 +60,7 @@ export class RecordStore {
   /** The unfinished calls of `from`. */
   #readers = 0;
 
-  /** `holdsItems`: keeps a copy of all items in memory until `release`, for checkpoints that have the records whole. */
+  /** `holdsItems`: keeps a copy of all items in memory until `release`. Unvoted transactions need the outcomes at once. */
   constructor(
     files: DataFiles,
     { tag, group, holdsItems }: {
@@ -251,21 +250,6 @@ export class RecordStore {
     );
   }
 
-  /** Captures all records, by position. Requires `holdsItems`, or files that are in memory. */
-  captureRecords(): Iterator<KeyedRecord, undefined> {
-    const captured = new Map(
-      this.runs.map((run) => [run.block, {
-        left: run.live,
-        contents: run.contents.map((content) => {
-          const bytes = this.#inMemory(content);
-          assert(bytes !== null, "Cannot write whole idempotency records: they are no longer in memory");
-          return bytes;
-        }),
-      }]),
-    );
-    return wholeRecords(this.index.ids.slice(), captured);
-  }
-
   /** The order of positions reads each run about once only if the records have arrived in about that order. */
   captureKeys(order: "position" | "arrival"): CapturedKeys {
     const runs = new Map(this.runs.map((run) => {
@@ -380,22 +364,4 @@ function heldBy({ contents, label, summary }: Run): number {
     (sum, { address, size }) => sum + size + (address < 0 ? 0 : itemBytes),
     label.length + (summary?.length ?? 0),
   );
-}
-
-function* wholeRecords(
-  ids: Int32Array,
-  runs: Map<
-    number,
-    { left: number; readonly contents: readonly Uint8Array[]; keys?: RecordKey[]; bodies?: Uint8Array[] }
-  >,
-): Generator<KeyedRecord, undefined> {
-  for (const id of ids) {
-    const [block, number] = [Math.floor(id / blockRecords), id % blockRecords];
-    const run = runs.get(block)!;
-    const { key, fingerprint, position } =
-      (run.keys ??= readKeys(new Reader().reset(run.contents[0]!)))[number]!;
-    const { outcome, scope } = readBody((run.bodies ??= run.contents.slice(1).flatMap(splitPiece))[number]!);
-    if (--run.left === 0) runs.delete(block);
-    yield { key, fingerprint, position, outcome, scope };
-  }
 }

@@ -13,7 +13,7 @@ import type { Reader } from "../../memory/bytes.ts";
 import { Hash } from "../../memory/hash.ts";
 import type { Keyed } from "../command.ts";
 import type { Loader } from "../restore.ts";
-import { IdempotencyItems, IdempotencyLoader, type IdempotencyRecord, type KeyedRecord } from "./record.ts";
+import { IdempotencyLoader, type IdempotencyRecord, type KeyedRecord } from "./record.ts";
 import { Reserve } from "./reserve.ts";
 import { bounded, type DataFilter } from "./scope.ts";
 import { type CapturedKeys, type Known, RecordStore } from "./store.ts";
@@ -43,8 +43,6 @@ export function idempotencyLimits(
 }
 
 export class IdempotencyTable {
-  /** Whether snapshots include the scopes, which 0.2.0 cannot read. Replicas may differ in which scopes they know. */
-  storesScopes = false;
   /** Like `horizon`, but exact unless a checkpoint has omitted it. Not replicated. */
   evictedUpTo = -1;
   readonly tags: readonly [number];
@@ -64,7 +62,7 @@ export class IdempotencyTable {
     this.#limits = limits;
     this.#group = group;
     this.#files = files;
-    this.#store = new RecordStore(files, { tag, group, holdsItems: true });
+    this.#store = new RecordStore(files, { tag, group, holdsItems: false });
   }
 
   get size(): number {
@@ -75,7 +73,7 @@ export class IdempotencyTable {
     return this.#store.heldBytes + (this.#reserve?.heldBytes ?? 0);
   }
 
-  /** Replicated. Requires command level 6. */
+  /** Replicated. */
   get hasReserve(): boolean {
     return this.#reserve !== null;
   }
@@ -189,24 +187,21 @@ export class IdempotencyTable {
     return this.#store.captureKeys("position");
   }
 
-  /** Captures the current records. After one snapshot with `hasMetadata`, all must have it. */
-  snapshot(_position?: Position, hasMetadata = false): Items {
-    if (!hasMetadata) return new IdempotencyItems(this.#store.captureRecords(), this.storesScopes);
+  /** Captures the current records. */
+  snapshot(): Items {
     this.#store.release();
     return storeItems(this.#store);
   }
 
-  /** Loads a snapshot taken at `position`. */
+  /** Loads a snapshot taken at `position`. Before checkpoint version 5, it has whole records. */
   restore(position: Position, files: DataFiles, hasMetadata = false): Loader {
     const store = new RecordStore(files, { tag: this.tags[0], group: this.#group, holdsItems: !hasMetadata });
     const { index } = store;
-    let [last, hasScopes] = [start, hasMetadata];
+    let last = start;
     const finish = (): void => {
       this.#reserve?.close();
       [this.#files, this.#store, this.#reserve] = [files, store, null];
       this.evictedUpTo = this.assumedEvicted(position);
-      // After a restart, the node learns the cluster's level only a moment later.
-      this.storesScopes ||= hasScopes;
     };
     if (hasMetadata) return new StoreLoader(store, finish);
     return new IdempotencyLoader((record) => {
@@ -216,7 +211,6 @@ export class IdempotencyTable {
       if (!isNext || isKnown || index.size === this.#limits.countMax) return false;
       add(store, record.key, record);
       last = record.position;
-      hasScopes ||= record.scope !== undefined;
       return true;
     }, finish);
   }

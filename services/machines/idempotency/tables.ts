@@ -66,7 +66,6 @@ export class IdempotencyTables {
   readonly #limits: IdempotencyLimits;
   readonly #progress: Progress;
   #unsampled = 0;
-  #storesEvictions = false;
 
   constructor(
     home: GroupId,
@@ -84,26 +83,6 @@ export class IdempotencyTables {
     this.#losses = kv?.losses;
     this.#limits = limits;
     this.#progress = new Progress(mono);
-  }
-
-  /** From now on, checkpoints include the scopes. Call it once all nodes have command level 4. */
-  storeScopes(): void {
-    for (const table of this.#own.values()) table.storesScopes = true;
-  }
-
-  /** The same for what has been evicted, and command level 6. */
-  storeEvictions(): void {
-    this.#storesEvictions = true;
-  }
-
-  get storesEvictions(): boolean {
-    return this.#storesEvictions || this.#provesLevel6;
-  }
-
-  /** A resend, an arrival or a reserve does, although this node may not have learned of that level yet. */
-  get #provesLevel6(): boolean {
-    return (this.#adopted?.resendsEvictedUpTo ?? null) !== null || this.ofHome.hasReserve ||
-      [...this.#resent.values()].some(({ size, evictedUpTo }) => size > 0 || evictedUpTo >= 0);
   }
 
   get evictions(): Evictions {
@@ -131,12 +110,6 @@ export class IdempotencyTables {
       this.#adopted.gaps = gaps;
     }
     this.#progress.samples = samples;
-    this.#storesEvictions = true;
-  }
-
-  /** Whether only a checkpoint with metadata items can hold the records. */
-  get needsMetadata(): boolean {
-    return this.#adopted?.needsMetadata === true || this.#provesLevel6;
   }
 
   /** The number of idempotency keys, excluding adopted ones. */
@@ -191,7 +164,7 @@ export class IdempotencyTables {
   keep({ key, since, isFirst }: Keyed, record: IdempotencyRecord): void {
     const { position, outcome, scope } = record;
     const table = this.for(position);
-    // Only commands of level 6 have a bound, so all replicas begin at the same command.
+    // The bound is in the command, so all replicas begin at the same command.
     const opensReserve = !table.hasReserve && since !== undefined && holderNumber(key) !== 0;
     if (opensReserve && this.mayReserve && table === this.ofHome) table.openReserve();
     table.keep(key, record);

@@ -1,5 +1,5 @@
 /**
- * From command level 5, an idempotency key may name the tenant for which its caller acts. Different requests of two tenants
+ * An idempotency key may name the tenant for which its caller acts. Different requests of two tenants
  * may then have the same key. Equal requests with it are still one request, so a retry need not name the same tenant, or any.
  *
  * With a separate scope for each tenant, a retry would be applied twice after an upgrade, or after a refreshed JWT has changed a

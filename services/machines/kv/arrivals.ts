@@ -11,7 +11,7 @@ import { type Indexed, RangeIndex } from "../range_index.ts";
 export interface Arrival extends KeyRange {
   /** The group has owned the keys since this position. */
   readonly at: Position;
-  /** Null if the earlier changes cannot be followed, as after a move below command level 3. */
+  /** Null if the earlier changes cannot be followed, as after a recovery, or a move of a release before 0.2.0. */
   readonly source: GroupId | null;
 }
 

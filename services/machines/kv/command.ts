@@ -3,10 +3,10 @@
  *
  *   op u8 · condition u8 · (condition 3: version 10 bytes) · key length u16 · key · (put: type · value)
  *
- * Ops from 8 on are gated by command level (see call/levels/command_levels.ts). Their times are in microseconds:
+ * The times of the ops from 8 on are in microseconds:
  *
  *   put with a time to live, and add: the same as a put · time to live u53 (add: 0 for none)
- *   add with bounds (level 4): condition 4 · prefix · from length u16 · from · to length u16 · to · the rest of an add
+ *   add with bounds: condition 4 · prefix · from length u16 · from · to length u16 · to · the rest of an add
  *   renew: condition 3 · … · key · time to live u53
  *   erase, purge, and read lock: ranges u16 · each: from length u16 · from · has end u8 · to length u16 · to
  *   purge through, and purge entries: position 10 bytes · ranges, as for purge
@@ -37,11 +37,11 @@ export const opExpire = 12;
 /** A multi-group command that changes nothing. While it is parked, writes to its ranges wait. */
 export const opReadLock = 19;
 // 20 announces lost history: see losses.ts.
-/** Erases the old values of one range from the history. Command level 4. */
+/** Erases the old values of one range from the history. */
 export const opPurge = 30;
-/** A purge that leaves the history after a position alone. Command level 5. */
+/** A purge that leaves the history after a position alone. */
 export const opPurgeThrough = 31;
-/** Deletes the entries of one range up to a version, and ends the history of that range. Command level 6. */
+/** Deletes the entries of one range up to a version, and ends the history of that range. */
 export const opPurgeEntries = 32;
 export const ttlBytes = 7;
 

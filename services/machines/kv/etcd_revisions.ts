@@ -2,7 +2,7 @@
  * Counts the commands that change etcd's keys, whichever API they come from (docs/design/adapters.md). The first such change of a
  * command is preceded by a write of the counter's entry, and each written key gets the revision in its content type.
  *
- * No ordinary write starts the counter, since a replica of an older release would not do the same. One write of the counter for a
+ * No ordinary write starts the counter, since the writes in stored journals did not. One write of the counter for a
  * whole batch would save little, and the positions within the batch would have no revision.
  *
  * The entry may be on disk, so its value is also kept here, and in a checkpoint section: counter · heldFrom u53.

@@ -57,8 +57,6 @@ export const purgedRunsPerStep = 32;
 export class History {
   /** Cursors ignore these: they read only the changes that this group has made. */
   readonly arrivals = new Arrivals();
-  /** Whether checkpoints name the erased ranges, which 0.2.0 cannot read. If not, a restore drops the history up to them. */
-  storesErased = false;
   /** For the node's erasure, which empties it. */
   readonly remains: Remains[] = [];
   #changes: Changes;
@@ -99,7 +97,7 @@ export class History {
   get stored(): StoredHistory {
     const changes = this.#changes;
     changes.erased.trim(changes.oldest);
-    const erased = this.storesErased ? changes.erased.write() : null;
+    const erased = changes.erased.write();
     return { changes, large: this.#evictor.large, arrivals: this.arrivals.write(), erased };
   }
 
@@ -160,7 +158,7 @@ export class History {
 
   /** Keeps a reserve beyond the bound on bytes, from which the largest tenant's values are evicted first. */
   share(tenantOf: TenantOf | null): void {
-    this.#evictor.tenantOf = this.storesErased ? tenantOf : null;
+    this.#evictor.tenantOf = tenantOf;
   }
 
   /** Keeps the changes after a position beyond the bound on bytes, until the returned function is called. Erasures of `keys` wait too. */
@@ -235,7 +233,6 @@ export class History {
   /** Erases the values that this range has had before the current command, whatever keeps them. None was replaced after `through`. */
   purge(position: Position, { from, to }: KeyRange, through?: Position): void {
     const purge = { from, to, through: through ?? position };
-    this.storesErased = true;
     this.discard(position, purge, position.major);
     if (through !== undefined && comparePositions(through, this.oldest) <= 0) return;
     // With a record, the purge counts towards the bounds. One that was parked has its record already.
@@ -260,7 +257,6 @@ export class History {
       entries.delete();
       return address;
     });
-    this.storesErased = true;
     this.#refuse([{ ...range, through: position }]);
     for (const _ of this.#strip(range));
     for (const address of items) files.free(address);
@@ -509,7 +505,6 @@ export class History {
     this.#renewals = new Renewals(position);
     this.#touched = newest;
     this.#purging = this.#unpurged = null;
-    this.storesErased ||= (stored?.erased ?? null) !== null;
     this.#evictor.restart(this.#changes, stored?.large ?? null);
     this.arrivals.restore(stored?.arrivals ?? null);
     // All cursors move first, since one listener may take from the cursor of another.

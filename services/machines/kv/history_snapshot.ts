@@ -5,7 +5,7 @@
  *   name of the run closed last · latest position 10 bytes · open run: size u16 · records ·
  *   parked commands u32 · each: position 10 bytes ·
  *   large command: records from its first to the end u32 · its records u32 (0: none) · bytes u53 · index bytes u53 ·
- *   (if 2^15 is added to the evicted records, from command level 4: size u32 · erased ranges, see erased.ts) ·
+ *   (if 2^15 is added to the evicted records: size u32 · erased ranges, see erased.ts) ·
  *   arrivals (JSON, may be empty)
  *
  *   name: last position 10 bytes · ordinal u32

@@ -1,6 +1,6 @@
 /**
  * The stretches of a group's history that are lost (docs/design/recovery.md). Unlike the history, this is replicated state, so all
- * replicas refuse the same readers. The command that announces a loss has level 4:
+ * replicas refuse the same readers. The command that announces a loss:
  *
  *   op u8 · 0 u8 · cause u8 · epoch u32 · since 10 bytes · until 10 bytes, or zeros · revision u53
  */

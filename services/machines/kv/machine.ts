@@ -51,7 +51,8 @@ import { kvOutcomes, type KvResult, type Stored } from "./outcome.ts";
 import { type Former, HistoricalEntries } from "./historical_entries.ts";
 import { applyPurge } from "./purge.ts";
 import { applyErase, applyPurgeEntries, eraseRange } from "./range_deletion.ts";
-import { KvLoader, type KvState, OldKvLoader } from "./restore.ts";
+import { OldKvLoader } from "./legacy/loader.ts";
+import { KvLoader, type KvState } from "./restore.ts";
 import { KvItems } from "./snapshot.ts";
 import { refuseUnretained } from "./unretained.ts";
 
@@ -356,7 +357,7 @@ export class KvMachine implements Machine {
     const { deadlines, index } = this.#entries;
     const keys = deadlines.due(Math.min(position.major, until), expiredPerCommand, this.isHeld);
     for (const key of keys) {
-      // In a move below command level 3, a copy of another group's entry expires silently.
+      // In a move that a release before 0.2.0 has begun, a copy of another group's entry expires silently.
       if (!this.moves.isForeign(key)) this.erase(position, key);
       else if (index.find(key)) {
         this.history.drop(this.#entries);

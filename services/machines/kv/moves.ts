@@ -15,13 +15,13 @@
  * (`reclaim`). Then the target deletes its copies (`discard`). A group may take part in concurrent moves whose ranges
  * do not overlap.
  *
- * From command level 3, `open` and `hand over` name the source, so that watches can follow the keys. Entries then expire only
+ * `open` and `hand over` name the source, so that watches can follow the keys. Entries then expire only
  * in the group that owns them, since a watch must see that as a change.
  *
- * An edit of the configuration files moves no entries. From command level 6, the former owner of an empty range gives it up with `fence`,
+ * An edit of the configuration files moves no entries. The former owner of an empty range gives it up with `fence`,
  * and takes it back with `unfence`. Their numbers count edits, and not moves.
  *
- * Below command level 2, `begin` and `yield` stand for `open` and `hand over`. They allow one move at a time, and no cancel.
+ * In journals up to 0.1.1, `begin` and `yield` stand for `open` and `hand over`. They allow one move at a time, and no cancel.
  */
 import type { GroupId, Micros } from "../../../core/ids.ts";
 import type { Position } from "../../../core/position.ts";
@@ -43,11 +43,10 @@ export const opHandOver = 15;
 export const opReclaim = 16;
 export const opDiscard = 17;
 export const opCancel = 18;
-/** `remember` for records that may have a scope. Command level 4. */
+/** `remember` for records that may have a scope. */
 export const opRememberScoped = 22;
-/** `adopt` for many entries. Command level 4. */
+/** `adopt` for many entries. */
 export const opAdoptPage = 24;
-/** Command level 6. */
 export const opFence = 26;
 export const opUnfence = 27;
 export type MoveOp = OpsOf<typeof import("./moves.ts")>;
@@ -98,7 +97,7 @@ export function encodeStep(op: number, { from, to, number, attempt }: Move): Uin
 
 /**
  * The command for `open`, `hand over`, `cancel`, `reclaim` or `discard`: a step, then `settled` u32. No move with a number
- * up to `settled` has steps left in any group. From command level 3, the first two end with `source` u16.
+ * up to `settled` has steps left in any group. From 0.2.0, the first two end with `source` u16.
  */
 export function encodeConcurrentStep(op: number, move: Move, settled: number, source?: GroupId): Uint8Array {
   const step = encodeStep(op, move);
@@ -167,7 +166,7 @@ interface State {
   /** No move up to this number has steps left here, except `reclaim` and `discard`. */
   readonly done: number;
   /**
-   * The ranges being copied in after `open`. Absent if there are none, so that earlier releases store the same bytes.
+   * The ranges being copied in after `open`. Absent if there are none, since the stored bytes are hashed.
    */
   readonly incoming?: readonly (Move & MovedRange)[] | undefined;
   /** Moves above `done` that were completed or cancelled here. Absent if there are none. */

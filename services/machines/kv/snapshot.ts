@@ -3,10 +3,9 @@
  * change 10 bytes · entries u53 · bytes of their keys and values u53. The totals prove that nothing is missing.
  *
  * If keys have moved in or out, 2^52 is added to the bytes, and the move state follows: a blob of JSON. If entries
- * have deadlines, 2^51 is added, and their number u53 comes last. Without metadata items, the deadlines take its place, in key
+ * have deadlines, 2^51 is added, and their number u53 comes last. In state hashes and before checkpoint version 5, the deadlines take its place, in key
  * order: key length u16 · key · deadline u53, and 0 u16 at the end.
  * If history was lost, 2^50 is added, and the losses come first: size u32 · see losses.ts.
- * Versions without these features reject such a checkpoint.
  */
 import type { Position } from "../../../core/position.ts";
 import { positionBytes, type Writer } from "../../memory/bytes.ts";

@@ -21,8 +21,7 @@
  * changes nothing. Its result is stored under the idempotency key of a deletion, so that a retry refers to the same
  * generation.
  *
- * Nodes at command level 0 ignore `retain`. A log with a retention is therefore created with both commands, so that
- * every node knows the log and its group.
+ * A log with a retention is created with `create` and `retain`.
  */
 import type { GroupId } from "../../../core/ids.ts";
 import type { Position } from "../../../core/position.ts";
@@ -65,12 +64,9 @@ export const opWhich = 4;
 export const opSeal = 5;
 export const opCopy = 6;
 export const opRehome = 7;
-/** Command level 4. */
 export const opRemember = 8;
 export const opReplace = 9;
-/** Command level 5. */
 export const opCreateAtKey = 12;
-/** Command level 5. */
 export const opFence = 10;
 export const opSweep = 11;
 
@@ -250,7 +246,6 @@ export class Catalog implements Machine {
     return this.#state.hasMoved;
   }
 
-  /** Earlier releases have no catalog in the cluster's own group. */
   get isBlank(): boolean {
     return this.#isTarget && !this.#state.hasMoved && this.#state.entries.size === 0;
   }

@@ -10,7 +10,7 @@
  * A deleted log has home 0. In checkpoint version 2, an entry ends after the group. From version 5, the entries are items of
  * the data files instead.
  *
- * From command level 5, the fence of a group is stored like a deleted log, with its value as the number of deletions. So it is
+ * The fence of a group is stored like a deleted log, with its value as the number of deletions. So it is
  * checkpointed, compared and moved with the rest.
  */
 import type { GroupId } from "../../../core/ids.ts";

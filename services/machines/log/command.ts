@@ -13,7 +13,7 @@
  *
  * An append to several logs is one command; the replicas of each home group apply their part. If the groups vote,
  * each gets the other groups' logs with home 0 and no name. `begin` moves the start
- * of an empty log to a later offset. Nodes at command level 0 ignore it, so it requires a cluster without them.
+ * of an empty log to a later offset.
  */
 import type { GroupId } from "../../../core/ids.ts";
 import { Writer } from "../../memory/bytes.ts";
@@ -27,7 +27,7 @@ export const opTrim = 2;
 export const opBegin = 3;
 export const opDelete = 4;
 export const opAppendDated = 5;
-/** Command level 5; see floor.ts. */
+/** See floor.ts. */
 export const opExempt = 6;
 export const opSweep = 7;
 

@@ -1,7 +1,6 @@
 /**
  * One number that replaces many tombstones (docs/design/services.md#sweeping-tombstones). A log whose generation is below the
  * floor counts as deleted, unless the group has some state of it. Logs that exist but were never written are exempted first.
- * Only commands of level 5 create this state.
  */
 import type { DataFiles } from "../store/data_files.ts";
 import { floorTag } from "../store/metadata.ts";

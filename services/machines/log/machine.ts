@@ -30,7 +30,8 @@ import { type Extent, logOutcomes, type LogResult, type Offsets, type Refusal } 
 import { type Records, runOfItem } from "./records.ts";
 import type { LogsView } from "./view.ts";
 import { firstKept } from "./retention.ts";
-import { LogLoader, OldLogLoader } from "./restore.ts";
+import { OldLogLoader } from "./legacy/loader.ts";
+import { LogLoader } from "./restore.ts";
 import { logItems } from "./snapshot.ts";
 import { recordHeaderBytes, runBytes, type StoredRecord } from "./tail_run.ts";
 import { dateBytes, readDate, writeDate } from "./time.ts";
@@ -401,8 +402,8 @@ export class LogMachine implements Machine {
     return this.#logs.rows.keys(from);
   }
 
-  snapshot(_position?: Position, hasMetadata = false): Items {
-    return lazyItems(logItems(this.view(), hasMetadata));
+  snapshot(): Items {
+    return lazyItems(logItems(this.view()));
   }
 
   restore(position: Position, files: DataFiles, hasMetadata = false): ItemLoader {

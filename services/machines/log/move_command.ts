@@ -10,7 +10,7 @@
  *   deleted 2
  *   retention 3: as in catalog_items.ts
  *   queue 4:     a piece of the queue's state; see queue/transfer.ts
- *   rows 5:      a piece of its tables; see queue/row_copy.ts. Command level 5, like the next
+ *   rows 5:      a piece of its tables; see queue/row_copy.ts
  *   draft 6:     the same, from before the hand-over
  */
 import type { GroupId } from "../../../core/ids.ts";
@@ -34,9 +34,8 @@ export const opClear = 7;
 export const opCancel = 8;
 export const opReclaim = 9;
 export const opDiscard = 10;
-/** `remember` for records that may have a scope. Command level 4. */
+/** `remember` for records that may have a scope. */
 export const opRememberScoped = 11;
-/** Command level 4. */
 export const opAssign = 12;
 
 export const itemKinds = { records: 1, deleted: 2, retention: 3, queue: 4, rows: 5, draft: 6 } as const;

@@ -12,12 +12,8 @@ import type { LogsView } from "./view.ts";
 
 export const logHeadBytes = 1 + 7 + 7 + 4 + 4;
 
-export function* logItems(view: LogsView, hasMetadata: boolean): Generator<Uint8Array, void> {
-  // A replica may apply a sweep before its node has learned of command level 5.
-  for (const [key, value] of hasMetadata ? [] : view.floor.entries()) {
-    yield new Writer(logHeadBytes + key.length).u8(key.length).binary(key).u53(value).out;
-  }
-  for (const name of hasMetadata ? view.namesWithTail() : view.names()) {
+export function* logItems(view: LogsView): Generator<Uint8Array, void> {
+  for (const name of view.namesWithTail()) {
     const { first, next, tail: { count, data } } = view.extract(name)!;
     yield new Writer(logHeadBytes + name.length).u8(name.length).binary(name).u53(first).u53(next).u32(count)
       .u32(data.byteLength).out;

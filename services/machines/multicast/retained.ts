@@ -8,7 +8,7 @@
  *
  *   item head: service u8 · position 10 bytes          item body: that of the command
  *   checkpoint section: evicted up to 10 bytes · messages u32
- *   from command level 5, if 2^31 is added to `messages`: · quiet spans u16 · two positions for each
+ *   if 2^31 is added to `messages`: · quiet spans u16 · two positions for each
  */
 import { comparePositions, latest, type Position, start } from "../../../core/position.ts";
 import { positionBytes, Reader, Writer } from "../../memory/bytes.ts";
@@ -41,8 +41,6 @@ function sizeWith(spans: number): number {
 }
 
 export class RetainedMessages implements State {
-  /** Whether snapshots include the quiet spans, which 0.3.0 cannot read. */
-  storesSpans = false;
   readonly #quiet = new QuietSpans();
   readonly #limits: RetainedLimits;
   readonly #writer = new Writer(0);
@@ -118,7 +116,7 @@ export class RetainedMessages implements State {
 
   snapshot(): Items {
     const [evictedUpTo, count] = [this.#evictedUpTo, this.#count];
-    const spans = this.storesSpans ? [...this.#quiet.all] : [];
+    const spans = [...this.#quiet.all];
     let size = spans.length > 0 ? sizeWith(spans.length) : sectionBytes;
     return {
       next: () => size,
@@ -165,8 +163,6 @@ export class RetainedMessages implements State {
           this.#evictedUpTo = position;
         }
         this.#quiet.all = spans;
-        // After a restart, the node learns the cluster's level only a moment later.
-        this.storesSpans ||= spans.length > 0;
       },
     };
   }

@@ -3,7 +3,7 @@
  *
  *   decisions u16 · each: id · 0 abort, 1 commit, 2 void, 3 withdrawn u8 · (withdrawn: groups u16 · each u16)
  *   progress u16 · each: group u16 · service u8 · up to 10 bytes · open u32 · each: position 10 bytes
- *   fence, if any (command level 6): group u16 · rank u53 · is closed u8
+ *   fence, if any: group u16 · rank u53 · is closed u8
  *   id: position 10 bytes · origin 7 bytes
  */
 import type { GroupId } from "../../../core/ids.ts";
@@ -17,7 +17,7 @@ export interface Decision extends CommandId {
   readonly commits: boolean;
   /** It aborts because some group has not voted, so the votes of the others are no result. */
   readonly isVoid?: boolean;
-  /** Present for a withdrawal (command level 6): the groups that the earlier commands wait for. */
+  /** Present for a withdrawal: the groups that the earlier commands wait for. */
   readonly blockedBy?: readonly GroupId[];
 }
 

@@ -1,5 +1,5 @@
 /**
- * Replays or discards one dead letter, wherever it is ahead of the cursor. Command level 6:
+ * Replays or discards one dead letter, wherever it is ahead of the cursor:
  *
  *   clear: 37 · as op 36 of letters.ts up to the count of jobs, which is 0 or 1, with the cursor that was read · total 7 bytes ·
  *            the letter's offset and fingerprint 7 bytes each · the job

@@ -9,7 +9,7 @@
  *   seek:   4 · names · is tail u8 · offset, or records before the tail, 7 bytes · unfinished u16 · each: offset 7 bytes
  *   names:  log (length u8 · name) · consumer (length u8 · name)
  *
- * Command level 2. The first three replace the ops above, whose effect must stay as it is for old journals:
+ * From 0.1.2. The first three replace the ops above, whose effect must stay as it is for old journals:
  *
  *   take:    5 · as 1
  *   settle:  6 · as 2; a `fail` may be followed by a second record, and is disposition 5 then. Without a
@@ -20,12 +20,12 @@
  *   append: 10 · log · delay in µs 7 bytes · records u16 · the body of a log's append
  *   delay:  11 · log · records u16 · each: offset, due timestamp 7 bytes each
  *
- * Command level 3:
+ * From 0.2.0:
  *
  *   take:     12 · names · the last timestamp at which it applies 7 bytes · the rest of 5
  *   postpone: 13 · names (no consumer: the log's delays) · µs 7 bytes · records as in 11, with their old due timestamps
  *
- * Command level 5. These keep waiting jobs in tables (tables.ts), where their number has no limit:
+ * From 0.4.0. These keep waiting jobs in tables (tables.ts), where their number has no limit:
  *
  *   append:   14 · log · timing · the body of a log's append
  *   cancel:   15 · log · id
@@ -38,13 +38,13 @@
  *   drop:     22 · as 9. Deletes the kept jobs below the offset, as a step of a large trim
  *   timing:   delay in µs, due timestamp 7 bytes each · id (length u8 · UTF-8)
  *
- * Command level 6:
+ * From 0.5.0:
  *
  *   take:   33 · names · the last timestamp at which it applies 7 bytes · flags u8 · the rest of 5
  *   forget: 34 · names. The log remembers the name
  *   settle: 16 with the dispositions 6 (start) and 7 (postpone), each followed by µs 7 bytes
  *
- * Logs are identified by their stored names.
+ * Logs are identified by their stored names. Ops 1, 2, 4 to 6, 10 to 12, 20 and 24 occur only in the journals of earlier releases.
  */
 import type { Micros } from "../../../core/ids.ts";
 import { type Reader, Writer } from "../../memory/bytes.ts";
@@ -125,7 +125,7 @@ export type Disposition =
   }
   /** Redelivers the record after this delay, without counting this attempt. */
   | { readonly kind: "postpone"; readonly offset: number; readonly lease: number; readonly micros: number }
-  /** Redelivers the record after this delay. Only `opSettleV3` carries the reason. */
+  /** Redelivers the record after this delay. Ops 2 and 6 have no reason. */
   | {
     readonly kind: "retry";
     readonly offset: number;
@@ -178,11 +178,7 @@ export function encodeTake(
   by: Micros | null = null,
   flags = 0,
 ): Uint8Array {
-  const writer = flags !== 0
-    ? begin(opTakeFlagged, log, consumer, 19).u53(by ?? Number.MAX_SAFE_INTEGER).u8(flags)
-    : by === null
-    ? begin(opTakeV2, log, consumer, 11)
-    : begin(opTakeBy, log, consumer, 18).u53(by);
+  const writer = begin(opTakeFlagged, log, consumer, 19).u53(by ?? Number.MAX_SAFE_INTEGER).u8(flags);
   return writer.u16(limit).u53(leaseMicros).u16(triesMax).out;
 }
 
@@ -198,17 +194,17 @@ export function encodeSettle(
   consumer: string,
   deadLetterLog: string,
   all: readonly Disposition[],
-  op: number = opSettleV2,
+  _op?: typeof opSettleV3,
 ): Uint8Array {
-  const size = all.reduce((sum, disposition) => sum + 15 + extraBytes(disposition, op), 0);
-  const writer = begin(op, log, consumer, 3 + deadLetterLog.length + size);
+  const size = all.reduce((sum, disposition) => sum + 15 + extraBytes(disposition), 0);
+  const writer = begin(opSettleV3, log, consumer, 3 + deadLetterLog.length + size);
   writer.u8(deadLetterLog.length).binary(deadLetterLog).u16(all.length);
   for (const disposition of all) {
     const records = deadLettersOf(disposition);
     const kind = records.length > 1 ? "fail-with-original" : disposition.kind;
     writer.u53(disposition.offset).u53(disposition.lease).u8(dispositions.indexOf(kind));
     if ("micros" in disposition) writer.u53(disposition.micros);
-    if (disposition.kind === "retry" && op === opSettleV3) {
+    if (disposition.kind === "retry") {
       writer.u16(disposition.reason?.byteLength ?? 0);
       if (disposition.reason !== undefined) writer.bytes(disposition.reason);
     }
@@ -228,8 +224,8 @@ export function deadLettersOf(disposition: Disposition): readonly Content[] {
     : [disposition.record, disposition.original];
 }
 
-function extraBytes(disposition: Disposition, op: number): number {
-  if (disposition.kind === "retry" && op === opSettleV3) return 9 + (disposition.reason?.byteLength ?? 0);
+function extraBytes(disposition: Disposition): number {
+  if (disposition.kind === "retry") return 9 + (disposition.reason?.byteLength ?? 0);
   if ("micros" in disposition) return 7;
   return deadLettersOf(disposition).reduce(
     (sum, { type, bytes }) => sum + 4 + typeBytes(type) + bytes.byteLength,
@@ -260,7 +256,7 @@ export function encodeTrimFinished(log: string, offset: number): Uint8Array {
   return beginForLog(opTrimFinished, log, 7).u53(offset).out;
 }
 
-/** `append`: the log's command for these `records`, with room for its header. */
+/** Only for the fingerprints of requests, which are stored. `append`: the log's command for these `records`, with room for its header. */
 export function encodeAppendDelayed(
   log: string,
   micros: number,
@@ -304,12 +300,12 @@ export function encodeTrimKeeping(log: string, offset: number, rows: Uint8Array)
   return beginForLog(opTrimKeeping, log, 7 + rows.byteLength).u53(offset).bytes(rows).out;
 }
 
-export function encodeRestoreRows(log: string, rows: Uint8Array, op: number = opRestoreRows): Uint8Array {
-  return beginForLog(op, log, rows.byteLength).bytes(rows).out;
+export function encodeRestoreRows(log: string, rows: Uint8Array): Uint8Array {
+  return beginForLog(opRestoreRowsV2, log, rows.byteLength).bytes(rows).out;
 }
 
-export function encodeDelay(log: string, dues: readonly Due[], op: number = opDelay): Uint8Array {
-  return writeDues(beginForLog(op, log, 2 + 14 * dues.length), dues).out;
+export function encodeDelay(log: string, dues: readonly Due[]): Uint8Array {
+  return writeDues(beginForLog(opDelayJobs, log, 2 + 14 * dues.length), dues).out;
 }
 
 export function encodePostpone(

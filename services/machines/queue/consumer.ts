@@ -27,7 +27,7 @@ export interface Open {
 
 /** The maximum of open records per consumer. At this limit, it gets only redeliveries. */
 export const openMax = 10_000;
-/** Below level 5, a log may have this many records whose delivery is delayed. They do not count towards `openMax`. */
+/** A log may have this many delays of legacy/bounded_delays.ts, and one call may set as many. They do not count towards `openMax`. */
 export const delayedMax = 50_000;
 
 export interface QueueStats {

@@ -55,7 +55,7 @@ export function delayJobs(
   );
   for (const [offset, due] of dues) {
     if (offset < first || due <= now) continue;
-    // A delay from before level 5 stays where it is.
+    // A delay of legacy/bounded_delays.ts stays where it is.
     if (state.delays.get(log)?.keyOf(offset) !== undefined) state.delays.edit(log)!.set(offset, due);
     else jobs.delay(offset, due, now);
     // A consumer may have reached it without a take.

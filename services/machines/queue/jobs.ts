@@ -21,7 +21,7 @@ import { offsetOf, type QueueRow, type Table, type TableKind, tableOf } from "./
 export const rowsPerStep = 1_024;
 /** With more waiting jobs than this, due retries take turns with new jobs instead of preceding them. */
 export const crowdedFrom = 1_000;
-/** Precedes the name of a schedule in the table `ids`. UTF-8 never has this byte, and 0.4.0 can restore such a row. */
+/** Precedes the name of a schedule in the table `ids`. UTF-8 never has this byte. */
 export const scheduledMark = "\xff";
 /** The text of the waiting row of a postponed job. Without an attempt, it would pass for a delayed one. */
 export const postponedMark = "p";

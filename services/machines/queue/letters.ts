@@ -8,7 +8,7 @@
  *   replay: 24 · log · consumer · dead-letter log · round, cleared, next 7 bytes each · anchor · jobs u16 · each:
  *             offset 7 bytes · length u32 · record (see kept.ts)
  *
- * Command level 6:
+ * Only the journals of 0.4.0 have that op. Its successor:
  *
  *   replay: 36 · as 24. Before the jobs: the range of offsets whose rows in cleared.ts stay, 7 bytes each. After each job: its text in
  *             the table `ids` (length u8), which may be empty
@@ -19,7 +19,7 @@ import type { Reader } from "../../memory/bytes.ts";
 import { readRecord, type StoredRecord } from "../log/tail_run.ts";
 import { badRequest } from "../machine.ts";
 import { keepCleared, type OffsetRange } from "./cleared.ts";
-import { beginForLog, opReplay, opReplayV2 } from "./command.ts";
+import { beginForLog, opReplayV2 } from "./command.ts";
 import { encodeKept, isRecord } from "./kept.ts";
 import type { QueueResult, Target } from "./result.ts";
 import type { RowsView } from "./rows.ts";
@@ -75,16 +75,15 @@ export function countLetter(target: Target, name: string, failures: string, offs
   storeLetters(target, name, failures, { ...cursor, total: total + 1 });
 }
 
-/** With `kept`, it needs level 6. */
 export function encodeReplay(
   log: string,
   name: string,
   failures: string,
   cursor: Cursor,
   jobs: readonly ReplayedJob[],
-  kept?: OffsetRange,
+  kept: OffsetRange,
 ): Uint8Array {
-  return encodeLettersOp(kept ? opReplayV2 : opReplay, log, { name, failures, cursor }, kept ?? [], jobs);
+  return encodeLettersOp(opReplayV2, log, { name, failures, cursor }, kept, jobs);
 }
 
 /** `numbers` precede the jobs. */
@@ -95,9 +94,9 @@ export function encodeLettersOp(
   numbers: readonly number[],
   jobs: readonly ReplayedJob[],
 ): Uint8Array {
-  const [records, hasNames] = [jobs.map(encodeKept), op !== opReplay];
+  const records = jobs.map(encodeKept);
   const size = jobs.reduce(
-    (sum, { names = "" }, at) => sum + 11 + records[at]!.byteLength + (hasNames ? 1 + names.length : 0),
+    (sum, { names = "" }, at) => sum + 12 + records[at]!.byteLength + names.length,
     7 * numbers.length,
   );
   const writer = beginForLog(op, log, 26 + name.length + failures.length + anchor.length + size);
@@ -105,8 +104,7 @@ export function encodeLettersOp(
   writer.u53(round).u53(cleared).u53(next).u8(anchor.length).binary(anchor).u16(jobs.length);
   for (const number of numbers) writer.u53(number);
   jobs.forEach(({ offset, names = "" }, at) => {
-    writer.u53(offset).u32(records[at]!.byteLength).bytes(records[at]!);
-    if (hasNames) writer.u8(names.length).binary(names);
+    writer.u53(offset).u32(records[at]!.byteLength).bytes(records[at]!).u8(names.length).binary(names);
   });
   return writer.out;
 }

@@ -72,9 +72,9 @@ const outcomes: Outcomes = {
 };
 
 export type { QueueStats };
-export type { DispositionResult, LeasedRecord, QueueResult, Running, TooManyDelays } from "./result.ts";
+export type { DispositionResult, LeasedRecord, QueueResult, Running } from "./result.ts";
 
-/** Ops of level 5. The reader is after the name of the log, which this group serves. */
+/** The reader is after the name of the log, which this group serves. */
 const handlers: Readonly<Record<number, (target: Target, reader: Reader) => QueueResult>> = {
   [command.opAppendJobs]: appendJobs,
   [command.opCancel]: cancelJob,

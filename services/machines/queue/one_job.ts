@@ -1,5 +1,5 @@
 /**
- * The state of one job of one consumer, and the command that changes it (level 6).
+ * The state of one job of one consumer, and the command that changes it.
  *
  *   change: 32 · log · consumer · offset 7 bytes · action u8 (0: run now, 1: cancel)
  */

@@ -1,5 +1,5 @@
 /**
- * Gives jobs the state that they have in a backup (docs/reference/backups.md#queues). Command level 6:
+ * Gives jobs the state that they have in a backup (docs/reference/backups.md#queues):
  *
  *   begin: 39 · log · mode u8 · end, known 7 bytes each
  *   place: 40 · log · consumer · keeps u8 · from, end 7 bytes each
@@ -184,7 +184,7 @@ function restoreRow(target: Target, row: WholeRow): void {
     case "reasons":
     case "endings":
       return;
-    // Only commands of level 6 add these.
+    // Op 20 cannot add these.
     case "forgotten":
     case "restoring":
       return;

@@ -37,7 +37,7 @@ export function evictMarks(rows: QueueRows, log: string, newest: number, marksMa
     if (text.startsWith(scheduledMark)) {
       MARK: mark?.("schedule: oldest mark evicted");
       rows.delete(ids, key);
-      // A restore below level 6 has taken it for an id.
+      // A restore with op 20 has taken it for an id.
       rows.delete(offsets, text);
     } else followsIds = true;
   }

@@ -6,9 +6,6 @@
  *   unschedule: 29 · log · name
  *   slot:       30 · log · name · the expected progress · the new progress · body
  *   progress:   the fields of `Progress` in their order, 7 bytes each
- *
- * Command level 6:
- *
  *   slot:       31 · as 30, with `Recorded` before the body: runs (count u8 · each: first and last slot, 7 bytes each) · marksMax u32
  *   schedule:   41 · as 28; the name may contain ":" and "/"
  *   restore:    42 · as 20; it also takes such names, and the marks of schedule_marks.ts
@@ -51,14 +48,14 @@ export type Run = readonly [firstMs: number, lastMs: number];
 /** As many as fit in a row. */
 export const runsMax = 5;
 
-/** What a slot that makes a job records from level 6 on. */
+/** What a slot that makes a job records. */
 export interface Recorded {
   readonly runs: readonly Run[];
   /** How many jobs of the log may show their schedule afterwards. */
   readonly marksMax: number;
 }
 
-/** Whether the name needs command level 6. */
+/** Whether ops 20 and 28 refuse the name. */
 export function isWideName(name: string): boolean {
   return !consumerName.test(name);
 }
@@ -69,7 +66,7 @@ export function runsOf({ numbers }: Pick<QueueRow, "numbers">): Run[] {
   return runs;
 }
 
-/** For a backup, since earlier releases would not restore a schedule that has runs. */
+/** A backup has no runs. */
 export function withoutRuns(row: WholeRow): WholeRow {
   return row.kind === "schedules" ? { ...row, numbers: row.numbers.slice(0, progressFields) } : row;
 }

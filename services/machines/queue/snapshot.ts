@@ -4,10 +4,10 @@
  *   consumer: size u32 · log (length u8 · name) · consumer (length u8 · name) · next 7 bytes ·
  *             done, retried, failed 7 bytes each · unfinished records, each:
  *             offset, lease, due 7 bytes each · tries u16 · state u8
- *   state:    is back 1 bit (the lowest) · is unstarted 1 bit · crashes 6 bits. Only level 6 commands set the last two
+ *   state:    is back 1 bit (the lowest) · is unstarted 1 bit · crashes 6 bits
  *   end:      0 u32 · last lease 7 bytes
  *
- * Only level 2 commands create the following items, which 0.1.1 rejects. A changed layout needs a new kind.
+ * The following items have kinds. A changed layout needs a new kind.
  *
  *   since:    size u32 · 0 u8 · kind 1 u8 · log · consumer · timestamp 7 bytes (after the item of its consumer)
  *   delays:   size u32 · 0 u8 · kind 2 u8 · log · records, each: offset, due 7 bytes each

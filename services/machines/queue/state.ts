@@ -18,7 +18,7 @@ const waitingBytes = 112;
 export interface QueuesView {
   /** By `consumerKey`. */
   readonly consumers: ObjectView<Consumer>;
-  /** Each log's delays from before level 5, keyed by their due time. No heap is empty. */
+  /** Each log's delays of legacy/bounded_delays.ts, keyed by their due time. No heap is empty. */
   readonly delays: ObjectView<OffsetHeap>;
   readonly rows: RowsView;
   /** The timestamp of the last command that granted a lease, or that added a consumer or a delay. */

@@ -1,5 +1,5 @@
 /**
- * The tables in which a queue keeps whatever may grow without a fixed limit. Only commands of level 5 fill them. Each row is an item of
+ * The tables in which a queue keeps whatever may grow without a fixed limit. Each row is an item of
  * the data files, and has the same bytes in a move:
  *
  * Each consumer has a table of its own. One table with a cursor for each consumer would not work, because retries belong to one
@@ -40,7 +40,7 @@ const layouts = {
   ids: { code: 5, isByOffset: true, numbers: 0 },
   /** By name. The first number is the next slot, by which those of all logs are indexed. */
   schedules: { code: 6 },
-  /** Level 6. By the name of a consumer: when it was forgotten. It is the log's only table that says nothing about jobs. */
+  /** By the name of a consumer: when it was forgotten. It is the log's only table that says nothing about jobs. */
   forgotten: { code: 7, numbers: 1 },
   /** Jobs that the consumer has reached, and that were not due. The last two numbers are `lease` and `tries` of `Open`. */
   waiting: { code: 16, isOfConsumer: true, isByOffset: true, numbers: 4, isTimed: true },
@@ -52,15 +52,15 @@ const layouts = {
   letters: { code: 19, isOfConsumer: true, numbers: 4 },
   /** One row, while the consumer takes over kept jobs: the first offset, the next one and the end. See `Jobs.inherit`. */
   inherits: { code: 20, isOfConsumer: true, numbers: 3 },
-  /** Level 6. Records that the consumer has yet to reach, and that were cancelled for it alone. The due time is that of their delay. */
+  /** Records that the consumer has yet to reach, and that were cancelled for it alone. The due time is that of their delay. */
   skipped: { code: 21, isOfConsumer: true, isByOffset: true, numbers: 2, isTimed: true },
   /** As `skipped`, for records whose delay does not apply to the consumer. */
   hastened: { code: 22, isOfConsumer: true, isByOffset: true, numbers: 2, isTimed: true },
-  /** Level 6. Dead letters ahead of the cursor that were replayed or discarded; see cleared.ts. */
+  /** Dead letters ahead of the cursor that were replayed or discarded; see cleared.ts. */
   cleared: { code: 23, isOfConsumer: true, numbers: 1 },
-  /** Level 6. By dead-letter log: up to this timestamp, letters from before the consumer's creation are its own; see queue/letter_backup.ts. */
+  /** By dead-letter log: up to this timestamp, letters from before the consumer's creation are its own; see queue/letter_backup.ts. */
   adopted: { code: 24, isOfConsumer: true, numbers: 1 },
-  /** Level 6. See restoring.ts. */
+  /** See restoring.ts. */
   restoring: { code: 38, isOfConsumer: true, numbers: 1 },
 } as const satisfies Record<string, Layout>;
 

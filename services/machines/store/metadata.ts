@@ -2,8 +2,7 @@
  * Metadata items: state other than entries and records that is stored in the data files, so that checkpoints need not write it
  * whole (docs/design/store.md). The first byte of the head is a tag instead of a service number.
  *
- * They are written at every command level, but only checkpoints of version 5 refer to them. Earlier versions mark them as dead and
- * have whole sections, whose loaders add the items again. State checks and backups never see them.
+ * Checkpoints before version 5 have whole sections instead, whose loaders add the items. State checks and backups never see them.
  */
 
 export const firstTag = 64;

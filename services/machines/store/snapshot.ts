@@ -5,8 +5,8 @@
  *   bytes added u53 · bytes freed u53 · full files u32 · each: id 16 bytes · items u32 · a bit for each that is not needed
  *   items of the last file u32 · each: size u32 · item (size 0: not needed)
  *
- * With history, each bitmap is followed by one of the retained items, and 2^31 is added to the size of a retained item of
- * the last file. Without it, retained items count as not needed.
+ * Each bitmap is followed by one of the retained items, and 2^31 is added to the size of a retained item of the last file.
+ * Checkpoint version 3 has neither.
  */
 import { assert } from "../../../core/assert.ts";
 import { binaryString, Reader, readU32, type Writer } from "../../memory/bytes.ts";
@@ -28,11 +28,9 @@ export class FilesItems implements Items {
   /** What comes next: the head, a file by its index, or an item of the last. */
   #at: "head" | number = "head";
   #item = 0;
-  readonly #hasHistory: boolean;
 
-  constructor(files: DataFiles, hasHistory: boolean, hasMetadata: boolean) {
-    this.#hasHistory = hasHistory;
-    const { files: extracts, grown, freed } = files.extract(hasMetadata);
+  constructor(files: DataFiles) {
+    const { files: extracts, grown, freed } = files.extract(true);
     this.files = extracts;
     this.#grown = grown;
     this.#freed = freed;
@@ -45,7 +43,7 @@ export class FilesItems implements Items {
   next(): number {
     if (this.#at === "head") return headBytes;
     if (this.#at < this.files.length - 1) {
-      return idBytes + 4 + (this.#hasHistory ? 2 : 1) * this.files[this.#at]!.dead.byteLength;
+      return idBytes + 4 + 2 * this.files[this.#at]!.dead.byteLength;
     }
     if (this.#at === this.files.length - 1) return 4;
     return this.#item === this.#last.count ? 0 : 4 + this.#size();
@@ -59,8 +57,7 @@ export class FilesItems implements Items {
       const { file, count, dead, retained } = this.files[this.#at++]!;
       assert(file.stored !== null, "Cannot write a checkpoint: one of its data files is not on the disk");
       for (let at = 0; at < idBytes; at++) writer.u8(parseInt(file.stored.id.slice(2 * at, 2 * at + 2), 16));
-      writer.u32(count).bytes(dead);
-      if (this.#hasHistory) writer.bytes(retained);
+      writer.u32(count).bytes(dead).bytes(retained);
     } else if (this.#at === this.files.length - 1) {
       writer.u32(this.#last.count);
       this.#at++;
@@ -85,7 +82,7 @@ export class FilesItems implements Items {
   }
 
   #isRetained(): boolean {
-    return this.#hasHistory && isMarked(this.#last.retained, this.#item);
+    return isMarked(this.#last.retained, this.#item);
   }
 }
 

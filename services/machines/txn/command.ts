@@ -12,35 +12,33 @@
  *   list 7:   end u8 · (to: length u16 · text) · limit u16
  *   content:  length u32 · type · bytes
  *
- * Kinds of command level 2 are the same, followed by one more field:
+ * These extend the kinds above by one more field:
  *
  *   exact number 8: ttl 7 bytes (0: none)
  *   limited get 9, limited list 10: most bytes that the whole transaction may read u32
  *   add 11 (a put, whose key is the prefix): suffix length u16 · text
  *
- * These are new at that level:
- *
  *   unchanged 12: end u8 · (to) · since 10 bytes · count 7 bytes
  *   erase 13:     end u8 · (to)
  *
- * Level 3 extends the last one, and adds updates (see updates.ts) and the operations of the etcd adapter:
+ * An extension of the last one, updates (see updates.ts) and the operations of the etcd adapter:
  *
  *   numbered erase 14: index u16 · count u16
  *   update 15:         rule u8 · ttl 7 bytes (0: none) · content · known u8 · (version 10 bytes · head)
  *   etcd 16:           action (see etcd_action.ts) · known u8 · (version 10 bytes · head)
  *
- * Level 4 extends kinds 12 and 2:
+ * Extensions of kinds 12 and 2:
  *
  *   unrenewed 17: sum of the deadlines 7 bytes
  *   put that keeps the TTL 18: no further field
  *
- * and kind 11:
+ * and of kind 11:
  *
  *   add with bounds 24: from (length u16 · text) · to (length u16 · text)
  *
- * Level 5 adds the operations on jobs, kinds 25 to 27: see job_command.ts. Kind 28 is a dead letter, with the fields of 5.
+ * Kinds 25 to 27 are the operations on jobs: see job_command.ts. Kind 28 is a dead letter, with the fields of 5.
  *
- * From level 6, a part ends with the byte 1 if another group's part has a range: see parking/withdrawal.ts.
+ * A part ends with the byte 1 if another group's part has a range: see parking/withdrawal.ts.
  */
 import type { GroupId, Micros } from "../../../core/ids.ts";
 import { formatPosition, type Position } from "../../../core/position.ts";

@@ -4,10 +4,10 @@
  * command carries what its proposer read.
  *
  *   number: key length u16 · key · version 10 bytes · value f64
- *   head:   0xffff u16 · length of the rest u16 · key length u16 · key · version 10 bytes · head (from command level 3)
+ *   head:   0xffff u16 · length of the rest u16 · key length u16 · key · version 10 bytes · head
  *   ends with a key length of 0
  *
- * The command that trims it is a transaction without operations (from command level 5): 0 u16 · entries to keep u32
+ * The command that trims it is a transaction without operations: 0 u16 · entries to keep u32
  */
 import { comparePositions, type Position } from "../../../core/position.ts";
 import { binaryBytes, positionBytes, Reader, Writer } from "../../memory/bytes.ts";
@@ -67,7 +67,7 @@ export class Counters {
 
   /**
    * Call it after a transaction, whose later operations may have been validated with the oldest entries. `isHeld`: a
-   * parked command touches the key. It is not evicted, since a commit vote may depend on it. As in 0.1.2, a
+   * parked command touches the key. It is not evicted, since a commit vote may depend on it. A
    * surplus of such keys stays until the next transaction that computes something.
    */
   evict(isHeld: (key: string) => boolean): void {

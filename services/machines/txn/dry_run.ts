@@ -208,7 +208,7 @@ function listed(
   return page instanceof Promise ? page.then(merged) : merged(page);
 }
 
-/** Results are kept under idempotency keys, so those of level 1 must stay as they are. */
+/** Results are kept under idempotency keys, so those of the commands of 0.1.1 must stay as they are. */
 export function countedDone({ kind, number, exact }: NumberOperation, { value, deadline }: Counted): Done {
   return exact === undefined || deadline === null
     ? { kind, number, value }

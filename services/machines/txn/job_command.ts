@@ -1,5 +1,5 @@
 /**
- * The operations of a transaction on jobs, after the head that command.ts describes. They need command level 5.
+ * The operations of a transaction on jobs, after the head that command.ts describes.
  *
  *   done 25:    consumer (length u8 · name) · offset, lease 7 bytes each · dead-letter log (length u8 · name; may be empty)
  *   enqueue 26: timing (see queue/command.ts) · content

@@ -85,7 +85,7 @@ export function combine(how: How, before: number, operand: number): number | nul
   return isSafe(sum) && isEqual(decimalOf(String(sum)), exact) ? sum : null;
 }
 
-/** The arithmetic of commands of level 1, which old journals contain. It rounds. */
+/** The arithmetic of the commands in journals up to 0.1.1. It rounds. */
 export function combineRounding(how: How, before: number, operand: number): number {
   if (how !== "sum") return Math[how](before, operand);
   // JSON has no infinity, so an overflow would leave the entry without a number.

@@ -23,7 +23,6 @@ export async function changeJob(
   const what = (): string => `${action} a job of log "${log}"`;
   checkTimed(context, what());
   const [{ offset, owner }, options] = [parseJobKey(key), withoutConsistency(given)];
-  await context.upgraded.check(what, options, 6);
   // Each repeat follows a change of the job by another caller or a worker.
   for (;;) {
     const { job, found } = await QueueReader.read(context, log, options, what, async (reader) => {

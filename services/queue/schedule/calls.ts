@@ -9,20 +9,17 @@ import { parseValue } from "../../call/arguments/values.ts";
 import { findToRead, orderFor, withoutConsistency } from "../../log/find.ts";
 import { parseScheduleName } from "../../log/names.ts";
 import { queueService } from "../../machines/command.ts";
-import { opRestoreRows, opRestoreRowsV2 } from "../../machines/queue/command.ts";
 import type { QueueResult } from "../../machines/queue/result.ts";
-import { isMark } from "../../machines/queue/schedule_marks.ts";
 import {
   encodeSchedule,
   encodeScheduled,
   encodeUnschedule,
   hashOf,
-  isWideName,
   progressOf,
   scheduledBytesMax,
   schedulesMax,
 } from "../../machines/queue/schedules.ts";
-import { type QueueRow, tableOf, type WholeRow } from "../../machines/queue/tables.ts";
+import { type QueueRow, tableOf } from "../../machines/queue/tables.ts";
 import { dialectWarning } from "./dialects.ts";
 import { scheduleTimeMs, slotsOf } from "./slots.ts";
 import { newRuleOf, refuseTiming, timingOfRule } from "./timing.ts";
@@ -40,7 +37,6 @@ export async function declareSchedule(
   const [key, rule, options] = [parseScheduleName(name), newRuleOf(timing), withoutConsistency(given)];
   const valueBytesMax = Math.min(scheduledBytesMax, context.limits.valueBytesMax);
   const body = encodeScheduled(parseValue(value, context.cbor, { ...context.limits, valueBytesMax }));
-  await checkNameLevel(context, key, what, options);
   for (const marginMs of marginsMs) {
     const { name: stored, home, replica: { applied } } = await findToRead(context, log, options, what);
     const row = context.replicas.queue(home).machine.rows.get(tableOf(stored, "schedules"), key);
@@ -106,33 +102,6 @@ export async function deleteSchedule(
     options,
   });
   return { existed: result.kind === "deleted" && result.existed, position: formatPosition(position) };
-}
-
-/** The op that restores these rows of a backup. Below level 6, only the first job of each schedule shows it. */
-export async function restoringOp(
-  context: Context,
-  rows: readonly WholeRow[],
-  what: () => string,
-  options: CallOptions | undefined,
-): Promise<number> {
-  const wide = rows.find(({ kind, key }) => kind === "schedules" && isWideName(key));
-  if (wide !== undefined) {
-    await checkNameLevel(context, wide.key, () => `${what()} with schedule "${wide.key}"`, options);
-  }
-  const isNew = wide !== undefined || rows.some(isMark) && await context.upgraded.supports(6, options);
-  return isNew ? opRestoreRowsV2 : opRestoreRows;
-}
-
-/** Ordering the command would be refused too, but without naming the cause. */
-async function checkNameLevel(
-  { upgraded }: Context,
-  name: string,
-  what: () => string,
-  options: CallOptions | undefined,
-): Promise<void> {
-  if (isWideName(name)) {
-    await upgraded.check(() => `${what()} (":" and "/" in its name need 0.5.0)`, options, 6);
-  }
 }
 
 export function scheduleOf(row: QueueRow, position: Position): Schedule {

@@ -47,7 +47,6 @@ const slotsPerHolder = 64;
 const setBackMs = 86_400_000;
 const setBackPollMs = 60_000;
 const yearMs = 365 * 86_400_000;
-const levelWaitMs = 500;
 /** How many unfinished jobs of a log show their schedule, at about 100 bytes each. Without consumers, `schedulesMax` do. */
 const marksMax = 100_000;
 
@@ -244,7 +243,7 @@ export class Scheduler {
         what: () => `append the job of schedule "${row.key}" to log "${plainName(log)}"`,
         options: undefined,
       });
-    if (to.lastMs === from.lastMs || !await this.#mayRecord()) return void await propose();
+    if (to.lastMs === from.lastMs) return void await propose();
     const newRuns = withSlot(runs, to.lastMs, slots);
     const hasConsumers = !consumersOf(machine.current, log).next().done;
     try {
@@ -257,16 +256,6 @@ export class Scheduler {
         runs: newRuns,
         marksMax: Math.max(countMarks(rows, log), rows.size(tableOf(log, "schedules"))),
       });
-    }
-  }
-
-  /** A node that has just started may have a missed slot before it knows the cluster's level. */
-  async #mayRecord(): Promise<boolean> {
-    try {
-      return await this.#context.upgraded.supports(6, { timeoutMs: levelWaitMs });
-    } catch (error) {
-      if (error instanceof CarillonError) return false;
-      throw error;
     }
   }
 }

@@ -1,5 +1,5 @@
 /**
- * The notes with which nodes query the outcomes of multi-group transactions.
+ * The notes with which nodes query the outcomes of the unvoted transactions in the journals of 0.1.0 and 0.1.1.
  *
  *   query:    1 u8 · group u16 · after 10 bytes · up to 10 bytes
  *   response: 2 u8 · group u16 · up to 10 bytes · forgotten 10 bytes · count u32 ·

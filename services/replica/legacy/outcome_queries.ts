@@ -1,4 +1,6 @@
 /**
+ * Finishes the unvoted transactions in the journals of 0.1.0 and 0.1.1.
+ *
  * Queries other nodes for the outcome of transactions when this node lacks a replica of one of their groups. All
  * replicas of a group reach the same decision, so any node that has passed the transactions can respond, and one
  * response covers everything it has passed. Nodes that replicate all groups never wait for others.

@@ -226,7 +226,7 @@ function orderOnJobs(prng: Prng, group: Group): void {
     ? queue.encodeTake("l", "w", { limit: 3, leaseMicros: prng.pick([8, 60]), triesMax: 0 })
     : queue.encodeSettle("l", "w", "", [
       kind === "done" || kind === "release" ? { kind, offset, lease } : { kind, offset, lease, micros: 1 },
-    ], queue.opSettleV3);
+    ]);
   group.order(queueService, bytes, false);
 }
 

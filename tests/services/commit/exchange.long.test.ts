@@ -1,7 +1,6 @@
 /** Who sends commit votes, and which way they take: regions of three nodes, each with its own group, in virtual time. */
 import { expect, spyOn, test } from "bun:test";
 import { HostOrderer } from "../../../edge/node/host/orderer.ts";
-import { Upgraded } from "../../../services/call/levels/upgraded.ts";
 import { parkingService } from "../../../services/machines/command.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { farMs, nodesOf, prefixOf, regionalTopology, regionOf } from "../../harness/virtual_regions.ts";
@@ -78,13 +77,7 @@ test("later votes take the detour at once", async () => {
   expect(await cluster.time(() => transfer(cluster).then(() => balances(cluster)))).toBeLessThan(3.6 * farMs);
 });
 
-/** The cluster behaves as if a member had not run since 0.1.2. */
-function duringUpgrade(): Disposable {
-  return spyOn(Upgraded.prototype, "reached").mockImplementation((level) => level < 3);
-}
-
-test("during an upgrade, a queue of commands does not take one message between the regions each", async () => {
-  using _level = duringUpgrade();
+test("a queue of commands does not take one message between the regions each", async () => {
   await using cluster = await start();
   const groups = regionalTopology(3).groups.slice(0, 2).map(({ name }) => name);
   const logs = groups.map((group) => `${group}/l`);

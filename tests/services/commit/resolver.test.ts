@@ -28,7 +28,6 @@ const [earlier, later] = [commandAt(10, [2, 3]), commandAt(20, [1, 2])];
 
 /** A node with a replica of group 1, which has voted yes on `later`. Group 2 has voted yes after `earlier`. */
 async function setUp(
-  hasLevel3: boolean,
   orderer: Partial<Orderer> = {},
   after: ResolverOptions["after"] = () => () => {},
 ) {
@@ -57,7 +56,6 @@ async function setUp(
     after,
     replicas: { ofUsers: [replica], replicaOf: (group: number) => group === 1 ? replica : undefined },
     commitsKept: 1,
-    hasLevel3: () => hasLevel3,
   } as unknown as ResolverOptions);
   /** Resolves to the decision on `later`. */
   const hear = async (group: number, command: MultiGroupId, status: VoteStatus) => {
@@ -71,17 +69,14 @@ async function setUp(
   return Object.assign(hear, { fence: fenceOf(node) });
 }
 
-test.each([false, true])(
-  "a command waits for all votes on its predecessor (level 3: %p)",
-  async (hasLevel3) => {
-    const hear = await setUp(hasLevel3);
-    expect(await hear(2, earlier, { kind: "yes" })).toBeNull();
-    expect(await hear(3, earlier, { kind: "no" })).toBe(true);
-  },
-);
+test("a command waits for all votes on its predecessor", async () => {
+  const hear = await setUp();
+  expect(await hear(2, earlier, { kind: "yes" })).toBeNull();
+  expect(await hear(3, earlier, { kind: "no" })).toBe(true);
+});
 
 test("a fence drops the votes of a lost group, and ignores late ones until their sender is back", async () => {
-  const hear = await setUp(true);
+  const hear = await setUp();
   let isLost = true;
   hear.fence.raise([2], () => isLost);
   expect(await hear(3, earlier, { kind: "committed" })).toBeNull();
@@ -91,24 +86,17 @@ test("a fence drops the votes of a lost group, and ignores late ones until their
 });
 
 test("a void predecessor is ready when the commands before it are", async () => {
-  const [hear, first] = [await setUp(true), commandAt(5, [2, 3])];
+  const [hear, first] = [await setUp(), commandAt(5, [2, 3])];
   await hear(3, earlier, { kind: "absent" });
   expect(await hear(2, earlier, { kind: "absent", predecessors: [first] })).toBeNull();
   expect(await hear(2, first, { kind: "committed" })).toBe(true);
-});
-
-test("that a node of 0.1.2 calls a predecessor absent says nothing about the commands before it", async () => {
-  const hear = await setUp(false);
-  await hear(3, earlier, { kind: "absent" });
-  expect(await hear(2, earlier, { kind: "absent" })).toBeNull();
-  expect(await hear(2, later, { kind: "yes" })).toBe(true);
 });
 
 test.each([["pending", 3], ["refused", 20]])(
   "in ten seconds, a %s decision is proposed %d times",
   async (fate, times) => {
     let [proposals, nowMs, next] = [0, 0, (): void => {}];
-    const hear = await setUp(true, {
+    const hear = await setUp({
       coordinatorOf: () => 1,
       propose(_group, _payload, refused) {
         proposals++;

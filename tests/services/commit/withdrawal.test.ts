@@ -2,11 +2,8 @@
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
-import { levelOf } from "../../../services/call/levels/command_levels.ts";
-import { blockedMs } from "../../../services/commit/stalls.ts";
 import { voteStatusOf } from "../../../services/commit/votes.ts";
-import { kvService, parkingService } from "../../../services/machines/command.ts";
-import { encodeResolve } from "../../../services/machines/parking/command.ts";
+import { kvService } from "../../../services/machines/command.ts";
 import { isMisrouted, type Parked } from "../../../services/machines/parking/parked.ts";
 import { opHandOver } from "../../../services/machines/kv/moves.ts";
 import type { Services } from "../../../services/services.ts";
@@ -112,7 +109,7 @@ slow.test("no vote rests on the effect of a command that may be withdrawn", asyn
   expect([blocked!.isSpeculated, many!.isSpeculated]).toEqual([true, false]);
 });
 
-slow.test("a transaction waits for the head of its queues only if it has a range, and level 6", async () => {
+slow.test("a transaction waits for the head of its queues only if it has a range", async () => {
   const { cluster } = await withLostRegion();
   await using _ = cluster;
   const { txn, context } = cluster.at(1);
@@ -120,12 +117,9 @@ slow.test("a transaction waits for the head of its queues only if it has a range
   void outcomeOf(plain().commit());
   void outcomeOf(plain().list("c/x").commit());
   await cluster.sleep(200);
-  context.upgraded.supports = (level) => level < 6;
-  void outcomeOf(plain().list("c/y").commit());
-  await cluster.sleep(200);
   const { parking, applied } = context.replicas.kv(1).replica;
   const kinds = [...parking.all].slice(1).map((parked) => voteStatusOf(parking, applied, parked, 3).kind);
-  expect(kinds).toEqual(["yes", "waiting", "yes"]);
+  expect(kinds).toEqual(["yes", "waiting"]);
 });
 
 test("only a part that has read nothing is aborted without the other votes", () => {
@@ -133,27 +127,6 @@ test("only a part that has read nothing is aborted without the other votes", () 
     isMisrouted({ waitsFor: new Set(), vote: { isYes: false, result: { kind } } } as Parked)
   );
   expect(kinds).toEqual(["moved", "gone"]);
-});
-
-test("a withdrawal is held back during an upgrade", () => {
-  const withdrawal = {
-    position: { major: 1, group: 1, minor: 0 },
-    origin: 1,
-    commits: false,
-    blockedBy: [2],
-  };
-  expect(levelOf(parkingService, encodeResolve({ decisions: [withdrawal], progress: [] }))).toBe(6);
-});
-
-slow.test("below command level 6, a wide command stays parked, and calls behind it fail fast", async () => {
-  const { cluster } = await withLostRegion();
-  await using _ = cluster;
-  const { kv, context } = cluster.at(1);
-  for (const id of [1, 3]) cluster.at(id).context.upgraded.reached = (level) => level < 6;
-  void outcomeOf(kv.deleteRange({ prefix: "a/" }));
-  await cluster.sleep(2 * blockedMs);
-  expect([...context.replicas.kv(1).replica.parking.all].length).toBe(2);
-  expect(await outcomeOf(kv.put("a/other", ""))).toBe("no-quorum none");
 });
 
 /** Group b is lost just before group a hands "a/" over to group c. `send` runs in between. */

@@ -158,8 +158,7 @@ test.each([
   const { a, move } = cluster({ groups });
   await a.log("l").create();
   await move();
-  expect([a.commandLevel(), catalogOf(a, 1).hasMoved, catalogOf(a, metaId).isBlank]).toEqual([
-    2,
+  expect([catalogOf(a, 1).hasMoved, catalogOf(a, metaId).isBlank]).toEqual([
     false,
     true,
   ]);

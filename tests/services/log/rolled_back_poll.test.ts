@@ -13,7 +13,7 @@ const replicaOf = (services: Services): Replica => services.context.replicas.log
 
 async function install(from: Services, to: Services): Promise<void> {
   await settled();
-  const snapshot = Object.assign(replicaOf(from), { storesHistory: true }).snapshot();
+  const snapshot = replicaOf(from).snapshot();
   const restore = replicaOf(to).restore(snapshot.position);
   for (let piece; (piece = snapshot.next(1_000)) !== null;) restore.add(piece.slice());
   for (const _ of restore.takeOwn());

@@ -1,8 +1,7 @@
 /** The stored forms of a fence: group 2 is closed in the configuration of rank 7. */
 import { expect, test } from "bun:test";
 import { start } from "../../../core/position.ts";
-import { levelOf } from "../../../services/call/levels/command_levels.ts";
-import { catalogService, headerBytes } from "../../../services/machines/command.ts";
+import { headerBytes } from "../../../services/machines/command.ts";
 import { Catalog, encodeCreate, encodeFence } from "../../../services/machines/log/catalog.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
 import stored from "../../data/catalog_fence_1.json" with { type: "json" };
@@ -22,8 +21,7 @@ test("the stored command and the stored checkpoint fence the group", () => {
   expect(restored.digest()).toBe(replayed.digest());
 });
 
-test("a fence is encoded as stored, and needs command level 5", () => {
+test("a fence is encoded as stored", () => {
   const bytes = encodeFence(2, 7, true);
   expect(Buffer.from(bytes.subarray(headerBytes)).toString("hex")).toBe(stored.command);
-  expect(levelOf(catalogService, bytes)).toBe(5);
 });

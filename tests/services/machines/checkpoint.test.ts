@@ -2,6 +2,7 @@
  * Replica checkpoints: identical at every node, installed by new incarnations and by lagging nodes, and their effect
  * on waiting callers.
  */
+import * as older from "../../harness/older_checkpoint.ts";
 import { expect, test } from "bun:test";
 import * as fc from "fast-check";
 import { CarillonError } from "../../../core/errors.ts";
@@ -324,9 +325,8 @@ function shown(change: Change): string {
   return change.kind === "put" ? `${change.entry.key}=${change.entry.text()}` : change.kind;
 }
 
-/** As below command level 3. */
 function withoutHistory({ replicas }: Services): void {
-  for (const replica of replicas) replica.storesHistory = false;
+  for (const replica of replicas) older.withoutHistory(replica);
 }
 
 test("open watches continue from the history of an installed checkpoint, also within a transaction", async () => {

@@ -1,4 +1,5 @@
 /** Which resends a replica refuses, and when their senders may proceed. */
+import { recordsOf, wholeRecords } from "../../harness/older_checkpoint.ts";
 import { expect, test } from "bun:test";
 import type { Position } from "../../../core/position.ts";
 import { Resends, sentNow } from "../../../services/call/idempotency/resends.ts";
@@ -6,7 +7,6 @@ import { mayBeEvicted } from "../../../services/machines/idempotency/horizon.ts"
 import { IdempotencyTables } from "../../../services/machines/idempotency/tables.ts";
 import { Assembler } from "../../../services/machines/restore.ts";
 import { DataFiles } from "../../../services/machines/store/data_files.ts";
-import { Writer } from "../../../services/memory/bytes.ts";
 
 const fingerprint = "0".repeat(16);
 const limits = { countMax: 3, ageMax: 1_000 };
@@ -40,17 +40,11 @@ test("when timestamps leap, the expired records keep their true age", () => {
   expect([judged(tables, 10, 30), judged(tables, 10, 5_000)]).toEqual(["applies", 70]);
 });
 
-test("a replica cannot date what was evicted before a checkpoint from below level 6", () => {
+test("a replica cannot date what was evicted before a checkpoint without evictions", async () => {
   const [source, target] = [1, 2].map(() => new IdempotencyTables(1, [1], limits, undefined));
   keep(source!, 10, 20, 30, 40);
-  const items = source!.ofHome.snapshot();
   const loader = target!.ofHome.restore(at(40), new DataFiles());
-  const assembler = new Assembler(loader);
-  for (let size = items.next(); size > 0; size = items.next()) {
-    const writer = new Writer(size);
-    items.write(writer);
-    assembler.add(writer.out);
-  }
+  new Assembler(loader).add(wholeRecords(await recordsOf(source!.ofHome)));
   loader.finish();
   expect([5, 31].map((since) => judged(target!, since, 50))).toEqual([0, "applies"]);
 });

@@ -12,6 +12,7 @@ import { Hash } from "../../../services/memory/hash.ts";
 import { withKey } from "../../../services/machines/command.ts";
 import type { IdempotencyRecord } from "../../../services/machines/idempotency/record.ts";
 import { amongKeys, encodeScope } from "../../../services/machines/idempotency/scope.ts";
+import { withTenant } from "../../../services/machines/idempotency/tenant.ts";
 import { idempotencyLimits, IdempotencyTable } from "../../../services/machines/idempotency/table.ts";
 import { slow } from "../../harness/slow.ts";
 
@@ -89,7 +90,6 @@ test("keys expire after a day with merge ts, and never with merge rr", () => {
 
 slow.test("a full table of the longest keys takes less than 70 bytes for each", () => {
   const table = new IdempotencyTable({ countMax: 20_000, ageMax: Infinity });
-  table.snapshot(at(0), true).close();
   for (let n = 1; n <= 30_000; n++) {
     table.keep(`${n}`.padStart(255), { fingerprint: "f".repeat(16), position: at(n), outcome: "o" });
   }
@@ -144,7 +144,6 @@ test("an idempotency key costs 17 bytes plus its length on the wire, and nothing
 slow.test("a move finds the records of its keys and skips most others, through evictions and parked commands", async () => {
   const countMax = 2_000;
   const table = new IdempotencyTable({ countMax, ageMax: Infinity });
-  table.storesScopes = true;
   const keep = (major: number, key: string) =>
     table.keep(`${major}`, {
       fingerprint: "f".repeat(16),
@@ -168,4 +167,11 @@ slow.test("a move finds the records of its keys and skips most others, through e
       expect(having(key, await read(key))).toEqual(having(key, await read()));
     }
   }
+});
+
+test("a record that was stored without its tenant answers that tenant's retry", () => {
+  const table = new IdempotencyTable({ countMax: 9, ageMax: Infinity });
+  const fingerprint = "f".repeat(16);
+  table.keep("k", { fingerprint, position: at(1), outcome: "first" });
+  expect(table.find(withTenant("k", "a".repeat(11)), at(2), fingerprint)?.outcome()).toBe("first");
 });

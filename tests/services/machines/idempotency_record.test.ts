@@ -2,8 +2,7 @@
 import { expect, test } from "bun:test";
 import { createHash } from "node:crypto";
 import { start } from "../../../core/position.ts";
-import { levelOf } from "../../../services/call/levels/command_levels.ts";
-import { headerBytes, txnService } from "../../../services/machines/command.ts";
+import { headerBytes } from "../../../services/machines/command.ts";
 import {
   IdempotencyLoader,
   type KeyedRecord,
@@ -99,7 +98,7 @@ test("the scope of a thousand long keys is bounded, and each result still follow
   expect(mayHave(summary, amongKeys({ from: "u", to: null }))).toBe(false);
 });
 
-test("a numbered part of a range deletion needs level 3", () => {
+test("a numbered part of a range deletion keeps its bytes", () => {
   const operation = {
     kind: "erase",
     number: 0,
@@ -111,5 +110,4 @@ test("a numbered part of a range deletion needs level 3", () => {
   const bytes = encodeTxn([operation]);
   expect([...bytes.subarray(headerBytes)]).toEqual([1, 0, 14, 0, 0, 1, 0, 1, 0, 97, 0, 1, 0, 2, 0]);
   expect(readTxn(new Reader().reset(bytes, headerBytes))).toEqual([operation]);
-  expect(levelOf(txnService, bytes)).toBe(3);
 });

@@ -116,7 +116,7 @@ slow.test("a record of moves that exceeds the largest item survives a checkpoint
   }
   const stored = ({ machine }: Group) => [machine.moves.write(), machine.history.arrivals.write()!];
   for (const bytes of stored(group)) expect(bytes.byteLength).toBeGreaterThan(itemBytesMax);
-  restored.restore(at(group.major), drained(group.snapshot(at(group.major), true), 1 << 20), () => 100_000);
+  restored.restore(at(group.major), drained(group.snapshot(at(group.major)), 1 << 20), () => 100_000);
   expect(stored(restored).map((bytes) => Bun.hash(bytes))).toEqual(
     stored(group).map((bytes) => Bun.hash(bytes)),
   );
@@ -145,7 +145,6 @@ test("a trace of former owners is outdated once a parked arrival is executed, al
   const { machine } = group;
   const context = {
     replicas: { kv: () => ({ machine }) },
-    upgraded: { supports: () => true },
     anywhere: { formerParts: () => [] },
   } as unknown as Context;
   const owned = OwnedKeys.of(context, 1, { from: "", to: null })!;

@@ -32,13 +32,15 @@ import { LogMoves } from "../../../services/machines/log/moves.ts";
 import { encodeSetRetention, Retentions } from "../../../services/machines/log/retentions.ts";
 import { tailsPerFile } from "../../../services/machines/log/table.ts";
 import type { Machine } from "../../../services/machines/machine.ts";
-import { encodeDelay, encodeForget, encodeTake } from "../../../services/machines/queue/command.ts";
+import { encodeDelay, encodeForget, encodeTake, opDelay } from "../../../services/machines/queue/command.ts";
 import { QueueMachine } from "../../../services/machines/queue/machine.ts";
 import { Assembler } from "../../../services/machines/restore.ts";
 import { Chunker } from "../../../services/machines/snapshot.ts";
 import { DataFiles } from "../../../services/machines/store/data_files.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
 import { runtime } from "#runtime";
+import { Version4Items } from "../../harness/older_checkpoint.ts";
+import { withOp } from "../../harness/older_formats.ts";
 import { slow } from "../../harness/slow.ts";
 import { drained, Shelf } from "./store/kit.ts";
 
@@ -79,7 +81,7 @@ function group(fileBytes: number, shelf = new Shelf()) {
       () => [machines.map((one) => one.digest()), logs.stats().logs, logs.stats().records, queues.stats()],
     snapshot: (hasMetadata: boolean) => ({
       now,
-      bytes: new Chunker(new CheckpointItems(sections, now, logs.files, true, hasMetadata)),
+      bytes: new Chunker(new (hasMetadata ? CheckpointItems : Version4Items)(sections, now, logs.files)),
     }),
     restore(snapshot: { now: typeof now; bytes: Chunker }): void {
       const loader = new CheckpointLoader(sections, now = snapshot.now, files.another());
@@ -141,7 +143,7 @@ function work(
       () => apply(logs, seed < 6 ? encodeExempt([log]) : encodeSweep([log], 1)),
       () => apply(catalog, encodeSweepCatalog(seed >> 2, name)),
       () => apply(queues, encodeForget(name, "c1")),
-      () => apply(queues, encodeDelay(name, [[first, 400 * seed + 2 * step]])),
+      () => apply(queues, withOp(opDelay, encodeDelay(name, [[first, 400 * seed + 2 * step]]))),
     ];
     (commands[random.below(20)] ?? (() => append(name, random.below(200))))();
   }

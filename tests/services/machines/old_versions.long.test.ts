@@ -108,7 +108,7 @@ function take(holder: Holder<KvMachine>, shelf: SweptShelf, position: Position, 
       }
       return machine.publish();
     case "restore":
-      return holder.restore(position, drained(holder.snapshot(position, true), 1_000));
+      return holder.restore(position, drained(holder.snapshot(position), 1_000));
     case "sweep":
       return shelf.sweep();
   }

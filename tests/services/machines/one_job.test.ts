@@ -1,7 +1,6 @@
 /** The command that changes one job, and the rows that it stores. */
 import { expect, test } from "bun:test";
-import { levelOf } from "../../../services/call/levels/command_levels.ts";
-import { headerBytes, queueService } from "../../../services/machines/command.ts";
+import { headerBytes } from "../../../services/machines/command.ts";
 import { encodeAppend } from "../../../services/machines/log/command.ts";
 import { LogMachine } from "../../../services/machines/log/machine.ts";
 import * as command from "../../../services/machines/queue/command.ts";
@@ -47,8 +46,8 @@ test("a take reports the ids that its jobs have when it is applied", () => {
 test("the commands and rows of 0.5.0 keep their bytes, and the rows end when their records are reached", async () => {
   const { queues, apply, take } = start();
   const commands = [encodeChangeJob("l", "w", 0, "cancel"), encodeChangeJob("l", "w", 2, "run")];
-  expect(commands.map((bytes) => [levelOf(queueService, bytes), apply(bytes).kind]))
-    .toEqual([[6, "applied"], [6, "applied"]]);
+  expect(commands.map((bytes) => apply(bytes).kind))
+    .toEqual(["applied", "applied"]);
   const rows = (await Array.fromAsync(queues.rows.pages("l", queues.rows.source))).flat();
   const actual = {
     commands: commands.map((bytes) => toHex(bytes.subarray(headerBytes))),

@@ -1,7 +1,6 @@
 /** The tables of a queue against a plain model, with checkpoints, compactions and moves in between. */
 import { expect, test } from "bun:test";
 import { Prng } from "../../../core/prng.ts";
-import { levelOf } from "../../../services/call/levels/command_levels.ts";
 import { CheckpointItems, CheckpointLoader, machineKind } from "../../../services/machines/checkpoint.ts";
 import { headerBytes, logService, queueService } from "../../../services/machines/command.ts";
 import { encodeAppend, encodeDeleteLog, encodeTrim } from "../../../services/machines/log/command.ts";
@@ -19,6 +18,8 @@ import { DataFiles } from "../../../services/machines/store/data_files.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
 import { orderedKey } from "../../../services/memory/packed_map.ts";
 import { runtime } from "#runtime";
+import { Version4Items } from "../../harness/older_checkpoint.ts";
+import { encodeOlderTake } from "../../harness/older_formats.ts";
 import { slow } from "../../harness/slow.ts";
 import { drained, Shelf } from "./store/kit.ts";
 
@@ -35,7 +36,7 @@ const append = (offset: number, micros: number, id = "", count = 1): Uint8Array 
 const take = (name: string): Uint8Array =>
   command.encodeTake(log, name, { limit: 1_000, leaseMicros: 30, triesMax: 0 });
 const settle = (name: string, one: command.Disposition): Uint8Array =>
-  command.encodeSettle(log, name, "", [one], command.opSettleV3);
+  command.encodeSettle(log, name, "", [one]);
 const trim = (to: number, carried: readonly number[]): Uint8Array =>
   command.encodeTrimKeeping(
     log,
@@ -67,7 +68,9 @@ class Group {
 
   checkpoint(now: number, hasMetadata = true): Uint8Array {
     return drained(
-      new Chunker(new CheckpointItems(this.#sections, at(now), this.logs.files, true, hasMetadata)),
+      new Chunker(
+        new (hasMetadata ? CheckpointItems : Version4Items)(this.#sections, at(now), this.logs.files),
+      ),
       10_000,
     );
   }
@@ -254,14 +257,13 @@ test("the commands and rows of level 5 keep their bytes", async () => {
   const commands = [
     append(0, 1_000, "kept"),
     append(1, 0),
-    take("a"),
+    encodeOlderTake(log, "a", { limit: 1_000, leaseMicros: 30, triesMax: 0 }, command.opTakeV2),
     settle("a", { kind: "retry", offset: 1, lease: 3, micros: 500, reason: Uint8Array.of(65) }),
     trim(2, [0]),
     append(2, 0, "cancelled"),
     command.encodeCancel(log, "cancelled"),
     append(3, 2_000),
   ];
-  expect(commands.map((bytes) => levelOf(queueService, bytes))).toEqual([5, 5, 2, 5, 5, 5, 5, 5]);
   const [group, restored] = [new Group(), new Group()];
   for (const [index, bytes] of commands.entries()) group.apply(index + 1, bytes);
   const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex");
@@ -279,7 +281,7 @@ test("so do the drop of kept jobs, and the cursor of a consumer that takes them 
   const drop = Buffer.from(command.encodeDropKept(log, 2));
   // Records 0 to 3 are kept for "a". The cursor of "b" is at 1, and ends before 3.
   const fixture = await Bun.file(new URL("../../data/queue_kept_5.json", import.meta.url)).json();
-  expect([drop.toString("hex"), levelOf(queueService, drop)]).toEqual([fixture.drop, 5]);
+  expect(drop.toString("hex")).toBe(fixture.drop);
   const group = new Group();
   group.restore(5, Uint8Array.from(Buffer.from(fixture.checkpoint, "hex")));
   expect(group.apply(2_000, take("b"))).toMatchObject({ records: [{ offset: 1 }, { offset: 2 }] });

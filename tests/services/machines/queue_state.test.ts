@@ -8,7 +8,6 @@ import {
   encodeAppendDelayed,
   encodeCreateConsumer,
   encodePostpone,
-  encodeTake,
   opTake,
   opTakeV2,
 } from "../../../services/machines/queue/command.ts";
@@ -36,8 +35,8 @@ function take(
   name: string,
   op: typeof opTake | typeof opTakeV2,
 ): unknown {
-  const encode = op === opTake ? encodeOlderTake : encodeTake;
-  const result = apply(queue, major, encode(log, name, { limit: 9, leaseMicros: 100, triesMax: 5 }));
+  const taking = { limit: 9, leaseMicros: 100, triesMax: 5 };
+  const result = apply(queue, major, encodeOlderTake(log, name, taking, op));
   return result.kind === "taken" && result.records.map(({ offset }) => offset);
 }
 
@@ -71,7 +70,11 @@ test("a late take does nothing, and a postponement applies once, also to a dropp
   const queue = new QueueMachine(new LogMachine(1));
   apply(queue, 10, encodeAppendDelayed(log, 6, 1, append(1)));
   take(queue, 11, "c", opTakeV2);
-  const late = encodeTake(log, "c", { limit: 9, leaseMicros: 100, triesMax: 5 }, 15);
+  // Op 12, which applies up to timestamp 15.
+  const late = Buffer.from(
+    "00".repeat(headerBytes) + "0c036c7e3101630f0000000000000900640000000000000500",
+    "hex",
+  );
   expect(apply(queue, 200, late)).toEqual({ kind: "late" });
   apply(queue, 201, encodeAppendDelayed(log, 1_000, 1, append(1)));
   for (const micros of [200, 300]) {
@@ -80,7 +83,6 @@ test("a late take does nothing, and a postponement applies once, also to a dropp
   expect([215, 216].map((now) => ["c", "new"].map((name) => take(queue, now, name, opTakeV2))))
     .toEqual([[[], []], [[0], [0]]]);
   const hex = (bytes: Uint8Array): string => Buffer.from(bytes.subarray(headerBytes)).toString("hex");
-  expect(hex(late)).toBe("0c036c7e3101630f0000000000000900640000000000000500");
   expect(hex(encodePostpone(log, "c", 200, [[0, 16]])))
     .toBe("0d036c7e310163c800000000000001000000000000000010000000000000");
 });

@@ -43,7 +43,7 @@ class Group {
   }
 
   checkpoint(): Uint8Array {
-    const items = new CheckpointItems(this.tables.sections, at(this.major), this.files, true, true);
+    const items = new CheckpointItems(this.tables.sections, at(this.major), this.files);
     const [chunker, pieces] = [new Chunker(items), [] as Uint8Array[]];
     for (let piece; (piece = chunker.next(1 << 16)) !== null;) pieces.push(piece.slice());
     return Buffer.concat(pieces);
@@ -69,11 +69,11 @@ test.each([
   expect((await new Group(8).write(holders).outcomes()).join(" ")).toBe(kept);
 });
 
-test("commands from below level 6, and spanning groups, evict the oldest", async () => {
+test("commands without a bound, and spanning groups, evict the oldest", async () => {
   const spanning = new Group(2);
   spanning.tables.mayReserve = false;
   for (const group of [new Group(2).write("baaa", {}), spanning.write("baaa")]) {
-    expect([await group.outcomes(), group.tables.needsMetadata]).toEqual([["a3", "a4"], false]);
+    expect([await group.outcomes(), group.tables.ofHome.hasReserve]).toEqual([["a3", "a4"], false]);
   }
 });
 

@@ -1,7 +1,6 @@
 /** The commands of a restore, and the rows that they leave, keep their bytes. */
 import { expect, test } from "bun:test";
-import { levelOf } from "../../../services/call/levels/command_levels.ts";
-import { headerBytes, queueService } from "../../../services/machines/command.ts";
+import { headerBytes } from "../../../services/machines/command.ts";
 import { LogMachine } from "../../../services/machines/log/machine.ts";
 import { QueueMachine } from "../../../services/machines/queue/machine.ts";
 import { encodeBeginRestore, encodePlace } from "../../../services/machines/queue/restore.ts";
@@ -12,7 +11,6 @@ test("ops 39 and 40, and the table of a restore", async () => {
   const queues = new QueueMachine(new LogMachine(1));
   const [begin, place] = [encodeBeginRestore("l", "reset", 3, 2), encodePlace("l", "w", true, 0, 0)];
   const results = [begin, place].map((bytes, at) => {
-    expect(levelOf(queueService, bytes)).toBe(6);
     return queues.apply({ major: at + 1, group: 1, minor: 0 }, new Reader().reset(bytes, headerBytes));
   });
   expect(results).toEqual([{ kind: "sought", next: 2 }, { kind: "sought", next: 0 }]);

@@ -1,9 +1,8 @@
 /** The commands and the row of a schedule keep their bytes. */
 import { expect, test } from "bun:test";
-import { levelOf } from "../../../services/call/levels/command_levels.ts";
-import { headerBytes, queueService } from "../../../services/machines/command.ts";
+import { headerBytes } from "../../../services/machines/command.ts";
 import { LogMachine } from "../../../services/machines/log/machine.ts";
-import { encodeRestoreRows, opRestoreRowsV2 } from "../../../services/machines/queue/command.ts";
+import { encodeRestoreRows } from "../../../services/machines/queue/command.ts";
 import { QueueMachine } from "../../../services/machines/queue/machine.ts";
 import * as schedules from "../../../services/machines/queue/schedules.ts";
 import { encodeRows } from "../../../services/machines/queue/tables.ts";
@@ -24,7 +23,6 @@ test("schedules have the bytes of level 5", async () => {
   const logs = new LogMachine(1);
   const queues = new QueueMachine(logs);
   for (const [at, bytes] of commands.entries()) {
-    expect(levelOf(queueService, bytes)).toBe(5);
     queues.apply({ major: at + 1, group: 1, minor: 0 }, new Reader().reset(bytes, headerBytes));
   }
   expect(await logs.read("l", 0, 9, Infinity)).toMatchObject([{ type: "x/y", appendedAtMs: 20 }]);
@@ -39,7 +37,6 @@ test("a slot with runs has the bytes of level 6, and a backup omits them", async
   const from = { nextMs: 20, passedMs: 10, lastMs: 0, earlyMs: 0, hash: schedules.hashOf("10", body) };
   const to = { ...from, nextMs: 30, passedMs: 21, lastMs: 20 };
   const slot = schedules.encodeSlot("l", "s", from, to, body, { runs: [[20, 20], [50, 60]], marksMax: 9 });
-  expect(levelOf(queueService, slot)).toBe(6);
   const queues = new QueueMachine(new LogMachine(1));
   const commands = [
     schedules.encodeSchedule("l", "s", { rule: "10", body, nextMs: 20, next: 99, nowMs: 10 }),
@@ -56,8 +53,7 @@ test("a slot with runs has the bytes of level 6, and a backup omits them", async
   expect(schedules.withoutRuns(rows[1]!).numbers).toEqual([40, 21, 20, 0, from.hash]);
   const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex");
   const wide = schedules.encodeSchedule("l", "a:b/c", { rule: "10", body, nextMs: 20, next: 99, nowMs: 10 });
-  const restore = encodeRestoreRows("l", encodeRows(rows.slice(0, 1)), opRestoreRowsV2);
-  expect([wide, restore].map((bytes) => levelOf(queueService, bytes))).toEqual([6, 6]);
+  const restore = encodeRestoreRows("l", encodeRows(rows.slice(0, 1)));
   const written = { slot: hex(slot), wide: hex(wide), restore: hex(restore), rows: hex(encodeRows(rows)) };
   expect(written).toEqual(await Bun.file(new URL("../../data/schedules_6.json", import.meta.url)).json());
 });

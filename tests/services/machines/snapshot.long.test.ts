@@ -79,7 +79,7 @@ function kvHolder(fileBytes?: number): Holder<KvMachine> {
 function kvSubject(holder: Holder<KvMachine>): Omit<Subject, "apply"> {
   const { machine } = holder;
   return {
-    snapshot: (position) => holder.snapshot(position, true, true),
+    snapshot: (position) => holder.snapshot(position),
     restore: (...checkpoint) => holder.restore(...checkpoint),
     async digest() {
       const { entries } = await machine.scan(all);
@@ -140,7 +140,7 @@ function log(): Subject {
   const home = (random: Prng) => ({ name: `log-${random.below(12)}`, home: 1 });
   return {
     // Loading an earlier version adds items, so its bytes would differ afterwards.
-    snapshot: (position) => holder.snapshot(position, true, true),
+    snapshot: (position) => holder.snapshot(position),
     restore: (...checkpoint) => holder.restore(...checkpoint),
     async digest() {
       const logs = [...Array(12).keys()].map((n) => `log-${n}`).concat("every").map(async (name) => {

@@ -1,7 +1,6 @@
 /** The takes, settlements and forgets of level 6, and the state that they leave, keep their bytes. */
 import { expect, test } from "bun:test";
-import { levelOf } from "../../../services/call/levels/command_levels.ts";
-import { headerBytes, queueService } from "../../../services/machines/command.ts";
+import { headerBytes } from "../../../services/machines/command.ts";
 import { LogMachine } from "../../../services/machines/log/machine.ts";
 import * as command from "../../../services/machines/queue/command.ts";
 import { QueueMachine } from "../../../services/machines/queue/machine.ts";
@@ -16,8 +15,7 @@ test("crashes, postponements and forgotten names have the bytes of level 6", asy
   logs.appendAt({ major: 1, group: 1, minor: 0 }, "l", Array(4).fill({ type: "", bytes: Uint8Array.of(7) }));
   const taking = { limit: 4, leaseMicros: 5, triesMax: 5 };
   const take = (name: string, flags: number): Uint8Array => command.encodeTake("l", name, taking, 99, flags);
-  const settle = (...all: command.Disposition[]): Uint8Array =>
-    command.encodeSettle("l", "c", "", all, command.opSettleV3);
+  const settle = (...all: command.Disposition[]): Uint8Array => command.encodeSettle("l", "c", "", all);
   const commands = [
     take("c", command.takeCountsCrashes),
     take("c", command.takeCountsCrashes | command.takeMustExist),
@@ -28,7 +26,6 @@ test("crashes, postponements and forgotten names have the bytes of level 6", asy
     command.encodeForget("l", "old", command.opForgetV2),
   ];
   for (const [at, bytes] of commands.entries()) {
-    expect(levelOf(queueService, bytes)).toBe(6);
     queues.apply({ major: 10 * (at + 1), group: 1, minor: 0 }, new Reader().reset(bytes, headerBytes));
   }
   const rows = (await Array.fromAsync(queues.rows.pages("l", queues.rows.source))).flat();

@@ -1,16 +1,13 @@
 /** Listing, finding, replaying and discarding single dead jobs. */
 import { expect, spyOn, test } from "bun:test";
 import { join } from "node:path";
-import { parseTopology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document/document.ts";
 import type { Consumer, Job, JobLog, Settlement } from "../../../services/api.ts";
 import { LogMachine } from "../../../services/machines/log/machine.ts";
 import { tableOf } from "../../../services/machines/queue/tables.ts";
 import { clearDead, type DeadJob, findDead, listDead } from "../../../services/queue/dead_jobs.ts";
 import { find } from "../../../services/log/find.ts";
-import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
+import { type ClusterOptions } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
-import { heldAtLevel } from "../../harness/held.ts";
 import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
@@ -228,25 +225,6 @@ slow.test("keys and cleared letters survive a restart, moves and a restore", asy
   expect((await log.replay("w")).count).toBe(2);
   const { jobs } = await log.consumer("w").take({ limit: 10 });
   expect(jobs.map(({ key }) => key).sort()).toEqual([a!.key, c!.key, d!.key]);
-});
-
-slow.test("during a held upgrade, dead jobs are listed, and replayed only in order", async () => {
-  const topology = withMeta(parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }] }));
-  await using cluster = await Cluster.start(topology, heldAtLevel(5));
-  await cluster.ready();
-  await cluster.sleep(5_000);
-  const [log, { context }] = [cluster.node("n1").log("jobs") as JobLog, cluster.at("n1")];
-  await log.create();
-  await log.appendAll(["a", "b"]);
-  await cluster.sleep(50);
-  const keys = (await failAll(log.consumer("w"))).map(({ key }) => ({ key }));
-  await log.trim(2);
-  expect([
-    await failure(clearDead(context, "jobs", "w", keys[1]!.key!, { discard: false })),
-    await listDead(context, "jobs", "w", { cursor: undefined, limit: 9, bytes: 99 }, {}),
-    await log.replay("w"),
-    await log.consumer("w").take({ limit: 9 }),
-  ]).toMatchObject([{ code: "joining", outcome: "none" }, { jobs: keys }, { count: 2 }, { jobs: keys }]);
 });
 
 slow.test("the rows of letters that were cleared in reverse are freed with the first one", async () => {

@@ -1,13 +1,9 @@
 /** What happens to the name of a consumer after `forget`. */
 import { describe, expect, test } from "bun:test";
 import { noTimes } from "../../../core/timekeeper.ts";
-import { parseTopology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { forgottenMax, forgottenOf } from "../../../services/machines/queue/forgotten.ts";
 import { queueOf } from "../../../services/queue/backup.ts";
-import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
-import { heldAtLevel } from "../../harness/held.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { moveLog, startQueue } from "./job_kit.ts";
 
@@ -105,30 +101,4 @@ test("forgotten names are bounded, count as no jobs, and end with their log", as
   expect(machine.rows.hasJobs("jobs")).toBe(true);
   await log.delete({ insist: true });
   expect(machine.rows.isEmpty).toBe(true);
-});
-
-test("in a held upgrade, a forgotten consumer is not recreated, and the new settlements act as the old ones", async () => {
-  await using cluster = await Cluster.start(
-    withMeta(parseTopology({ nodes: [{ name: "n1" }] })),
-    heldAtLevel(5),
-  );
-  await cluster.settled(5);
-  const log = (await cluster.client(1)).log("jobs");
-  const consumer = log.consumer("w");
-  await log.create();
-  await log.appendAll(["a", "b"]);
-  const flagged = { limit: 2, countCrashes: true };
-  const [a, b] = (await consumer.take(flagged)).jobs;
-  await consumer.settle({ postpone: [a!.id], start: [b!.id], leaseMs: 100 });
-  await cluster.sleep(200);
-  const { jobs } = await consumer.take({ ...flagged, mustExist: true });
-  expect(jobs.map(({ tries, crashes }) => [tries, crashes])).toEqual([[2, undefined], [2, undefined]]);
-  const polling = failure(consumer.take({ waitMs: 20_000 }));
-  await cluster.sleep(200);
-  await consumer.forget({ insist: true });
-  expect([await polling, await failure(consumer.take({ mustExist: true }))]).toMatchObject([
-    refusal,
-    refusal,
-  ]);
-  expect((await consumer.take()).jobs).toHaveLength(1);
 });

@@ -7,7 +7,6 @@ import type { JobLog, Log } from "../../../services/api.ts";
 import { countMarks } from "../../../services/machines/queue/schedule_marks.ts";
 import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
-import { heldAtLevel } from "../../harness/held.ts";
 import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 
@@ -16,12 +15,11 @@ const [second, yearly, name] = [{ everyMs: 1_000 }, { everyMs: 366 * 86_400_000 
 async function start(
   acceptors: string[] = ["n1"],
   options: ClusterOptions = { durability: "sync" },
-  level?: number,
 ): Promise<Cluster> {
   const groups = [{ name: "g1", acceptors, keys: [{}] }, { name: "g2", acceptors }];
   const nodes = acceptors.map((name) => ({ name }));
   const cluster = await Cluster.start(withMeta(parseTopology({ nodes, groups })), options);
-  await cluster.settled(level);
+  await cluster.settled();
   await logAt(cluster).create({ group: "g1", consumers: ["c"] });
   return cluster;
 }
@@ -106,19 +104,6 @@ slow.test("a quota bounds the names of jobs that no worker takes, and their sche
   expect([used > 500, used <= 1_000]).toEqual([true, true]);
   const schedules = await shown(log);
   expect([schedules[0], schedules.at(-1)]).toEqual([undefined, "s"]);
-});
-
-test("while an upgrade is held, schedules run without names on their jobs, and a new name is refused", async () => {
-  await using cluster = await start(["n1"], heldAtLevel(5), 5);
-  const log = (await cluster.client(1)).log("jobs");
-  expect(await failure(log.schedule(name, second, "job"))).toMatchObject({
-    code: "joining",
-    outcome: "none",
-    message: expect.stringContaining('(":" and "/" in its name need 0.5.0) yet: the upgrade is held'),
-  });
-  await log.schedule("s", second, "job");
-  await log.read({ waitMs: 5_000 });
-  expect(await shown(log)).toEqual([undefined]);
 });
 
 test("a name has no part that a proxy could take for another path", async () => {

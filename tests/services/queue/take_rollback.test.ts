@@ -31,7 +31,7 @@ function delay<Name extends string>(
 
 async function rollBack(node: Services, peer: Services): Promise<void> {
   await settled();
-  const snapshot = Object.assign(logsOf(peer).replica, { storesHistory: true }).snapshot();
+  const snapshot = logsOf(peer).replica.snapshot();
   const restore = logsOf(node).replica.restore(snapshot.position);
   for (let piece; (piece = snapshot.next(1_000)) !== null;) restore.add(piece.slice());
   for (const _ of restore.takeOwn());

@@ -7,7 +7,6 @@ import type { Consumer, Job, Log } from "../../../services/api.ts";
 import { RowCopy } from "../../../services/machines/queue/row_copy.ts";
 import { fra, iad, twoSites } from "../../edge/cluster/two_sites.ts";
 import { Cluster } from "../../harness/cluster.ts";
-import { heldAtLevel } from "../../harness/held.ts";
 import { reaching } from "../../harness/marks.ts";
 import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
@@ -218,29 +217,6 @@ test("the oldest due job is neither a delayed nor a cancelled one", async () => 
   await log.consumer("w").take();
   await cluster.sleep(500);
   expect(await age()).toBeWithin(400, 700);
-});
-
-test("before level 5, delays work as released and the new options are refused", async () => {
-  await using cluster = await twoSites(heldAtLevel(4), undefined, 4);
-  const log = (await cluster.client(iad)).log("jobs");
-  const options = { delayMs: 8_000, idempotencyKey: "once" };
-  await log.create(queue);
-  await log.append("old", options);
-  const refused = [
-    log.cancel("a"),
-    ...[{ id: "a" }, { dueAt: new Date() }, { delayMs: yearMs }].map((one) => log.append("", one)),
-  ];
-  expect(await Promise.all(refused.map((call) => call.catch(({ code }) => code)))).toEqual(
-    Array(4).fill("joining"),
-  );
-  await cluster.node(fra).admin.finishUpgrade();
-  await cluster.settled();
-  expect(await log.append("old", options)).toMatchObject({ first: 0, replayed: true });
-  await log.append("new", { delayMs: 9_000, id: "a" });
-  const consumer = log.consumer("w");
-  expect([await drain(consumer), await drain(consumer, 10_000), await drain(consumer, 10_000)]).toEqual([[], [
-    "old",
-  ], ["new"]]);
 });
 
 test("a backup with pages of jobs stays readable", async () => {

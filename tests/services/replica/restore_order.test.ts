@@ -42,7 +42,7 @@ function pair() {
     await Promise.all([call(), timers.advance(1_000)]);
   };
   const install = (): void => {
-    const snapshot = Object.assign(replicaOf(a), { storesHistory: true, storesMessages: true }).snapshot();
+    const snapshot = replicaOf(a).snapshot();
     const restore = replicaOf(b).restore(snapshot.position);
     for (let piece; (piece = snapshot.next(1_000)) !== null;) restore.add(piece.slice());
     for (const _ of restore.takeOwn());

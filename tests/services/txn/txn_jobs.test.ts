@@ -7,7 +7,6 @@ import { open } from "../../../mod.ts";
 import { wipe } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
 import { startRegional } from "../../harness/regional_cluster.ts";
-import { startServer } from "../../harness/server.ts";
 import { slow } from "../../harness/slow.ts";
 import { elapse } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
@@ -170,42 +169,6 @@ test("a standalone node acknowledges jobs, and refuses malformed ones", async ()
   }));
   for (const op of [job, { cancel: "jobs" }, ...appends]) expect(await statusOf({ ops: [op] })).toBe(400);
   expect(() => node.txn<JobTxn>().done("0-1-1" as never)).toThrow("pass the job itself");
-});
-
-test("during an upgrade, these steps and replays are refused", async () => {
-  await using cluster = await startRegional({ regions: { eu: 1, us: 1 }, durability: "sync" });
-  await cluster.restart(cluster.ids, (directory) => {
-    wipe(directory);
-    mkdirSync(directory);
-    writeFileSync(`${directory}/${holdMarker.file(4)}`, "");
-  });
-  await cluster.settled(4);
-  await using client = await open(cluster.url("us1"));
-  await client.log("jobs").create({ group: "eu", consumers: ["w"] });
-  const options = { timeoutMs: 500 };
-  for (
-    const call of [
-      () => client.txn<JobTxn>().append("jobs", "", { delayMs: 1 }).commit(options),
-      () => client.txn<JobTxn>().cancel("jobs", "x").commit(options),
-      () => client.txn<JobTxn>().done({ log: "jobs", consumer: "w", id: "0-1-1" }).commit(options),
-      () => client.log("jobs").replay("w", options),
-    ]
-  ) expect(await failure(call())).toMatchObject({ code: "joining", outcome: "none" });
-});
-
-test("a node that knows neither the fields nor the route is named as an earlier release", async () => {
-  await using server = await startServer(({ url }) => {
-    const problem = url.includes("/v1/txn")
-      ? { status: 400, code: "bad-request", field: "delay" }
-      : { status: 404, code: "not-found" };
-    return Response.json({ ...problem, detail: "Cannot", outcome: "none" }, {
-      status: problem.status,
-      headers: { "content-type": "application/problem+json" },
-    });
-  });
-  await using client = await open(server.url);
-  expect((await failure(client.txn<JobTxn>().append("l", "", { delayMs: 1 }).commit())).code).toBe("joining");
-  expect((await failure(client.log("l").replay("w"))).code).toBe("joining");
 });
 
 test("the released types need no new method, and sessions have them all", async () => {

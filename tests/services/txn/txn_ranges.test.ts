@@ -3,13 +3,12 @@ import { afterEach, expect, spyOn, test } from "bun:test";
 import { Prng } from "../../../core/prng.ts";
 import { replaceTopology } from "../../../core/topology.ts";
 import type { Txn, TxnResult } from "../../../services/api.ts";
-import { levelOf } from "../../../services/call/levels/command_levels.ts";
-import { txnService } from "../../../services/machines/command.ts";
 import { encodeTxn } from "../../../services/machines/txn/command.ts";
 import { failure } from "../../harness/failure.ts";
 import { closedAfterEach, type ServicesCluster } from "../../harness/services_cluster.ts";
 import { sample } from "../../harness/exhaustive.ts";
 import { slow } from "../../harness/slow.ts";
+import { withoutHistory } from "../../harness/older_checkpoint.ts";
 
 const newCluster = closedAfterEach(afterEach);
 
@@ -170,8 +169,8 @@ test("a session scan waits for a parked write if its replica has no state from b
   spyOn(parking, "take").mockImplementationOnce((command) => (all.orderers[0]!.pause(), take(command)));
   const pending = txn().put("a", "").put("z", "").commit();
   await all.timers.advance(20);
-  // Below command level 3, a checkpoint holds the parked command, but no old versions.
-  replica.storesHistory = false;
+  // A checkpoint of 0.1.2 holds the parked command, but no old versions.
+  withoutHistory(replica);
   const [snapshot, restore] = [replica.snapshot(), replica.restore(replica.applied)];
   for (let bytes; (bytes = snapshot.next(200)) !== null;) restore.add(bytes);
   for (const _ of restore.takeOwn());
@@ -247,7 +246,7 @@ test("the bytes of the range operations never change", () => {
   );
 });
 
-test("the bytes of a check for renewals never change, and need level 4", () => {
+test("the bytes of a check for renewals never change", () => {
   const since = { major: 4, group: 5, minor: 0 };
   const bytes = encodeTxn([{
     number: 1,
@@ -259,13 +258,12 @@ test("the bytes of a check for renewals never change, and need level 4", () => {
     count: 6,
     deadlines: 7,
   }]);
-  expect([Buffer.from(bytes).toString("hex"), levelOf(txnService, bytes)]).toEqual([
+  expect(Buffer.from(bytes).toString("hex")).toBe(
     "000000000000000100110100020001006101010062040000000000000500000600000000000007000000000000",
-    4,
-  ]);
+  );
 });
 
-test("the bytes of a put that keeps the TTL never change, and need level 4", () => {
+test("the bytes of a put that keeps the TTL never change", () => {
   const content = { type: "", bytes: Uint8Array.of(9) };
   const bytes = encodeTxn([{
     number: 1,
@@ -276,9 +274,8 @@ test("the bytes of a put that keeps the TTL never change, and need level 4", () 
     content,
     keepTtl: true,
   }]);
-  expect([Buffer.from(bytes).toString("hex"), levelOf(txnService, bytes)]).toEqual([
+  expect(Buffer.from(bytes).toString("hex")).toBe(
     "00000000000000" + "0100" + "12" + "0100" + "0200" + "010061" + "03000000000000" + "01000000" + "00" +
-    "09",
-    4,
-  ]);
+      "09",
+  );
 });

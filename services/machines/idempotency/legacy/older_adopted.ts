@@ -1,12 +1,20 @@
 /**
- * Adopted idempotency records that arrived below command level 5. Replicas of 0.3.0 narrow and evict them by their whole scopes
- * while they apply a command, so these stay in memory until they expire.
+ * Reads the `remember` commands that releases before 0.4.0 stored in journals, and their records in checkpoints. Those
+ * commands narrow and evict records by their whole scopes while they are applied, so the records stay in memory until they expire.
  */
 import { comparePositions, type Position } from "../../../../core/position.ts";
+import { Writer } from "../../../memory/bytes.ts";
+import { lazyItems } from "../../log/lazy_items.ts";
 import type { Hash } from "../../../memory/hash.ts";
 import type { Keyed } from "../../command.ts";
 import type { Loader } from "../../restore.ts";
-import { IdempotencyItems, IdempotencyLoader, type IdempotencyRecord, type KeyedRecord } from "../record.ts";
+import {
+  IdempotencyLoader,
+  type IdempotencyRecord,
+  type KeyedRecord,
+  keyedRecordBytes,
+  writeKeyedRecord,
+} from "../record.ts";
 import { type DataFilter, except, mayHave, narrowed, summarized } from "../scope.ts";
 import { ageMicrosMax } from "../table.ts";
 import { plainKey } from "../tenant.ts";
@@ -115,7 +123,7 @@ export class OlderAdoptedRecords {
   }
 
   snapshot(): Items {
-    return new IdempotencyItems([...this].values(), true);
+    return lazyItems(serialized([...this]));
   }
 
   restore(): Loader {
@@ -139,6 +147,15 @@ export class OlderAdoptedRecords {
       hash.text(key).text(fingerprint).number(position.major).text(outcome);
     }
   }
+}
+
+function* serialized(records: readonly KeyedRecord[]): Generator<Uint8Array, void> {
+  for (const record of records) {
+    const writer = new Writer(keyedRecordBytes(record));
+    writeKeyedRecord(writer, record);
+    yield writer.out;
+  }
+  yield new Uint8Array(1);
 }
 
 function heldBy({ key, outcome, scope = "" }: KeyedRecord): number {

@@ -1,4 +1,7 @@
-/** The delays of commands below level 5. They are written whole into each checkpoint, so a log has at most `delayedMax`. */
+/**
+ * Applies the queue ops 10, 11 and 13, with which releases before 0.4.0 stored delays. Op 13 still postpones those, and leases.
+ * Such delays are written whole into each checkpoint, so a log has at most `delayedMax`.
+ */
 import type { Micros } from "../../../../core/ids.ts";
 import type { Reader } from "../../../memory/bytes.ts";
 import { badRequest } from "../../machine.ts";

@@ -10,15 +10,13 @@ import {
   encodeRenew,
 } from "../../../../services/machines/kv/command.ts";
 import { KeyIndex } from "../../../../services/machines/store/key_index.ts";
-import { checkpointOf, install, pause, storeOn, Written } from "./kit.ts";
+import { checkpointOf, install, olderCheckpointOf, pause, storeOn, Written } from "./kit.ts";
 
 const value = new Uint8Array(8);
 const keyOf = (n: number): string => `session/${n * 7_919 % 1_000}`.padEnd(40, "-");
 
-function open(hasMetadata = true, store = storeOn()) {
+function open(store = storeOn()) {
   const node = new Written(store);
-  node.replica.storesHistory = true;
-  node.replica.storesMetadata = hasMetadata;
   const apply = (command: Uint8Array): void => node.apply(kvService, command);
   return {
     node,
@@ -48,12 +46,16 @@ test("a checkpoint does not list the deadlines, and a restore inserts no key", a
 test.each([4, 5])(
   "deadlines outlast a checkpoint of version %d and compaction, and leave no item behind",
   async (version) => {
-    const source = open(version === 5);
+    const source = open();
     const { store } = source;
     for (let n = 0; n < 400; n++) source.put(n);
     for (let n = 0; n < 400; n += 3) source.renew(n);
-    const target = open(true, store);
-    await install(target.node, store, await checkpointOf(source.node, store));
+    const target = open(store);
+    await install(
+      target.node,
+      store,
+      await (version === 4 ? olderCheckpointOf : checkpointOf)(source.node, store),
+    );
     for (const { apply, put, renew } of [source, target]) {
       for (let n = 0; n < 400; n += 5) {
         apply(encodeDelete(keyOf(n), "always"));

@@ -18,6 +18,7 @@ import { keyClaim } from "../../../../services/machines/parking/claims.ts";
 import fixture from "../../../data/history_4.json";
 import { failure } from "../../../harness/failure.ts";
 import { all, changesOf, checkpointOf, install, pause, storeOn, Written } from "./kit.ts";
+import { withoutHistory } from "../../../harness/older_checkpoint.ts";
 
 const at = (major: number): Position => ({ major, group: 1, minor: 0 });
 const utf8 = (text: string): Uint8Array => new TextEncoder().encode(text);
@@ -26,7 +27,6 @@ const textOf = (bytes: Uint8Array): string => new TextDecoder().decode(bytes);
 function open(fileBytes: number, historyBytes: number, files: Files = memoryFiles()) {
   const store = storeOn(files);
   const node = new Written(store, fileBytes, historyBytes);
-  node.replica.storesHistory = true;
   const { kv } = node;
   const apply = (command: Uint8Array): Position => (node.apply(kvService, command), at(node.major));
   return {
@@ -184,19 +184,14 @@ test("a restore without a file that only the history needs begins the history af
   expect((await get("k", history.oldest))!.version).toEqual(history.oldest);
 });
 
-test("without history, a checkpoint has version 3, and a replica that has loaded history keeps storing it", async () => {
+test("after a checkpoint without history, the history begins at the last change", async () => {
   const { node, store, positions } = await versions();
   const withHistory = await checkpointOf(node, store);
-  node.replica.storesHistory = false;
-  const without = await checkpointOf(node, store);
-  await install(node, store, without);
-  expect([without.bytes[0], node.kv.history.oldest, node.replica.storesHistory]).toEqual([
-    3,
-    positions.at(-1)!,
-    false,
-  ]);
+  withoutHistory(node.replica);
+  await install(node, store, await checkpointOf(node, store));
+  expect(node.kv.history.oldest).toEqual(positions.at(-1)!);
   await install(node, store, withHistory);
-  expect([node.kv.history.oldest, (await checkpointOf(node, store)).bytes[0]]).toEqual([start, 4]);
+  expect(node.kv.history.oldest).toEqual(start);
 });
 
 /** Every kind of record, in data files and in the checkpoint itself. */
@@ -213,20 +208,7 @@ function writeSample({ node, kv, apply, put }: ReturnType<typeof open>): void {
   put("t", "3");
 }
 
-test("the stored format of version 4 is read, and is what is written", async () => {
-  const written = open(150, 1 << 20);
-  // The fixture has no item for the deadline, which version 4 marks as dead.
-  const data = written.node.replica.files;
-  const free = data.free.bind(data);
-  written.kv.deadlines.store = () => 2 ** 47;
-  data.free = (address) => void (address === 2 ** 47 || free(address));
-  writeSample(written);
-  const { bytes } = await checkpointOf(written.node, written.store);
-  expect([Buffer.from(bytes).toString("base64"), written.node.ids]).toEqual([
-    fixture.checkpoint,
-    Object.keys(fixture.files),
-  ]);
-
+test("the stored format of version 4 is read", async () => {
   const { files, store, node, kv, shown } = open(150, 1 << 20);
   for (const [id, content] of Object.entries(fixture.files)) {
     const part = await PartialFile.create(files, `data-${id}`);
@@ -245,4 +227,14 @@ test("the stored format of version 4 is read, and is what is written", async () 
     version: at(2),
     deadline: 502,
   }]);
+});
+
+test("every kind of record outlasts a checkpoint", async () => {
+  const written = open(150, 1 << 20);
+  const { node, store, shown } = written;
+  writeSample(written);
+  const before = [await shown(start), await shown(at(8), "t")];
+  await install(node, store, await checkpointOf(node, store));
+  node.kv.hold(at(9), [keyClaim("held", true)], true);
+  expect([await shown(start), await shown(at(8), "t")]).toEqual(before);
 });

@@ -71,7 +71,6 @@ class Trial {
     const fileBytes = this.random.pick([600, 3_000]);
     this.node = new Written(this.store, fileBytes, historyBytes);
     this.peer = new Written(this.store, fileBytes, historyBytes * 2);
-    for (const { replica } of this.both) replica.storesHistory = true;
   }
 
   get both(): readonly Written[] {
@@ -180,7 +179,6 @@ class Trial {
     if (this.random.chance(0.5)) this.command(encodePurge({ from, to }));
     else {
       this.finishErasing();
-      this.node.kv.history.storesErased = true;
       this.erasing = this.node.kv.history.erase([{ from, to, through: at(this.major) }]);
       this.erasing.next();
     }
@@ -381,7 +379,6 @@ slow.test.each(sample(15, seeds))("watches and reads equal the model, with seed 
   trial.erases = seed % 6 >= 3;
   trial.hasTenants = seed % 12 >= 6;
   for (const { kv: { history } } of trial.hasTenants ? trial.both : []) {
-    history.storesErased = true;
     history.share(leadingSegments);
   }
   for (let step = 1; step <= 400; step++) {

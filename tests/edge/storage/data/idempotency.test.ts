@@ -9,12 +9,10 @@ import { keyedBit, kvService, withKey } from "../../../../services/machines/comm
 import { encodePut } from "../../../../services/machines/kv/command.ts";
 import { slow } from "../../../harness/slow.ts";
 import { fra, iad, move, twoSites } from "../../cluster/two_sites.ts";
-import { checkpointOf, install, pause, storeOn, Written } from "./kit.ts";
+import { checkpointOf, install, olderCheckpointOf, pause, storeOn, Written } from "./kit.ts";
 
-function replicaOn(store: DataStore, storesMetadata = true): Written {
-  const node = new Written(store, 20_000, 1, undefined, 1_000);
-  Object.assign(node.replica, { storesHistory: true, storesMetadata }).idempotency.storeScopes();
-  return node;
+function replicaOn(store: DataStore): Written {
+  return new Written(store, 20_000, 1, undefined, 1_000);
 }
 
 function write(node: Written, count: number): void {
@@ -56,16 +54,15 @@ slow.test("a checkpoint only names the records, which survive a compaction and a
 
 test("after a checkpoint with whole records, a replica soon writes the same files as the others again", async () => {
   const store = storeOn();
-  const [node, other] = [replicaOn(store, false), replicaOn(store, false)];
+  const [node, other] = [replicaOn(store), replicaOn(store)];
   write(node, 1_500);
-  const checkpoint = await checkpointOf(node, store);
+  const checkpoint = await olderCheckpointOf(node, store);
   expect(checkpoint.bytes[0]).toBe(4);
   await install(other, store, checkpoint);
   expect(other.replica.files.newest.liveBytes).toBeLessThan(25_000);
-  await install(other, store, await checkpointOf(other, store));
+  await install(other, store, await olderCheckpointOf(other, store));
   expect(await recordsOf(other)).toEqual(await recordsOf(node));
   // Its runs end elsewhere, and are now only on disk.
-  other.replica.storesMetadata = true;
   await checkpointOf(other, store);
   const hash = ({ replica }: Written) =>
     new StateHasher(replica, replica.applied, runtime.crc32, pause).hash();

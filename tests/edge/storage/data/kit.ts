@@ -20,6 +20,7 @@ import { DataFiles } from "../../../../services/machines/store/data_files.ts";
 import type { Needed } from "../../../../services/machines/store/snapshot.ts";
 import { IdleOrderer } from "../../../harness/idle_orderer.ts";
 import { drained } from "../../../services/machines/store/kit.ts";
+import { version4Snapshot } from "../../../harness/older_checkpoint.ts";
 
 export const pause = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 export const all = { from: "", to: null, reverse: false, keysOnly: false, limit: Infinity, bytes: Infinity };
@@ -115,6 +116,13 @@ export async function checkpointOf(
   const snapshot = replica.snapshot(position);
   await store.written(snapshot.files);
   return { position, bytes: drained(snapshot, 1 << 16) };
+}
+
+/** Of version 4. */
+export async function olderCheckpointOf({ replica }: Written, store: DataStore): Promise<Checkpoint> {
+  const snapshot = await version4Snapshot(replica);
+  await store.written(snapshot.files);
+  return { position: snapshot.position, bytes: drained(snapshot, 1 << 16) };
 }
 
 /** `isLost`: whether a data file is to be left out. */

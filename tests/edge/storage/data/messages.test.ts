@@ -6,12 +6,11 @@ import { encodeMessage } from "../../../../services/machines/multicast/command.t
 import { QuietSpans, spansKept } from "../../../../services/machines/multicast/quiet_spans.ts";
 import fixture from "../../../data/messages_1.json";
 import withSpans from "../../../data/messages_2.json";
-import { checkpointOf, install, storeOn, Written } from "./kit.ts";
+import { checkpointOf, install, olderCheckpointOf, storeOn, Written } from "./kit.ts";
 
 function open(...texts: string[]) {
   const store = storeOn();
   const node = new Written(store, 4_000, 1, { retainedMessages: 9, retainedMessageBytes: 16 });
-  node.replica.storesHistory = true;
   for (const text of texts) {
     node.apply(multicastService, encodeMessage({ groups: [1], type: "", bytes: Buffer.from(text) }));
   }
@@ -26,30 +25,25 @@ function open(...texts: string[]) {
   return { store, node, held };
 }
 
-test("a checkpoint has the newest messages that fit the bound, in the format of 0.3.0", async () => {
-  const { store, node } = open("one", "two", "six");
-  node.replica.storesMessages = true;
-  const { position, bytes } = await checkpointOf(node, store);
-  expect(Buffer.from(bytes).toString("base64")).toBe(fixture.checkpoint);
-  const other = open();
-  await install(other.node, store, { position, bytes: Buffer.from(fixture.checkpoint, "base64") });
-  expect([await other.held(), other.node.replica.storesMessages]).toEqual([["after 1", "two", "six"], true]);
+test("a checkpoint of 0.3.0 has the newest messages that fit the bound", async () => {
+  const { store, node, held } = open();
+  const position = open("one", "two", "six").node.replica.applied;
+  await install(node, store, { position, bytes: Buffer.from(fixture.checkpoint, "base64") });
+  expect(await held()).toEqual(["after 1", "two", "six"]);
 });
 
-test("below command level 4, a checkpoint has no section for messages, and a restore frees them", async () => {
+test("a checkpoint of 0.2.0 has no section for messages, and a restore frees them", async () => {
   const { store, node, held } = open("one", "two");
-  await install(node, store, await checkpointOf(node, store));
+  await install(node, store, await olderCheckpointOf(node, store));
   expect([await held(), node.replica.files.newest.liveBytes]).toEqual([["after 2"], 0]);
 });
 
 const at = (major: number) => ({ ...start, major });
 
-test("from command level 5, a checkpoint has the spans between evicted messages", async () => {
+test.each([4, 5])("a checkpoint of version %d has the spans between evicted messages", async (version) => {
   const { store, node } = open("one", "two", "six", "ten");
-  node.replica.storesMessages = true;
-  node.replica.storeSpans();
-  const { position, bytes } = await checkpointOf(node, store);
-  expect(Buffer.from(bytes).toString("base64")).toBe(withSpans.checkpoint);
+  const { position, bytes: written } = await checkpointOf(node, store);
+  const bytes = version === 4 ? Buffer.from(withSpans.checkpoint, "base64") : written;
   const other = open();
   await install(other.node, store, { position, bytes });
   const { retained } = other.node.messages!;

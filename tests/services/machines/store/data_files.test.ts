@@ -66,7 +66,7 @@ test("replicas with the same commands choose the same files to rewrite, also aft
     const choice = chosen(one);
     expect(chosen(other)).toEqual(choice);
     jobs += choice.length;
-    if (major % 700 === 0) other.restore(at(major), drained(other.snapshot(at(major), true), 1 << 20));
+    if (major % 700 === 0) other.restore(at(major), drained(other.snapshot(at(major)), 1 << 20));
   }
   expect(jobs).toBeGreaterThan(10);
 });

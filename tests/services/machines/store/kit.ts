@@ -85,8 +85,8 @@ export class Holder<M extends Machine & State> {
     return result;
   }
 
-  snapshot(position: Position, hasHistory = false, hasMetadata = false): Chunker {
-    return new Chunker(new CheckpointItems(this.#sections, position, this.files, hasHistory, hasMetadata));
+  snapshot(position: Position): Chunker {
+    return new Chunker(new CheckpointItems(this.#sections, position, this.files));
   }
 
   /** In pieces of these sizes. */
