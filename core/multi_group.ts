@@ -12,7 +12,7 @@
  * A batch *with commit votes* leaves the second rule to the replicas (services/commit). Each group
  * that has kept the timestamp delivers it without waiting for the others. Nothing in the core
  * carries it from one group to another, so each group's batch may hold only its own part of each
- * command. Batches without commit votes are no longer proposed, but old journals have them.
+ * command. Only the journals of 0.1.0 and 0.1.1 have batches without commit votes: see group/legacy.
  *
  * A *delegated* batch has commit votes. A node proposes it on behalf of another, which is not a
  * member of all the groups.
@@ -34,6 +34,8 @@ export interface MultiGroupHeader {
 
 /** One attempt to order some commands in `groups`, which are in ascending order. */
 export interface Attempt extends Omit<MultiGroupHeader, "parts"> {
+  /** Batches without commit votes only drain. */
+  readonly hasCommitVotes: true;
   readonly groups: readonly GroupId[];
   /** The commands for each group in which this node proposes: all of `groups`, or one if the attempt is delegated. */
   readonly payloads: ReadonlyMap<GroupId, readonly Uint8Array[]>;

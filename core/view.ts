@@ -174,6 +174,8 @@ export interface SubscriptionView {
   /** The group the merge waits for (0: none), and since when that is late (`Infinity`: not yet). */
   readonly blockedOn: GroupId;
   readonly blockedSince: Millis;
+  /** Present for a replica that has yet to receive unvoted commands of 0.1.x; see group/legacy/tracker.ts. */
+  readonly isDraining?: true;
   /** Decided entries not yet consumed. */
   readonly lag: number;
 }

@@ -79,7 +79,7 @@ export class Merge {
       readonly from?: readonly { readonly group: GroupId; readonly instance: Instance }[];
       readonly waitFor: readonly Group[];
       readonly awaitedBy?: AwaitedBy;
-      /** Whether it takes part in the node's barrier: see barrier.ts. */
+      /** Whether it takes part in the node's barrier: see legacy/barrier.ts. */
       readonly usesBarrier?: boolean;
       readonly fullStatePrefixes?: readonly number[];
       readonly ignoredPrefixes?: readonly number[];
@@ -323,6 +323,11 @@ export class Merge {
     return this.#multiGroupEntry;
   }
 
+  /** Another replica has yet to reach the barrier, because it waits for this group. */
+  waitAtBarrier(group: GroupId): void {
+    this.#waitFor(group);
+  }
+
   /** The other replicas have reached or passed the same commands. */
   admit(): void {
     this.before = null;
@@ -427,12 +432,17 @@ export class Merge {
     for (const source of this.#sources) {
       lag += source.group.learner.learned + 1 - source.next + (source.head ? 1 : 0);
     }
+    const isDraining = this.usesBarrier &&
+      this.#sources.some(({ group, next, head }) =>
+        group.node.multiGroup.hasFrom(group, head ? next - 1 : next)
+      );
     return {
       subscription: this.subscription,
       groups: this.groups,
       delivered: this.#delivered,
       blockedOn: this.#blockedOn,
       blockedSince: this.#blockedOn === 0 ? Infinity : this.#blockedSince,
+      ...isDraining && { isDraining },
       lag,
     };
   }

@@ -42,3 +42,22 @@ test("replicas wait for one that has just lost its position until it has been no
   env.tick(1_000);
   expect(env.take()).toEqual(['n1 delivers g2 "both"']);
 });
+
+test("a replica at a barrier reports the group for which the others wait, and that it is draining", () => {
+  const acceptorsOf = { a: ["n1"], b: ["n1"], c: ["n1"], lost: ["n2"] };
+  const groups = Object.entries(acceptorsOf).map(([name, acceptors]) => (
+    { name, acceptors, learners: ["n1", "n2"] }
+  ));
+  const env = new CoreEnv(parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }], groups }), "memory");
+  for (const node of [1, 2]) env.start(node);
+  env.tick(2_000);
+  for (const group of [1, 2, 3]) {
+    const subscription = { subscription: 10 + group, groups: [group], after: null, demand: Infinity };
+    env.input(1, { kind: "subscribe", ...subscription, usesBarrier: true });
+  }
+  env.crash(2);
+  for (const addressed of [[3, 4], [2, 3], [1, 2]]) env.propose(1, addressed, "unvoted");
+  env.tick(500);
+  const replicas = env.subscriptions(1).filter(({ subscription }) => subscription > 10);
+  expect(replicas).toMatchObject(Array(3).fill({ blockedOn: 4, isDraining: true }));
+});

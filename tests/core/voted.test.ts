@@ -61,7 +61,12 @@ test("a group continues although the other group of a voted command is cut off",
   const env = started([1]);
   for (const node of [1, 2]) env.cut(node, 3);
   const payloads = new Map([1, 3].map((group) => [group, [bytes("both")]]));
-  const attempt = { groups: [1, 3], at: env.view(1, 1)!.clock + 10_000, hasCommitVotes: true, payloads };
+  const attempt = {
+    groups: [1, 3],
+    at: env.view(1, 1)!.clock + 10_000,
+    hasCommitVotes: true as const,
+    payloads,
+  };
   env.input(1, { kind: "attempt", ticket: 100, attempt });
   env.tick(50);
   env.propose(1, 1, "local");

@@ -11,7 +11,7 @@ import { describe, describeBallot, describeEntry, type Message } from "../../cor
 import type { Durability } from "../../core/node.ts";
 import { UnvotedCore } from "./unvoted_core.ts";
 import type { Topology } from "../../core/topology.ts";
-import type { GroupView } from "../../core/view.ts";
+import type { GroupView, SubscriptionView } from "../../core/view.ts";
 import { JournalState } from "../sim/journal_state.ts";
 import { commandsOf } from "./commands.ts";
 import { describeRecord } from "./describe_record.ts";
@@ -193,7 +193,7 @@ export class CoreEnv {
     const attempt = {
       groups: [group],
       at: this.#wall + Math.round(aheadMs * 1_000),
-      hasCommitVotes: true,
+      hasCommitVotes: true as const,
       delegatedBy: 1,
       payloads: new Map([[group, texts.map((text) => new TextEncoder().encode(text))]]),
     };
@@ -383,6 +383,10 @@ export class CoreEnv {
         `n${id} g${group} ${describeEntry(entry)}${entry.instance <= view.decided ? "" : " (undecided)"}`,
       );
     }
+  }
+
+  subscriptions(id: NodeId): readonly SubscriptionView[] {
+    return this.#node(id).core!.view().subscriptions;
   }
 
   view(id: NodeId, group: GroupId): GroupView | null {

@@ -32,7 +32,10 @@ export function asUnvoted(attempt: Attempt): Attempt {
     whole.set(part.subarray(0, headerBytes));
     return whole;
   });
-  return { groups, at, payloads: new Map(groups.map((group) => [group, commands])) };
+  return { groups, at, payloads: new Map(groups.map((group) => [group, commands])) } as Omit<
+    Attempt,
+    "hasCommitVotes"
+  > as Attempt;
 }
 
 /** Applies to all nodes of this process. */

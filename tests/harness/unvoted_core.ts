@@ -4,6 +4,7 @@
  */
 import type { Effects, Input } from "../../core/effects.ts";
 import type { GroupId, Micros, Now, Stamp } from "../../core/ids.ts";
+import type { Attempt } from "../../core/multi_group.ts";
 import { CoreNode } from "../../core/node.ts";
 
 interface Command {
@@ -90,7 +91,11 @@ export class UnvotedCore extends CoreNode {
     this.#sent.set(at, batch);
     this.#refusable.set(ticket, batch);
     const payloads = new Map(groups.map((group) => [group, commands.map(({ payload }) => payload)]));
-    super.step({ kind: "attempt", ticket, attempt: { groups, at, payloads } }, this.#now);
+    super.step({
+      kind: "attempt",
+      ticket,
+      attempt: { groups, at, payloads } as Omit<Attempt, "hasCommitVotes"> as Attempt,
+    }, this.#now);
     return true;
   }
 }

@@ -1,4 +1,6 @@
 /**
+ * Serves the unvoted commands in the journals of 0.1.0 and 0.1.1 (see tracker.ts).
+ *
  * Records in the journal how far the outcomes of multi-group commands are known in each group,
  * piggybacked on other writes. No group may trim its copy of a command until all its groups have
  * recorded the outcome: after a restart, the others would need the copy to determine the outcome

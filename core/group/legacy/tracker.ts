@@ -50,6 +50,8 @@ export class MultiGroupTracker {
   /** Caches the key of an entry in `#open`, because waiting merges ask on every tick. */
   readonly #names = new WeakMap<Entry, string>();
   readonly #outcomes: Outcomes;
+  /** By group, the last entry with such commands. */
+  readonly #last = new Map<GroupId, Instance>();
   /** Groups that have trimmed commands with unknowable outcomes since the last flush. */
   readonly #cut = new Set<Group>();
 
@@ -65,6 +67,7 @@ export class MultiGroupTracker {
     const batch = multiGroupBatch(entry)!;
     const header = readMultiGroup(batch.bytes)!;
     if (header.hasCommitVotes) return;
+    this.#last.set(id, entry.instance);
     const late = entry.stamp - header.at;
     const name = nameOf(batch, header);
     const open = this.#open.get(name) ?? this.#begin(name, header, batch);
@@ -128,6 +131,11 @@ export class MultiGroupTracker {
   awaited(entry: Entry): GroupId {
     const open = this.#find(entry);
     return open === undefined || open.outcome !== null ? 0 : missing(open)[0]?.group ?? 0;
+  }
+
+  /** Whether the group's log has unvoted commands at this instance or later. */
+  hasFrom({ id, learner }: Group, instance: Instance): boolean {
+    return instance <= Math.min(this.#last.get(id) ?? -Infinity, learner.learned);
   }
 
   /** Whether it is not known yet if the commands of this entry take effect. */

@@ -1,5 +1,7 @@
 /**
- * A barrier for a node's replicas: each stops before a multi-group batch until all others that
+ * Applies the unvoted multi-group batches in the journals of 0.1.0 and 0.1.1.
+ *
+ * A barrier for a node's replicas: each stops before such a batch until all others that
  * receive it have arrived. The first to apply it thus sees the state of all groups at its position.
  * Commands that need this state get a barrier each, even within one batch. If the node has no
  * replica of one of the groups, they wait until other nodes have reported their outcome.
@@ -19,7 +21,22 @@ export function releaseBarriers(merges: readonly Merge[]): readonly Merge[] {
     all.every((other) => hasArrived(other, merge))
   );
   for (const merge of released) merge.admit();
+  if (released.length === 0) {
+    for (const merge of all) {
+      const group = merge.before === null ? 0 : awaitedBy(all, merge);
+      if (group !== 0) merge.waitAtBarrier(group);
+    }
+  }
   return released;
+}
+
+/** The group that holds a merge up, through the replicas that have yet to arrive at its barrier; 0 for none. */
+function awaitedBy(all: readonly Merge[], merge: Merge): GroupId {
+  const position = merge.before?.position;
+  const late = position && all.find((other) => !hasArrived(other, merge));
+  if (late === undefined) return merge.blockedOn;
+  const isEarlier = late.before !== null && comparePositions(late.before.position, position!) < 0;
+  return (isEarlier ? awaitedBy(all, late) : late.blockedOn) || late.groups[0]!;
 }
 
 function isInformed(all: readonly Merge[], merge: Merge): boolean {

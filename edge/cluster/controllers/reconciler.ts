@@ -116,11 +116,20 @@ export class Reconciler {
 
   /** A new stage begins immediately. Only a poll repeats one, so that a failing step does not run with every change. */
   #driveMoves(document: ClusterDocument): void {
+    if (this.#isDraining()) return;
     for (const [name, run] of this.#moves.tasks(document)) {
       if (this.#tried.has(name)) continue;
       this.#tried.add(name);
       this.#begin(name, () => this.#options.watchMove?.(name, run()) ?? run());
     }
+  }
+
+  /**
+   * Unvoted commands in the journals of 0.1.x need the state of all their groups, so this node neither moves data nor removes a
+   * group before it has applied them. At other nodes, the steps follow them in the logs.
+   */
+  #isDraining(): boolean {
+    return this.#options.view().subscriptions.some(({ isDraining }) => isDraining);
   }
 
   #sampleLater(document: ClusterDocument): void {
@@ -189,7 +198,7 @@ export class Reconciler {
       if (next?.learners.includes(self) && !next.ready.includes(self) && replica !== undefined) {
         this.#begin(replica, () => this.#learn(replica));
       }
-      if (closed !== undefined) {
+      if (closed !== undefined && !this.#isDraining()) {
         this.#begin(`close ${id}`, () => this.#remover.poll(document, group, this.#closing.signal));
       }
     }
@@ -236,9 +245,7 @@ export class Reconciler {
     const { configStore, self, services } = this.#options;
     const removes = this.#removes(document);
     const successor = successorOf(document, lost);
-    if (
-      removes && successor !== undefined && !this.#announced.has(id)
-    ) {
+    if (removes && successor !== undefined && !this.#announced.has(id)) {
       // The other groups' commands must not wait for the successor's quorum.
       this.#begin(`announce ${id}`, async () => {
         await announceLoss(services.context, successor, givenUp);
