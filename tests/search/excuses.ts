@@ -100,11 +100,6 @@ export const excuses = {
     page: "reference/limits.md",
     sentence: "A watch that resumes across a move gets `compacted` if the old group has been removed",
   },
-  "upgrade-in-progress": {
-    covers: "The refusal of a newer feature, until 4 s after all nodes have its command level.",
-    page: "operating/upgrading.md",
-    sentence: "While one is missing, the cluster serves without the newer features.",
-  },
   "unvoted-retry": {
     covers:
       "The refusal of a retry that not all groups remember, in plans with the multi-group commands of 0.1.1.",
@@ -136,11 +131,6 @@ export const excuses = {
     page: "reference/limits.md",
     sentence:
       "A marked retry of a write that was never applied can also end as `unknown` if its data has moved meanwhile",
-  },
-  "resend-after-older-checkpoint": {
-    covers: "A resend ends as `unknown` after a replica has loaded a checkpoint from below command level 6.",
-    page: "reference/limits.md",
-    sentence: "A marked retry of a write that was never applied can also end as `unknown`",
   },
   "abandoned-call": {
     covers:
@@ -249,11 +239,6 @@ export const excuses = {
     page: "reference/lost-history.md",
     sentence: "The affected groups record the loss, and a reader that reaches across it gets `compacted`.",
   },
-  "history-below-level-3": {
-    covers: "`compacted` for a position from before all nodes had command level 3.",
-    page: "design/services.md",
-    sentence: "or if the move began below command level 3, which recorded no source.",
-  },
   "bounded-history": {
     covers: "`compacted` under a small bound, unless the changes are known to fill at most half of it.",
     page: "building/history.md",
@@ -298,7 +283,7 @@ export const excuses = {
     sentence: "It throws `compacted` if a later message is no longer retained",
   },
   "unknown-messages": {
-    covers: "`compacted` for a listener after damage in its groups, or at a position below command level 4.",
+    covers: "`compacted` for a listener after damage in its groups.",
     page: "design/services.md",
     sentence: "all messages up to that checkpoint count as evicted.",
   },
@@ -419,19 +404,6 @@ export const excuses = {
     page: "operating/cluster-changes.md",
     sentence: "Without its quorum, keys and existing logs can still be read and written.",
   },
-  "unvoted-command-in-loss": {
-    covers:
-      "In every plan of wipes.ts, even one that gives up no group, no multi-group command of 0.1.1 is proposed from 2 s before the backup, move and lag that precede the loss, until the recovery and restore have ended.",
-    page: "design/protocol.md",
-    sentence:
-      "If every such node is lost first, the replica stays blocked, even after the lost group is given up.",
-  },
-  "unvoted-command-in-outage": {
-    covers: "The check of independence does not run while nodes propose the multi-group commands of 0.1.1.",
-    page: "design/protocol.md",
-    sentence:
-      "The whole group blocks until [all groups have kept the timestamp](../../core/group/legacy/tracker.ts)",
-  },
   "many-wrong-clocks": {
     covers: "Durations are not measured in plans that can make the clocks of several regions wrong.",
     page: "reference/guarantees.md",
@@ -439,7 +411,7 @@ export const excuses = {
   },
   "unmarked-retries": {
     covers:
-      "Held upgrades, and workloads that repeat a call without marking it as a resend, do not run with few idempotency keys.",
+      "Workloads that repeat a call without marking it as a resend do not run with few idempotency keys.",
     page: "reference/http.md",
     sentence: "Without this header, or until an upgrade to 0.5.0 is finished, such a retry is applied again.",
   },

@@ -80,11 +80,6 @@ export class Faults {
     }
   }
 
-  /** Whether some node has reached the mark since `begin`. */
-  hasReached(mark: string): boolean {
-    return this.#triggers?.hasReached(mark) ?? false;
-  }
-
   /** Removes the hooks that `begin` has set in this process. */
   close(): void {
     this.#triggers?.close();

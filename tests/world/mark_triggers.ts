@@ -24,10 +24,6 @@ export class MarkTriggers {
     this.close = onMark((name) => this.#onMark(name));
   }
 
-  hasReached(name: string): boolean {
-    return this.#counts.has(name);
-  }
-
   /** It strikes at most once, inside the product's code. The returned function disarms it. */
   arm(trigger: Trigger): () => void {
     this.#armed.add(trigger);

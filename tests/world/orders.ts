@@ -56,7 +56,10 @@ type OrderSpec =
 const shuttlePollMs: Millis = 50;
 
 export function beginOrders(world: World): void {
-  for (const { at, ...spec } of world.plan.orders) {
+  const { orders, unvotedUntil, safetyMs } = world.plan;
+  for (const { at: planned, ...spec } of orders) {
+    // Nothing moves while nodes propose unvoted commands.
+    const at = unvotedUntil + planned * Math.max(0, 1 - unvotedUntil / safetyMs);
     world.coverage.add(`planned orders: ${spec.kind}`);
     if (spec.kind === "shuttle") world.loop.queue.after(at, () => shuttle(world, spec));
     else schedule(world, at, spec);

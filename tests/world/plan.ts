@@ -98,10 +98,8 @@ export interface Plan {
   readonly sharding?: Sharding;
   /** The cluster is held at the previous command level, until an operator begins to finish the upgrade at this time. */
   readonly upgradedAt?: Millis;
-  /** The level of that hold. Default: the oldest that a peer may have. */
-  readonly heldLevel?: number;
-  /** Share of the multi-group commands that are ordered without votes, as during an upgrade. */
-  readonly unvoted: number;
+  /** Until all nodes restart at this time, they propose multi-group commands without votes, as 0.1.1 did. 0: never. */
+  readonly unvotedUntil: Millis;
   /** Nodes that are permanently lost, and an operator who recovers without them. */
   readonly loss?: Loss;
   /** A region that loses disks after the other faults. */
@@ -206,7 +204,7 @@ function drawPlain(prng: Prng): Omit<Plan, "seed" | "features" | "topology" | "s
     bursts: [{ from: 0, until: Infinity }],
     faults: [],
     orders: [],
-    unvoted: 0,
+    unvotedUntil: 0,
     permanentFault: "none",
   };
 }

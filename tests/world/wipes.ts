@@ -17,7 +17,6 @@ import { demand, Violation } from "../sim/oracle/violation.ts";
 import { judgeFailedRecovery } from "./check/refused_recovery.ts";
 import { ownerOf } from "./check/residency.ts";
 import { shardsIn } from "./check/shards.ts";
-import { waitsForUnvoted } from "./check/unvoted.ts";
 import { pathsOf } from "./fault.ts";
 import { has } from "./features/feature.ts";
 import { shardedRegion } from "./features/shards.ts";
@@ -80,8 +79,6 @@ export interface Lag {
 
 /** Long enough for every client to make a few calls. */
 const trafficMs: Millis = 700;
-/** By then, a healthy cluster has finished its unvoted commands. */
-const unvotedMs: Millis = 2_000;
 const callMs: Millis = 500;
 /** How long the operator leaves the nodes to themselves once they are connected. */
 const unattendedMs: Millis = 1_500;
@@ -116,7 +113,6 @@ export class Wipes {
   #isGivingUp = false;
   #isOver = false;
   /** No node proposes the multi-group commands of 0.1.1 from shortly before the loss until its repair. */
-  pausesUnvoted = false;
 
   constructor(world: World, plan: Wipe) {
     this.#world = world;
@@ -155,10 +151,7 @@ export class Wipes {
     await loop.run(loop.queue.now + withinMs, () => this.hasStruck);
     if (this.hasStruck) await loop.run(loop.queue.now + withinMs, () => this.#isOver);
     if (this.#isOver) return;
-    const { stage } = operator;
-    const isBlocked = this.#world.plan.unvoted > 0 && await waitsForUnvoted(loop);
-    const cause = isBlocked ? "; a replica waits for the outcome of an unvoted command" : "";
-    throw new Violation("recovery", `still waiting for ${stage}${cause}`);
+    throw new Violation("recovery", `still waiting for ${operator.stage}`);
   }
 
   async #run(): Promise<void> {
@@ -183,7 +176,6 @@ export class Wipes {
     await this.#readEverywhere();
     // As after healing: with small pages, the final reads take hundreds of round trips.
     this.#world.addDistance(-prelude.delayMs);
-    this.pausesUnvoted = false;
     this.#isOver = true;
   }
 
@@ -227,8 +219,6 @@ export class Wipes {
     this.#world.addDistance(delayMs);
     this.#prepared.resolve();
     await loop.sleep(trafficMs);
-    this.pausesUnvoted = this.#world.plan.unvoted > 0 && excused("unvoted-command-in-loss");
-    if (this.pausesUnvoted) await loop.sleep(unvotedMs);
     if (takesBackup) {
       this.#backup = await operator.until("a backup", () => save(node().components.services, {}));
     }

@@ -283,7 +283,7 @@ export class World {
   get #hasFormed(): boolean {
     return [...this.machines.values()].every(({ id, incarnation }) =>
       this.members.isAbsent(id) ||
-      incarnation?.up && incarnation.services!.commandLevel() >= 3 &&
+      incarnation?.up &&
         incarnation.node!.wholeView().groups.every(({ coordinator }) => coordinator !== 0)
     );
   }
@@ -490,14 +490,9 @@ export class World {
     this.holds.started(incarnation.machine.id, node.checkpointing);
     this.coverage.started(node);
     if (has(this.plan, "stream-resets")) resetStreams(this, incarnation, node);
-    const { unvoted } = this.plan;
-    if (unvoted > 0) {
+    if (this.elapsedMs < this.plan.unvotedUntil) {
       const { multiGroup, multiGroup: { propose } } = node.orderer;
-      multiGroup.propose = (attempt, refused) =>
-        propose(
-          incarnation.prng.chance(unvoted) && !this.wipes?.pausesUnvoted ? asUnvoted(attempt) : attempt,
-          refused,
-        );
+      multiGroup.propose = (attempt, refused) => propose(asUnvoted(attempt), refused);
     }
   }
 

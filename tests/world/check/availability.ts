@@ -43,9 +43,9 @@ export class Availability {
 
   /** Whether the call needs only the groups that have its key. Groups wait for each other if they are merged or lack commit votes. */
   isLocal({ key, calledAt }: Scope): boolean {
-    const { coverage, plan: { unvoted, topology: { groups } } } = this.#world;
+    const { coverage, plan: { unvotedUntil, topology: { groups } } } = this.#world;
     if (key === undefined || !unsharedKeys.test(key)) return false;
-    if (unvoted > 0 || groups.some(({ spans }) => spans.length > 0)) return false;
+    if (unvotedUntil > 0 || groups.some(({ spans }) => spans.length > 0)) return false;
     // The step of a move can queue behind a multi-group command on another key of its range.
     const owners = this.#roles!.groupsOf(key, calledAt);
     return owners.length <= 1 || !owners.some((group) => coverage.firstMultiGroupAt.has(group));

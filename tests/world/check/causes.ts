@@ -23,8 +23,6 @@ export type Cause =
   | "a damaged file"
   /** The cluster carries out an operator's order. */
   | "a change"
-  /** Some node does not have the current command level yet. */
-  | "an upgrade"
   /** Its limit is small, or nodes do not store it yet. */
   | "a short history"
   /** The history of moved keys has gone with their old group, or may have been erased there. */
@@ -99,7 +97,7 @@ export class Causes {
 
   /** Reading the configurations is slow, so a poll does that only now and then. */
   observe(readsConfigs: boolean): void {
-    const { faults, plan, retention, residency } = this.#world;
+    const { faults, plan, residency } = this.#world;
     this.#observeMachines(readsConfigs);
     this.#observeNetworks();
     this.availability.observe(this.#isChanging);
@@ -110,7 +108,7 @@ export class Causes {
     for (const node of faults.dataLoss.flipped) this.#note("a damaged file", true, node);
     this.#note(
       "a short history",
-      plan.serviceLimits.historyBytes < defaultServiceLimits.historyBytes || retention.since === null,
+      plan.serviceLimits.historyBytes < defaultServiceLimits.historyBytes,
     );
     this.#note("the older protocol", plan.features.includes("legacy-commit"));
     const erasesEarly = plan.checkpoints.eraseAfterMs < defaultCheckpointLimits.eraseAfterMs;
@@ -118,7 +116,6 @@ export class Causes {
       "an erasure",
       erasesEarly && this.#lastAt.has("a change") || residency.counts.groupsRemoved > 0,
     );
-    this.#note("an upgrade", !this.#world.upgrade.isOver);
     this.#note(
       "few parked commands",
       plan.serviceLimits.parkedCommands < defaultServiceLimits.parkedCommands,

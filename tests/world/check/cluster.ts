@@ -6,7 +6,6 @@ import { demand } from "../../sim/oracle/violation.ts";
 import { retried } from "./leftovers.ts";
 import { read, save } from "../work/saved.ts";
 import type { World } from "../world.ts";
-import { clusterIdLevel } from "../../../edge/network/link/cluster_gate.ts";
 
 /** Even after healing, a connection may break or wait for a retransmission. */
 const checksMax = 3;
@@ -27,14 +26,12 @@ export async function checkCluster(
   }
 }
 
-/** From the level that has it, all nodes with a disk get the same cluster id. */
+/** All nodes with a disk get the same cluster id. */
 export async function checkOneId(world: World): Promise<void> {
   const { operator, machines, plan } = world;
   const running = () =>
     world.reachable().flatMap((id) => machines.get(id)!.incarnation?.local?.components ?? []);
-  const isDue = running().some(({ services }) =>
-    services.cluster !== null && services.commandLevel() >= clusterIdLevel
-  );
+  const isDue = running().some(({ services }) => services.cluster !== null);
   if (plan.durability === "memory" || !isDue) return;
   await operator.until("every node to store the id", () => running().every(({ node }) => node.cluster.id));
   const ids = new Set(running().map(({ node }) => node.cluster.id));

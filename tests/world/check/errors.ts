@@ -40,7 +40,7 @@ export interface Failure {
  * `no quorum` and `a fail-over`: see availability.ts. `an outage`: no quorum for some time.
  * `haste`: the caller has waited for less than a call may take.
  * `a recovery`: one of its groups has lost writes, and the cluster has not settled since.
- * `an older checkpoint`, `an earlier change`: at any time, since the first attempt of a resend may be of any age.
+ * `an earlier change`: at any time, since the first attempt of a resend may be of any age.
  */
 type Explanation =
   | Exclude<Cause, "a disturbance">
@@ -50,7 +50,6 @@ type Explanation =
   | "haste"
   | "lost writes"
   | "a recovery"
-  | "an older checkpoint"
   | "an earlier change";
 type Table = Partial<Record<Code, readonly Explanation[]>>;
 
@@ -68,7 +67,6 @@ const excuseOf: Readonly<Record<Explanation, ExcuseName>> = {
   "a full disk": "full-disk",
   "a damaged file": "damaged-file",
   "a change": "change-in-progress",
-  "an upgrade": "upgrade-in-progress",
   "a short history": "short-history",
   "an erasure": "error-after-erasure",
   "the older protocol": "unvoted-retry",
@@ -78,7 +76,6 @@ const excuseOf: Readonly<Record<Explanation, ExcuseName>> = {
   "few parked commands": "parking-full",
   "few idempotency keys": "late-resend",
   "an earlier change": "resend-after-move",
-  "an older checkpoint": "resend-after-older-checkpoint",
   "an abandoned call": "abandoned-call",
 };
 
@@ -153,7 +150,6 @@ const unknownYet = /yet: this node is still catching up with the cluster's confi
 const refusedResend = /no longer has all idempotency records/;
 const lostRecords: readonly Explanation[] = [
   "few idempotency keys",
-  "an older checkpoint",
   "an earlier change",
   "lost writes",
 ];
@@ -161,8 +157,6 @@ const lostRecords: readonly Explanation[] = [
 /** Further explanations for errors that say more than their code, also through an adapter. */
 const byMessage: readonly (readonly [RegExp, readonly Explanation[]])[] = [
   [/others are waiting for the votes of other groups/, ["few parked commands"]],
-  // No feature needs level 6.
-  [/yet: the upgrade is held at command level [34];|need all nodes to run 0\.3\.0/, ["an upgrade"]],
   [unknownYet, ["a restart"]],
   [/^Cannot repair a damaged data file yet/, ["a damaged file"]],
   // A replica that a full disk has left behind refuses the read immediately.
@@ -316,8 +310,6 @@ export class Errors {
         return isRecent(explanation) && availability.meetsChange(scope);
       case "a restart":
         return isRecent(explanation, scope.nodes);
-      case "an older checkpoint":
-        return this.#world.faults.hasReached("idempotency: a checkpoint omits the evictions");
       case "an earlier change":
         return causes.lastAt("a change") > -Infinity;
       case "a cut to the clients":

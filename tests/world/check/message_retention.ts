@@ -16,9 +16,8 @@ interface Listener {
 
 /** Demands a reason. `evicted`: a node may have evicted messages, and knows which. */
 export function judgeCompacted(world: World, listener: Listener, error: CarillonError): "evicted" | "lost" {
-  const { losses, retention } = world;
+  const { losses } = world;
   const { who, from, upTo } = listener;
-  const since = retention.messagesSince;
   if (groupsOf(world, listener).some((group) => losses.reaches(group)) && excused("lost-history")) {
     return "lost";
   }
@@ -27,7 +26,7 @@ export function judgeCompacted(world: World, listener: Listener, error: Carillon
     `${who} gets \`compacted\` after ${upTo || (from === null ? "now" : "start")}: ${error.message}`;
   demand(isEviction && (upTo !== "" || from === null), "retention", why);
   // Then a replica may not know which messages it lacks.
-  if ((isDamaged(world, listener) || since === null || upTo < since) && excused("unknown-messages")) {
+  if (isDamaged(world, listener) && excused("unknown-messages")) {
     return "lost";
   }
   demand(mayEvict(world, listener) && excused("bounded-messages"), "retention", why);

@@ -114,7 +114,6 @@ export class Orders {
       if (!(error instanceof CarillonError)) throw error;
       const { code, message } = error;
       world.say(() => `an operator cannot order ${what}: ${message}`);
-      if (/need all nodes to run/.test(message)) world.coverage.add("upgrades: shards refused");
       if (unheard.test(message) && excused("unheard-acceptor")) {
         return { kind: "failed", message };
       }

@@ -124,7 +124,7 @@ export const reasons: Readonly<Record<string, Reason>> = {
   },
   "late cancellation": {
     manual: "A move cannot be cancelled after its final copy",
-    message: /has finished copying|have already moved|began before all nodes were upgraded/,
+    message: /has finished copying|have already moved/,
     holds: ({ document, subject }) =>
       subject.kind === "cancel-keys" &&
       keyMoves(document).some((move) =>

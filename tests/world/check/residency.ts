@@ -127,8 +127,8 @@ export class Residency {
   }
 
   check(): void {
-    const { topology, unvoted } = this.#plan;
-    if (unvoted > 0 && excused("whole-unvoted-commands")) return;
+    const { topology, unvotedUntil } = this.#plan;
+    if (unvotedUntil > 0 && excused("whole-unvoted-commands")) return;
     this.counts.restrictedValues = this.counts.residentValues = 0;
     for (const [mark, destination] of this.#destinations) {
       const groups = this.#groupsOf(destination);

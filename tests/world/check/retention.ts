@@ -1,5 +1,5 @@
 /**
- * Decides whether a node may answer `compacted`. From command level 3, history survives restarts, checkpoint transfers, lost
+ * Decides whether a node may answer `compacted`. History survives restarts, checkpoint transfers, lost
  * disks and moves. Only its bound, a full or damaged disk, erasure, a purge and the loss of a group may shorten it.
  */
 import type { CarillonError } from "../../../core/errors.ts";
@@ -30,10 +30,6 @@ const everything = [{ from: "", to: null }];
 const fullForMs: Millis = 4_000;
 
 export class Retention {
-  /** The changes after this position were made at command level 3. Null until all nodes have had that level. */
-  since: string | null = null;
-  /** The same for messages. During a held upgrade, checkpoints have the format of 0.2.0, which has none. */
-  messagesSince: string | null = null;
   readonly #world: World;
   /** The ranges that have moved, by the position of their arrival. */
   readonly #arrivals = new Map<string, KeyRange>();
@@ -59,20 +55,6 @@ export class Retention {
     }
     this.#noteArrivals();
     this.#noteFullDisks();
-    this.since ??= this.#positionWith(3);
-    this.messagesSince ??= plan.upgradedAt === undefined ? this.since : this.#positionWith(4);
-  }
-
-  /** The newest position, if all nodes have this command level and nothing moves. */
-  #positionWith(level: number): string | null {
-    const { machines, members } = this.#world;
-    const all = [...machines.values()].filter(({ id }) => !members.isAbsent(id)).map((one) =>
-      one.incarnation
-    );
-    const isUpgraded = all.every((one) =>
-      one?.up && one.services!.commandLevel() >= level && !one.member?.control.config().moves?.length
-    );
-    return isUpgraded ? all.map((one) => one!.services!.position()).sort().at(-1)! : null;
   }
 
   /** Call before a purge is sent, and call the result with its position if it succeeds, or with "" if it had no effect. */
@@ -100,7 +82,6 @@ export class Retention {
   #limitOf({ position, bytes, range = everything[0]! }: Lookback): ExcuseName | null {
     const { plan, residency, losses, faults: { dataLoss } } = this.#world;
     const { historyBytes } = plan.serviceLimits;
-    if (this.since === null || position < this.since) return "history-below-level-3";
     if (historyBytes < defaultServiceLimits.historyBytes && (bytes ?? Infinity) > historyBytes / 2) {
       return "bounded-history";
     }
@@ -136,8 +117,18 @@ export class Retention {
     for (const { id, disk: { refusals } } of machines.values()) {
       const known = this.#full.get(id);
       if (refusals > (known?.refusals ?? 0)) this.#full.set(id, { refusals, at: now, upTo: null });
-      else if (known !== undefined && now > known.at + fullForMs) known.upTo ??= this.#positionWith(3);
+      else if (known !== undefined && now > known.at + fullForMs) known.upTo ??= this.#newestPosition();
     }
+  }
+
+  /** Null unless all nodes are up and nothing moves. */
+  #newestPosition(): string | null {
+    const { machines, members } = this.#world;
+    const all = [...machines.values()].filter(({ id }) => !members.isAbsent(id)).map((one) =>
+      one.incarnation
+    );
+    const isSettled = all.every((one) => one?.up && !one.member?.control.config().moves?.length);
+    return isSettled ? all.map((one) => one!.services!.position()).sort().at(-1)! : null;
   }
 
   /** Whether some of the keys have arrived in a group after the position, and not later than `upTo`. */

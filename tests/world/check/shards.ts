@@ -38,7 +38,7 @@ export class ShardChanges {
 
   /** Observes the configurations that a node adopts, which replace the content of `topology`. */
   started(id: NodeId, node: RunningNode, topology: Topology): void {
-    const { steps, upgrade, loop } = this.#world;
+    const { steps, loop } = this.#world;
     const configure = node.configure.bind(node);
     node.configure = () => {
       const snapshot: Snapshot = { ...topology as ClusterDocument };
@@ -48,7 +48,6 @@ export class ShardChanges {
       this.#snapshots.set(snapshot.version, snapshot);
       // The node would catch a violation, and adopt the configuration again.
       try {
-        upgrade.adopted(snapshot);
         steps.adopted(id, snapshot);
       } catch (error) {
         loop.fail(error);

@@ -105,10 +105,14 @@ export const settings: readonly Feature[] = [
     needs: ["transfers"],
     favours: ["counts", "messages", "hasty"],
     excludes: {
-      "the releases that propose such commands cannot move logs": ["log-moves", "placements", "shards"],
-      "unvoted-command-in-outage": ["independence"],
+      "these move data by themselves, and nothing moves before the restart": ["placements", "shards"],
+      "the restart must keep the journals": ["async", "diskless"],
     },
-    apply: (_, prng) => ({ unvoted: prng.pick([0.4, 1]) }),
+    apply(plan, prng) {
+      const at = prng.range(0.2, 0.6) * plan.safetyMs;
+      const downMs = plan.topology.nodes.map(() => prng.range(1, 300));
+      return { unvotedUntil: at, faults: [...plan.faults, { at, kind: "black-out", downMs }] };
+    },
   },
   {
     name: "tight-limits",
@@ -241,7 +245,6 @@ export const settings: readonly Feature[] = [
     chance: 0.3,
     excludes: {
       "unmarked-retries": [
-        "upgrade",
         "bank",
         "catalog",
         "independence",

@@ -103,7 +103,7 @@ export const shards: readonly Feature[] = [
     }),
   },
   {
-    // See upgrade.ts. The file or the operator usually asks for shards before it has ended.
+    // See upgrade.ts.
     name: "upgrade",
     chance: 0.25,
     ...ofShards,
@@ -115,7 +115,7 @@ export const shards: readonly Feature[] = [
       const restarts = prng.sample(homeOf(plan), prng.between(0, 3)).map((target): Fault => (
         { at: prng.range(0, 1.5 * upgradedAt), kind: "crash", how: "stop", target, downMs: 50 }
       ));
-      return { upgradedAt, heldLevel: prng.pick([3, 4, 5]), ...withFaults(plan, restarts) };
+      return { upgradedAt, ...withFaults(plan, restarts) };
     },
   },
   {

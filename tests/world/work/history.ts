@@ -2,7 +2,6 @@
  * Clients of the past. Writers change a few keys in every way. One watcher follows them throughout, and readers watch or read
  * from positions far back, at any node. Their responses must fit one timeline, and may be `compacted` only with a reason.
  */
-import type { CarillonError } from "../../../core/errors.ts";
 import type { Millis } from "../../../core/ids.ts";
 import type { Change, Entry } from "../../../services/api.ts";
 import { contains, type KeyRange } from "../../../services/machines/keys.ts";
@@ -68,7 +67,7 @@ export class History implements Users {
 
   /** Every node must have the whole history that was promised. */
   async finish(client: Client): Promise<void> {
-    let [moment, last] = [this.#oldest(), this.#moments.map(({ position }) => position).sort().at(-1)];
+    let [moment, last] = [this.#moments[0], this.#moments.map(({ position }) => position).sort().at(-1)];
     if (moment === undefined) return;
     await this.#read(client, all, moment);
     while (moment.position < last!) {
@@ -130,16 +129,10 @@ export class History implements Users {
   #lookBack(client: Client): Promise<unknown> {
     const { prng } = client;
     const recent = prng.pick(this.#moments.slice(-prng.pick([3, 20])));
-    const moment = prng.pick([this.#oldest()!, prng.pick(this.#moments), recent, recent]);
+    const moment = prng.pick([this.#moments[0]!, prng.pick(this.#moments), recent, recent]);
     const range = prng.pick(ranges);
     if (prng.chance(0.7)) return this.#read(client, range, moment);
     return this.#watch(client, range, moment, prng.range(100, 600), this.#moments.at(-1)!.position);
-  }
-
-  /** The first moment at command level 3. */
-  #oldest(): Moment | undefined {
-    const { since } = this.#kit.world.retention;
-    return this.#moments.find(({ position }) => position >= (since ?? "")) ?? this.#moments[0];
   }
 
   /** Returns the position from which to resume; null after `compacted`. */
@@ -199,8 +192,7 @@ export class History implements Users {
   async #read(client: Client, wanted: KeyRange, { position: at, answeredAt }: Moment): Promise<void> {
     const { retention, coverage } = this.#kit.world;
     const { prng, timeoutMs } = client;
-    const tracesMoves = this.#hasLevel4;
-    const kind = prng.pick(["get", "get", "scan", "count", ...tracesMoves ? ["revert"] : []]);
+    const kind = prng.pick(["get", "get", "scan", "count", "revert"]);
     const key = prng.pick(keys.filter((key) => contains(wanted, key)));
     const range = kind === "get" ? only(key) : kind === "scan" ? wanted : prng.pick(sides);
     const who = `${client.name} at n${client.node}`;
@@ -214,10 +206,7 @@ export class History implements Users {
     }, ["compacted"]);
     if (!reply.ok) {
       if (reply.code !== "compacted") return;
-      if (kind === "get" || tracesMoves) {
-        return retention.compacted(this.#lookback(who, at, range), reply.error!);
-      }
-      return this.#rangeCompacted(this.#lookback(who, at, range), range, reply.error!);
+      return retention.compacted(this.#lookback(who, at, range), reply.error!);
     }
     const moves = retention.haveMoved(range, at) ? ["a move"] : [];
     for (const what of [...ordeals, ...moves]) coverage.add(`history: reads across ${what}`);
@@ -230,13 +219,6 @@ export class History implements Users {
       const entry = found.find((entry) => entry.key === key);
       this.#timeline.read(who, key, at, entry === undefined ? null : eventOf(entry));
     }
-  }
-
-  get #hasLevel4(): boolean {
-    const { machines, members } = this.#kit.world;
-    return [...machines.values()].every(({ id, incarnation }) =>
-      members.isAbsent(id) || incarnation?.up === true && incarnation.services!.commandLevel() >= 4
-    );
   }
 
   /** A dry run must say of each key that it lists whether it existed at the position. */
@@ -267,19 +249,6 @@ export class History implements Users {
         demand(!isWrong, "history", () => `${client.name} would have ${key} ${action} by a revert to ${at}`);
       }
     });
-  }
-
-  /** Below command level 4, a range is not read before its arrival, which no replica that is up may have applied yet. */
-  #rangeCompacted(lookback: Lookback, range: KeyRange, error: CarillonError): void {
-    const { retention } = this.#kit.world;
-    if (!retention.promises(lookback)) return this.#kit.world.coverage.add("history: compacted");
-    this.#checks.push(() =>
-      demand(
-        retention.haveMoved(range, lookback.position),
-        "retention",
-        () => `${lookback.who} should have ${range.from} at ${lookback.position}: ${error.message}`,
-      )
-    );
   }
 
   #checkCount(who: string, covered: readonly string[], at: string, count: number): void {

@@ -105,7 +105,6 @@ export class JobListings implements Users {
 
   async #create(client: Client): Promise<void> {
     const isWanted = (): boolean => !client.closing || client.pinned;
-    while (isWanted() && !this.#kit.world.upgrade.hasReached(5)) await client.pause(100);
     for (const name of [failures, log]) {
       const settings = {
         group: this.#group,
@@ -153,16 +152,13 @@ export class JobListings implements Users {
 
   async #work(client: Client): Promise<void> {
     const { prng } = client;
-    const { plan, upgrade } = this.#kit.world;
+    const { plan } = this.#kit.world;
     const consumer = consumers[prng.chance(0.7) ? 0 : 1]!;
     for (const job of await this.#take(client, consumer, prng.between(1, 3))) {
       if (prng.chance(0.3)) await client.pause(30);
       const fate = prng.pick(fates);
-      // With `async`, a letter is appended before its job ends. Before level 6, a postponement is a retry.
-      const isPossible = fate === "fail"
-        ? plan.durability !== "async"
-        : fate !== "postpone" || upgrade.allows(6);
-      if (isPossible) await this.#settle(client, consumer, job, fate);
+      // With `async`, a letter is appended before its job ends.
+      if (fate !== "fail" || plan.durability !== "async") await this.#settle(client, consumer, job, fate);
     }
   }
 
@@ -223,7 +219,7 @@ export class JobListings implements Users {
     if (chance < 0.6) return await this.#lookUp(client, job);
     if (chance < 0.64) return await this.#cancelById(client, job.text());
     if (chance < 0.66) return await this.#replayAll(client, job.consumer);
-    if (this.#kit.world.upgrade.allows(6)) await this.#change(client, job, change);
+    await this.#change(client, job, change);
   }
 
   /** Returns null if a page has failed. */

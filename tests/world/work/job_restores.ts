@@ -48,9 +48,8 @@ export class JobRestores implements Users {
   check(): void {}
 
   async #repeat(client: Client, isWanted: () => boolean): Promise<void> {
-    const { upgrade, coverage } = this.#kit.world;
+    const { coverage } = this.#kit.world;
     for (; isWanted(); await client.pause(200)) {
-      if (!upgrade.hasReached(5)) continue;
       const round = new Round(this.#kit, client, `first-restored-${++this.#rounds}`);
       try {
         await round.run();
@@ -90,10 +89,8 @@ class Round {
     const { next } = await this.#ask((queue, options) => queue.info(options));
     const file = await this.#embedded((services) => save(services, { timeoutMs }));
     await this.#appendAgain("a listing after the backup");
-    // Level 5 can neither restore in place, nor give a new log the letters that its predecessor has left.
-    const isCurrent = this.#kit.world.upgrade.allows(6);
-    const logs = isCurrent && prng.chance(0.5) ? [this.#log] : [this.#log, this.#failures];
-    const replaces = isCurrent && prng.chance(0.4);
+    const logs = prng.chance(0.5) ? [this.#log] : [this.#log, this.#failures];
+    const replaces = prng.chance(0.4);
     if (replaces) await this.#finishJobs(before);
     else {for (const name of logs) {
         await this.#ask((queue, options) => queue.delete({ ...options, insist: true }), name);
@@ -159,7 +156,7 @@ class Round {
     if (prng.chance(0.5)) {
       await this.#ask((queue, options) => queue.consumer("idle").seek(4, { ...options, insist: true }));
     }
-    for (const { key } of world.upgrade.allows(6) ? prng.sample(await this.#list("a listing"), 3) : []) {
+    for (const { key } of prng.sample(await this.#list("a listing"), 3)) {
       await this.#ask((queue, options) => queue[prng.chance(0.5) ? "runJob" : "cancelJob"](key, options));
     }
     await this.#trim();

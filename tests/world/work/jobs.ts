@@ -71,7 +71,6 @@ export class Jobs implements Users {
 
   async #create(client: Client): Promise<void> {
     const isWanted = (): boolean => !client.closing || client.pinned;
-    while (isWanted() && !this.#kit.world.upgrade.hasReached(5)) await client.pause(100);
     for (const name of [failures, log]) {
       const settings = { group: this.#group, consumers: name === log ? [consumer] : [] };
       while (
@@ -192,7 +191,6 @@ export class Jobs implements Users {
       }, ["not-found"]);
       return reply.ok || reply.code === "not-found";
     };
-    if (!world.upgrade.allows(5)) return;
     await (this.#slotSeen ??= this.#awaitSlot(client));
     while (!await remove()) await client.pause(50);
     if (!this.#isDeclaring) return;

@@ -50,8 +50,6 @@ export class Messages implements Users {
   readonly #persistent = new Map<number, Listener[]>();
   readonly #listeners: Listener[] = [];
   readonly #evictions: Eviction[] = [];
-  /** A message was sent before all nodes had the command level at which checkpoints include messages. */
-  #hasSentEarly = false;
   /** The latest message that has been acknowledged for each group, and acknowledged or delivered by each process. */
   readonly #latest = new Map<object | string, string>();
 
@@ -137,7 +135,6 @@ export class Messages implements Users {
     const carriers = carrier === null ? ids : [carrier.id];
     const sent: Sent = { who: client.name, groups, position: "" };
     this.#sent.set(mark, sent);
-    this.#hasSentEarly ||= world.retention.messagesSince === null;
     const options = { timeoutMs: client.timeoutMs, ...(answers === null ? {} : { idempotencyKey: mark }) };
     const once = answers === null ? null : new Once(client);
     let [told, unknown, last, isRepeated] = [0, false, "", false];
@@ -264,7 +261,7 @@ export class Messages implements Users {
     const { who, upTo } = listener;
     if (
       upTo === "" && listener.from === "" &&
-      (mayEvict(this.#kit.world, listener) || isDamaged(this.#kit.world, listener) || this.#hasSentEarly)
+      (mayEvict(this.#kit.world, listener) || isDamaged(this.#kit.world, listener))
     ) {
       // It begins at the oldest retained message. The suffix excludes a message at the position of `caught-up`.
       listener.from = event.kind === "message" ? event.position : `${event.position}+`;

@@ -3,7 +3,6 @@
  * after deleting all of it. A range check that missed a write in the other group would let a number be taken twice.
  */
 import { demand } from "../../sim/oracle/violation.ts";
-import type { Expected } from "../check/errors.ts";
 import type { Versions } from "../check/versions.ts";
 import type { Client } from "../client.ts";
 import { type Kit, newValue, type Users } from "./kit.ts";
@@ -12,9 +11,6 @@ import { type Kit, newValue, type Users } from "./kit.ts";
 const sides = ["lz-", "m-"];
 const range = { start: "lz-", end: "m." };
 const entriesMax = 3;
-
-/** Below command level 4, a range cannot be read at a position before its move, so the later pages of a scan may fail. */
-export const movedSince: Expected = [/^Cannot read at position \w+: keys moved to another group/];
 
 interface Seen {
   readonly who: string;
@@ -82,7 +78,7 @@ export class Ranges implements Users {
         ? []
         : await Array.fromAsync(kv.list({ ...options, cursor, at: position }));
       return { position, keys: [...entries, ...rest].map(({ key }) => key) };
-    }, movedSince);
+    });
     if (!reply.ok) return null;
     const { position, keys } = reply.value;
     const numbers = keys.map((key) => Number(key.split("-")[1])).sort((a, b) => a - b);

@@ -24,7 +24,7 @@ export class Sequences implements Users {
   readonly #kit: Kit;
   /** By the number that is written. */
   readonly #writes: Write[] = [];
-  readonly #scans: (Times & { readonly shown: Shown; readonly hasReadLocks: boolean })[] = [];
+  readonly #scans: (Times & { readonly shown: Shown })[] = [];
   /** The latest position that each process has acknowledged. */
   readonly #latest = new Map<object, string>();
 
@@ -47,9 +47,8 @@ export class Sequences implements Users {
 
   /** A scan takes effect after it and all writes that it shows have begun, and before any that it misses has ended. */
   check(): void {
-    for (const { shown, calledAt, node, hasReadLocks } of this.#scans) {
-      // Until a node knows that no other runs an earlier release, it promises only the writes before the scan.
-      const begun = hasReadLocks ? Array.from(shown.values(), ({ write }) => write.calledAt) : [];
+    for (const { shown, calledAt, node } of this.#scans) {
+      const begun = Array.from(shown.values(), ({ write }) => write.calledAt);
       const earliest = Math.max(calledAt, ...begun);
       for (const { key, version, answeredAt } of this.#writes) {
         demand(
@@ -102,9 +101,7 @@ export class Sequences implements Users {
       await client.pause(this.#kit.thinkMs);
       client.moveOn();
       const options = { start: "l", end: "v", limit: 1_000, reverse: client.prng.chance(0.3) };
-      let hasReadLocks = false;
       const reply = await client.askEmbedded(({ components: { services } }) => {
-        hasReadLocks = services.commandLevel() >= 3;
         return services.kv.scan({ ...options, timeoutMs: client.timeoutMs });
       });
       if (!reply.ok) {
@@ -116,7 +113,7 @@ export class Sequences implements Users {
             entry,
           ) => [entry.key, { write: this.#writes[Number(entry.text())]!, version: entry.version }]),
         );
-        this.#scans.push({ ...reply, shown, hasReadLocks });
+        this.#scans.push({ ...reply, shown });
       }
     }
   }

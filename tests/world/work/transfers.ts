@@ -9,7 +9,6 @@ import type { Client } from "../client.ts";
 import type { Api } from "../fronts.ts";
 import type { CallOptions } from "../../../services/api.ts";
 import type { Kit, Users } from "./kit.ts";
-import { movedSince } from "./ranges.ts";
 
 /** The groups of the plan split keys between these letters. */
 export const accounts: readonly string[] = ["a", "b", "n", "o", "y", "z"].map((letter) => `${letter}-money`);
@@ -66,7 +65,6 @@ export class Transfers implements Users {
     const read = this.#sums++ % 3 === 0 ? readInPages : readTogether;
     const reply = await client.ask(
       (api) => read(api, { timeoutMs: client.timeoutMs }),
-      read === readInPages ? movedSince : [],
     );
     if (!reply.ok || reply.value === null) return false;
     const balances = reply.value;
