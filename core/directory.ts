@@ -99,7 +99,7 @@ export class Directory implements IndirectLiveness {
     // Contacts on demand are left out, or load in one region would cause reports everywhere.
     const isListed = (node: NodeId): boolean => this.#contacts.isNeighbour(node);
     const content = {
-      hears: heard.filter((node) => isListed(node) && peers.isCurrent(node)).sort((a, b) => a - b),
+      hears: heard.filter((node) => isListed(node) && peers.isHeard(node)).sort((a, b) => a - b),
       misses: [...peers.nodes].filter((node) => isListed(node) && peers.suspected(node, now)),
       groups: [...this.#groups.values()].filter(({ shape, rejoining }) =>
         !shape.isFollower && !rejoining.awaitsCopy

@@ -101,7 +101,7 @@ export class Flooding {
     if (peers.indirect === null) return;
     for (const node of this.#receivers.keys()) if (!peers.has(node)) this.#receivers.delete(node);
     for (const node of peers.nodes) {
-      if (!peers.isCurrent(node)) continue;
+      if (!peers.isHeard(node)) continue;
       const [incarnation, isNeighbour] = [peers.incarnationOf(node), this.#contacts.isNeighbour(node)];
       let receiver = this.#receivers.get(node);
       if (receiver?.incarnation !== incarnation || receiver.isNeighbour !== isNeighbour) {

@@ -16,9 +16,7 @@ const skipsMs: Millis = 2_000;
 const skipRequestMsMax: Millis = skipsMs / 4;
 /** Without a merge, heartbeats serve only failure detection, and are this many times rarer. */
 const unmergedTimes = 4;
-/** From this command level on, a peer takes other messages for heartbeats: see `Peers.onMessage`. */
-const standInLevel = 4;
-/** Even then a heartbeat follows after this many intervals, since only it carries echoes and the groups' state. */
+/** Other messages stand in for heartbeats: see `Peers.onMessage`. A heartbeat still follows after this many intervals, since only it carries echoes and the groups' state. */
 const standInIntervalsMax = 3;
 
 interface SkipRequest {
@@ -381,7 +379,7 @@ export class Heartbeats {
     this.#expectedAt.set(to, now + nextInMs);
     if (this.#concerns(to)) this.#concerned.add(to);
     else this.#concerned.delete(to);
-    if (this.#allowsStandIns(nextInMs) && peers.levelOf(to) >= standInLevel) this.#acceptsStandIns.add(to);
+    if (this.#allowsStandIns(nextInMs) && peers.isHeard(to)) this.#acceptsStandIns.add(to);
     else this.#acceptsStandIns.delete(to);
     const reading = timekeeper.readingFor(to);
     const message = {

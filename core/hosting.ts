@@ -2,8 +2,6 @@
  * Decides which groups a node hosts (R17): those in which it votes or has a replica. It leaves a group once the others no
  * longer need it, and keeps only a base record, so that it never forgets a promise or returns to an earlier epoch. That record
  * stays for ever, so it must hold no commands: no erasure would remove them.
- *
- * The rule does not wait for a command level, since a new cluster's first writes would then be sent to every node.
  */
 import type { Context } from "./context.ts";
 import type { Directory } from "./directory.ts";

@@ -268,11 +268,11 @@ export interface Heartbeat {
   /** A change means that the sender has restarted. */
   readonly incarnation: number;
   readonly sequence: number;
-  /** May be absent if the sender runs 0.1.x. The link does not pass such a heartbeat on. */
+  /** Absent only from a release that the link refuses. */
   readonly mode?: HeartbeatMode;
-  /** The newest command level of the sender's release, from 3 on. The link sets it. */
+  /** The newest command level of the sender's release. The link sets it. */
   readonly level?: number;
-  /** The id of the sender's cluster; empty if it has none. The link sets it for peers of level 5 or more. */
+  /** The id of the sender's cluster; empty if it has none. The link sets it. */
   readonly clusterId?: string;
   /** The sender's monotonic clock. */
   readonly sentAt: Millis;
@@ -377,7 +377,7 @@ export interface Trace {
 /** `forgotten`: the sender no longer has that part of the log. */
 export type TraceOutcome = "asked" | "kept" | "missed" | "forgotten";
 
-/** Only for a group with read leases, which needs command level 3: see group/read_leases. */
+/** Only for a group with read leases: see group/read_leases. */
 export type LeaseMessage = Enrol | Renew | Grant | Marked | Lapsed | Decided;
 
 /** Asks the coordinator to add the sender to the roster, or to remove it. It has the log of `ballot` up to `upTo`. */

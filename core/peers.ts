@@ -28,9 +28,7 @@ export interface IndirectLiveness {
 }
 
 class Peer {
-  /** It runs the current release. */
-  isCurrent = false;
-  level = 0;
+  isHeard = false;
   /** Number of measured round trips. */
   samples = 0;
   lastSeenAt: Millis = -Infinity;
@@ -140,14 +138,9 @@ export class Peers {
     return this.#peers.get(node)?.current != null && !this.suspected(node, now);
   }
 
-  /** Whether its heartbeats show that the node runs the current release. */
-  isCurrent(node: NodeId): boolean {
-    return this.#peers.get(node)?.isCurrent === true;
-  }
-
-  /** `Heartbeat.level`; 0 if unknown. */
-  levelOf(node: NodeId): number {
-    return this.#peers.get(node)?.level ?? 0;
+  /** Whether a heartbeat of this node has arrived since this one started. */
+  isHeard(node: NodeId): boolean {
+    return this.#peers.get(node)?.isHeard === true;
   }
 
   /**
@@ -172,8 +165,7 @@ export class Peers {
     }
     peer.lastSeenAt = now;
     peer.broken = false;
-    peer.level = beat.level ?? 0;
-    peer.isCurrent = beat.mode !== undefined;
+    peer.isHeard = true;
     peer.nextInMs = Math.min(Math.max(beat.nextInMs, 0), nextInMsMax);
     // A wrong echo, mistaken for a response to this incarnation, could make the peer appear
     // connected indefinitely.

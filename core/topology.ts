@@ -56,7 +56,7 @@ export interface GroupSpec extends Quorums {
    * `next.learners`, and can hold one only once it is among `learners`. Absent if there are none. Needs command level 3.
    */
   readonly leaseHolders?: readonly NodeId[];
-  /** The group has yet to begin, so it gets no data and may be replaced. Needs command level 5. */
+  /** The group has yet to begin, so it gets no data and may be replaced. */
   readonly isNew?: true;
   /** The group is being removed; these nodes no longer create logs in it. */
   readonly closed?: readonly NodeId[];
@@ -69,7 +69,7 @@ export interface GroupSpec extends Quorums {
   readonly epoch?: Epoch;
   /** The last epoch that a recovery has forced, possibly with a loss of history. 0.2.0 did not record it. */
   readonly forcedEpoch?: number;
-  /** The operator has abandoned every recovery that has forced an epoch up to this one. Needs command level 5. */
+  /** The operator has abandoned every recovery that has forced an epoch up to this one. */
   readonly abandonedEpoch?: number;
   /** The acceptors of the first epoch. Absent if they are those above. */
   readonly founders?: Founders;
@@ -85,7 +85,7 @@ export interface GroupSpec extends Quorums {
    * keys.
    */
   readonly arrivals?: readonly Arrival[];
-  /** The group is closed to applications until this backup is restored. Needs command level 4. */
+  /** The group is closed to applications until this backup is restored. */
   readonly restoring?: string;
   /** The group's position when it was last opened. A replica that has not reached it lacks restored data. */
   readonly restoredAt?: string;
@@ -117,7 +117,7 @@ export interface Topology {
   readonly firstGroups?: number;
   /** The id of the next group, if some have been removed: ids are never reused. */
   readonly nextGroup?: GroupId;
-  /** Needs command level 2. Entries stay, because a replica may replay commands of these groups at any time. */
+  /** Entries stay, because a replica may replay commands of these groups at any time. */
   readonly lostGroups?: readonly LostGroup[];
   /** The backup for which the cluster was bootstrapped. */
   readonly restoredFrom?: string;

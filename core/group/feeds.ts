@@ -1,7 +1,6 @@
 /**
  * Serves fetches, from memory or from the journal. A fetch for at most one chunk gets one response. A fetch for more
  * opens a sliding window: it acknowledges everything before `from`, and lets `bytesMax` be in flight from there.
- * Earlier releases ask for and send only one chunk, which is a window too.
  */
 import { type Entry, entryBytes } from "../entry.ts";
 import type { Instance, NodeId } from "../ids.ts";

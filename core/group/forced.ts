@@ -9,7 +9,7 @@ import { mark } from "../mark.ts";
 import type { Beat, Heartbeat, RejoinCount } from "../message.ts";
 import type { Group } from "./group.ts";
 
-/** These stand in place of a node in a rejoin count, where earlier releases ignore them. */
+/** These stand in place of a node in a rejoin count. */
 const markers = {
   /** The number of the epoch that the sender has forced. */
   forced: 65_536,

@@ -229,7 +229,7 @@ export class History {
    * The acceptors whose log takes precedence. If the cluster has removed a quorum of those that
    * this node knows, it has continued with others, in an epoch that a diverged log will never
    * reach. The same holds after a forced epoch, and if the first acceptors lost their disks and began
-   * the group again, as they did in earlier releases. tests/model shows the run that each case prevents.
+   * the group again. tests/model shows the run that each case prevents.
    */
   #deciders(): Pick<GroupSpec, "acceptors" | "q2"> {
     const { spec, epochs: { wanted, number }, context: { topology } } = this.#group;

@@ -10,8 +10,6 @@ import type { Group } from "./group.ts";
 
 /** In place of a node: the count with which this directory, or the sender's, last gained its vote. */
 const directory: NodeId = 0;
-/** Releases below this command level keep no counts. */
-const countingLevel = 4;
 /** A journal record has 21 bits for a count. */
 const rejoinsMax = 2 ** 20;
 
@@ -49,8 +47,8 @@ export class Rejoins {
 
   /** Announces the next count. Returns true once all other acceptors have stored it. */
   claim(): boolean {
-    const { spec, context: { self } } = this.#group;
-    const witnesses = spec.acceptors.filter((node) => node !== self && this.#keepsCounts(node));
+    const { spec, context: { self, peers } } = this.#group;
+    const witnesses = spec.acceptors.filter((node) => node !== self && peers.isHeard(node));
     if (witnesses.length === 0) return true;
     if (this.#claimed === 0 || this.isSuperseded) this.#raise(self, this.#claimed = this.#of(self) + 1);
     MARK: mark?.("rejoin: an acceptor announces its new directory");
@@ -65,8 +63,8 @@ export class Rejoins {
 
   /** An epoch names this incarnation, so it votes without waiting for the others. */
   renew(): void {
-    const { shape, isDurable, context: { self } } = this.#group;
-    if (!isDurable || !this.isSuperseded && !shape.others.some((node) => this.#keepsCounts(node))) return;
+    const { shape, isDurable, context: { self, peers } } = this.#group;
+    if (!isDurable || !this.isSuperseded && !shape.others.some((node) => peers.isHeard(node))) return;
     this.#claimed = 0;
     // In this order, a crash between the records does not supersede the directory.
     this.#raise(directory, Math.max(this.#of(self), this.#of(directory)) + 1);
@@ -133,10 +131,6 @@ export class Rejoins {
   #lags(node: NodeId, which: NodeId): boolean {
     const { self, peers } = this.#group.context;
     return node !== self && (this.#reported.get(node)?.get(which) ?? 0) < this.#of(node) &&
-      (peers.incarnationOf(node) === 0 || this.#keepsCounts(node));
-  }
-
-  #keepsCounts(node: NodeId): boolean {
-    return this.#group.context.peers.levelOf(node) >= countingLevel;
+      (peers.incarnationOf(node) === 0 || peers.isHeard(node));
   }
 }

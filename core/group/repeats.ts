@@ -14,8 +14,8 @@ const originsMax = 1_024;
  * Number of evicted incarnations that are kept for each node. Only the running one resends, but a batch that a predecessor
  * left in flight may be decided after its own.
  *
- * They only keep a coordinator from proposing a batch again. If replicas skipped such batches too, they would diverge from
- * those of earlier releases.
+ * They only keep a coordinator from proposing a batch again. If replicas skipped such batches too, a stored log would
+ * replay differently.
  */
 const evictedPerNode = 4;
 /**
@@ -71,7 +71,7 @@ export class RepeatedBatches {
   #newest: Origin = 0;
   /**
    * In the order of eviction. A node that was cut off may still resend, however many incarnations others have had. This keeps
-   * a coordinator from proposing such a batch. It never marks a decided one as repeated, since earlier releases would not.
+   * a coordinator from proposing such a batch. It never marks a decided one as repeated, since replays must not change.
    */
   #evicted = new Map<Origin, Seen>();
   /** Repeated batches by instance, ascending. They are rare, so all those after the trim point are kept. */
@@ -147,7 +147,7 @@ export class RepeatedBatches {
     const [rows, evicted] = [rowsOf(this.#seen), rowsOf(this.#evicted)];
     if (evicted.length === 0) return rows;
     const first = rows[0] ??= { origin: this.#newest, upTo: 0, ahead: [] };
-    // Of several rows with one origin, earlier releases use the last. So evicted incarnations precede the first row under its
+    // In the stored format, the last of several rows with one origin counts. So evicted incarnations precede the first row under its
     // origin, with their own in front of `ahead`.
     const hidden = evicted.map(({ origin, upTo, ahead }) => ({
       origin: first.origin,

@@ -1,7 +1,4 @@
-/**
- * A clock reading is encoded as the first beat of a heartbeat. The clock of that beat is out of range, so releases
- * without readings decode it and ignore it as invalid.
- */
+/** A clock reading is encoded as the first beat of a heartbeat. The clock of that beat is out of range. */
 import type { Micros } from "../../core/ids.ts";
 import type { Beat, ClockReading, Heartbeat, Trust } from "../../core/message.ts";
 import { withProbes } from "./probe.ts";

@@ -32,7 +32,7 @@ export function encodeClusterId(id: string = ""): Uint8Array {
   return (last = { id, bytes }).bytes;
 }
 
-/** Reads the first bytes. Earlier releases send none. */
+/** Reads the first bytes. A refused release may send none. */
 export function decodeClusterId(bytes: Uint8Array): string {
   if (bytes.byteLength < clusterIdBytes) return "";
   if (last.bytes.every((byte, at) => byte === bytes[at])) return last.id;

@@ -50,20 +50,17 @@ const kind = {
   /** A `propose` with `after`. */
   proposeAfter: 19,
   note: 20,
-  /** These go only to nodes whose heartbeats have a mode, or that have sent a report. */
   submit: 21,
   receipt: 22,
-  // 23 and 24 are reserved: 0.1.2 decodes them, but no release sends them.
+  // 23 and 24 are reserved.
   reports: 25,
   noted: 26,
-  /** These need command level 3. */
   enrol: 27,
   renew: 28,
   grant: 29,
   marked: 30,
   lapsed: 31,
   decided: 32,
-  /** This needs command level 4. */
   advisory: 33,
   /** A `heartbeat` with `clusterId`. */
   heartbeatOfCluster: 34,
@@ -74,7 +71,7 @@ const outcomes: readonly TraceOutcome[] = ["asked", "kept", "missed", "forgotten
 const modes: readonly (HeartbeatMode | undefined)[] = [undefined, "neighbour", "watch", "reply"];
 /**
  * A heartbeat's sequence number also carries its mode and level, because receivers need only a number that increases. The
- * mode is the remainder modulo 4; only 0.1.2 sends 0. The level is 1 more than the quotient by this number, which is 0 before 0.1.2.
+ * mode is the remainder modulo 4. The level is 1 more than the quotient by this number. A release without either is refused.
  */
 const modesFrom = 2 ** 48;
 

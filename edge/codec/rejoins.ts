@@ -1,5 +1,5 @@
 /**
- * Rejoin counts are encoded so that earlier releases ignore them: in a heartbeat as beats with a clock that is out of
+ * Rejoin counts are encoded in a heartbeat as beats with a clock that is out of
  * range, after the real ones, and in the journal as promises of group 0, which no cluster has.
  */
 import type { JournalRecord } from "../../core/effects.ts";

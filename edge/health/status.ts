@@ -1,7 +1,4 @@
-/**
- * Builds a node's status from the core's view. The CLI of releases before 0.4.0 matches on two prefixes
- * of the reasons in `notReady`: "group NAME " and "this node is drained: ".
- */
+/** Builds a node's status from the core's view. */
 import { restoringOf } from "../../services/call/restore/restoring.ts";
 import { unconfirmedReason } from "../../core/founding.ts";
 import { ballotNode, ballotRound, type NodeId, type Now } from "../../core/ids.ts";

@@ -18,7 +18,8 @@ test("in a busy star, members that do not coordinate seldom beat to each other",
     nodes.tick();
   }
   const coordinator = nodes.coordinator();
-  const often = 10_000 / (4 * defaultLimits.heartbeatMs);
+  // Each entry and its votes stand in for a heartbeat, so one more is due between two commands.
+  const often = 10_000 / 50;
   const seldom = 10_000 / defaultLimits.heartbeatIdleMs;
   for (const [node, count] of beats) {
     const usual = node === coordinator ? 2 * often : often + seldom;

@@ -4,10 +4,9 @@ import type { Message } from "../../core/message.ts";
 import { Apart } from "../harness/apart.ts";
 
 /** Returns a cluster whose coordinator is node 1, and a function that runs it with a command every 20 ms. */
-function busy(level: number, isLost: (from: number, message: Message) => boolean = () => false) {
+function busy(isLost: (from: number, message: Message) => boolean = () => false) {
   const nodes = new Apart(1);
-  nodes.carry = (from, message) =>
-    isLost(from, message) ? null : message.kind === "heartbeat" ? { ...message, level } : message;
+  nodes.carry = (from, message) => isLost(from, message) ? null : message;
   for (const id of [1, 2, 3]) nodes.start(id);
   const run = (ms: number, until = () => false): number => {
     const began = nodes.now;
@@ -24,19 +23,16 @@ function busy(level: number, isLost: (from: number, message: Message) => boolean
   return { nodes, run };
 }
 
-test.each([[4, 120], [3, 40]])(
-  "a busy coordinator beats to peers of level %d every %d ms",
-  (level, intervalMs) => {
-    const { nodes, run } = busy(level);
-    let beats = 0;
-    nodes.onSend = (from, { kind }) => void (beats += Number(from === 1 && kind === "heartbeat"));
-    run(1_200);
-    expect(beats).toBe(2 * 1_200 / intervalMs);
-  },
-);
+test("a busy coordinator beats every 120 ms", () => {
+  const { nodes, run } = busy();
+  let beats = 0;
+  nodes.onSend = (from, { kind }) => void (beats += Number(from === 1 && kind === "heartbeat"));
+  run(1_200);
+  expect(beats).toBe(2 * 1_200 / 120);
+});
 
 test("heartbeats resume within one interval of the last entry", () => {
-  const { nodes, run } = busy(4);
+  const { nodes, run } = busy();
   let [sentAt, gapMs] = [nodes.now, 0];
   nodes.onSend = (from) => {
     if (from === 1) [sentAt, gapMs] = [nodes.now, Math.max(gapMs, nodes.now - sentAt)];
@@ -50,7 +46,7 @@ test.each([0, 45, 90])(
   "a coordinator that fails after %d ms is suspected 270 ms after its last message",
   (ms) => {
     let isDown = false;
-    const { nodes, run } = busy(4, (from) => isDown && from === 1);
+    const { nodes, run } = busy((from) => isDown && from === 1);
     run(ms);
     isDown = true;
     const tookMs = run(1_000, () => nodes.suspects(2, 1));
@@ -61,7 +57,7 @@ test.each([0, 45, 90])(
 
 test("entries keep a coordinator unsuspected while its heartbeats are lost, but only for a second", () => {
   let isLossy = false;
-  const { nodes, run } = busy(4, (from, { kind }) => isLossy && from === 1 && kind === "heartbeat");
+  const { nodes, run } = busy((from, { kind }) => isLossy && from === 1 && kind === "heartbeat");
   isLossy = true;
   const tookMs = run(3_000, () => nodes.suspects(2, 1));
   expect(tookMs).toBeGreaterThan(800);

@@ -107,7 +107,8 @@ export function documentIn({ stdout }: Ran): unknown {
 export function troubleOf(sighting: Sighting | undefined): string | null {
   switch (sighting?.kind) {
     case "responds": {
-      const reason = sighting.status.notReadyReasons.find(({ kind }) => kind !== "drained")?.text;
+      // A release before 0.4.0 sends none, and must get as far as its refusal.
+      const reason = sighting.status.notReadyReasons?.find(({ kind }) => kind !== "drained")?.text;
       return reason === undefined ? null : `is not ready (${reason})`;
     }
     case "silent":

@@ -24,7 +24,7 @@ export const kinds = {
   closing: 11,
   // From the caller: a request for the services instead of the HTTP API. Its response is `data` frames and `end`.
   call: 12,
-  // From both: the sender's latest timestamp. Its id is 0, so earlier releases drop it as a frame of no known request.
+  // From both: the sender's latest timestamp. Its id is 0.
   stamp: 13,
 } as const;
 

@@ -8,7 +8,7 @@ import type { Heartbeat } from "../../../core/message.ts";
 import { metaId } from "../../../core/topology.ts";
 import { baseLevel } from "../../../services/call/levels/command_levels.ts";
 
-/** From this command level on, a release knows cluster ids. */
+// TRANSITION
 export const clusterIdLevel = 5;
 /** A peer that has been silent for this long has stopped. */
 const silentMs: Millis = 3_000;

@@ -96,10 +96,11 @@ export class Exchange {
   ): Promise<{ readonly best: Found | null } | null> {
     const isNewer = ({ bytes, position }: Offer): boolean =>
       bytes > 0 && comparePositions(position, above) > 0;
-    const responses = await this.#offers(members, async (node) => {
-      const offer = await this.#puller.seek(node, replica + formatSuffix);
-      return offer?.bytes === 0 ? await this.#puller.seek(node, replica) : offer;
-    }, isNewer);
+    const responses = await this.#offers(
+      members,
+      (node) => this.#puller.seek(node, replica + formatSuffix),
+      isNewer,
+    );
     const offers = responses.filter(isNewer);
     const trusted = offers.filter(({ node, position }) =>
       !this.#distrusted.has(fileOf(node, replica, position))
@@ -279,7 +280,7 @@ export class Exchange {
     const level = offers.filter(({ replica, position }) =>
       replica === newest?.name && comparePositions(position, newest.position) === 0
     );
-    if (level.length < 2 || !newest!.name.endsWith(formatSuffix)) return newest;
+    if (level.length < 2) return newest;
     const reaches = await Promise.all(level.map(async ({ node, bytes }) => {
       const head = await this.headOf({ ...newest!, bytes, sources: [node] }).catch(() => null);
       return head === null

@@ -41,6 +41,7 @@ import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { founded, nodesIn } from "./regional.ts";
 import { judged } from "./documents.ts";
+import { advanceJobs } from "../../../edge/cluster/changes/move_jobs.ts";
 
 const three = { fra: 3, iad: 3, sin: 3 };
 const regions = Object.keys(three).map((name) => ({ name }));
@@ -48,7 +49,7 @@ const regions = Object.keys(three).map((name) => ({ name }));
 /** As the configuration store does. */
 function apply(document: ClusterDocument, ...changes: Change[]): ClusterDocument {
   return changes.reduce((before, change) => {
-    const after = withLeaseHolders(judged(change)(before));
+    const after = advanceJobs(withLeaseHolders(judged(change)(before)));
     assertChange(before, after);
     return after;
   }, withLeaseHolders(document));
@@ -80,7 +81,7 @@ const movesEnd: Change = (document) =>
   [
     ...movesOf(document).flatMap((move) => [advanceMove(move, "committed"), switchKeys(move), endMove(move)]),
     ...(document.logMoves ?? []).map((move) => endBatch(move, false)),
-  ].reduce((next, change) => change(next), document);
+  ].reduce((next, change) => advanceJobs(change(next)), document);
 
 describe("a region's local reads", () => {
   const spread = founded(three, { regions: regions.map(({ name }) => ({ name, survive: "region" })) });

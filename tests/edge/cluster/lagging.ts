@@ -5,6 +5,7 @@ import { ForceSteps } from "../../../edge/cluster/controllers/force_steps.ts";
 import type { Change } from "../../../edge/cluster/document/change.ts";
 import { type ClusterDocument, documentKey, withMeta } from "../../../edge/cluster/document/document.ts";
 import { headerBytes } from "../../../services/machines/command.ts";
+import { catalogGroup } from "../../../services/log/catalog_calls.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { until } from "../../harness/until.ts";
 
@@ -24,6 +25,10 @@ export async function startLagging(): Promise<Cluster> {
   }));
   const cluster = await Cluster.start(topology, { delayMs: () => 1, durability: "sync", hasPageCache: true });
   await cluster.settled();
+  await until(
+    "the catalog has left the first group",
+    () => catalogGroup(cluster.at("iad").context) === undefined,
+  );
   await move(cluster, "syd", "first-change/");
   return cluster;
 }

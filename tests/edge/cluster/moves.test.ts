@@ -51,7 +51,7 @@ test("a move is either cancelled or committed, whichever comes first", () => {
 
 test("a move of an earlier release cannot be cancelled, but blocks no other after the upgrade", () => {
   const old = startOlderMove("g", "i", "asia");
-  expect(() => after(old, cancel)).toThrow("began before all nodes were upgraded");
+  expect(() => after(old, cancel)).toThrow("was begun by a release before 0.1.2");
   expect(stages(after(old, move("us", "a", "b"), finish(1)))).toEqual(["moved", "copying"]);
 });
 

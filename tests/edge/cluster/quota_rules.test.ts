@@ -1,6 +1,5 @@
 /** Storing, auditing and restoring quota rules, and the limit on placed ranges. */
-import { expect, spyOn, test } from "bun:test";
-import { reasonOf } from "../../../core/reasons.ts";
+import { expect, test } from "bun:test";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
@@ -13,7 +12,6 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parseTopology } from "../../../core/topology.ts";
 import { quotaRulesMax } from "../../../edge/security/quota_store.ts";
-import { Upgraded } from "../../../services/call/levels/upgraded.ts";
 import { SavedQuotas } from "../../../edge/security/saved_quotas.ts";
 import { fake } from "../../harness/fakes.ts";
 import { runtime } from "#runtime";
@@ -79,10 +77,6 @@ test("a rule that would limit nothing is refused", async () => {
         outcome: "none",
       });
     }
-    using _ = spyOn(Upgraded.prototype, "supports").mockImplementation((level) => level < 5);
-    expect(reasonOf(await failure(admin.setQuota("t/", { keys: 1 }, { timeoutMs: 500 })))?.kind).toBe(
-      "command-level",
-    );
   }
 });
 

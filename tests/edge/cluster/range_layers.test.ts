@@ -104,7 +104,7 @@ test("after a failure at any step of saving, the files hold the old or the new c
   const old = first(10, 0);
   const next = pack(placed(old.document, "tenant/", 1), old, 0);
   expect(next.contents!.has(old.ranges!.layers[0]!.name)).toBe(false);
-  for (const [failing, found] of [old, old, next].entries()) {
+  for (const [failing, found] of [old, old, old, old, next, next].entries()) {
     using data = folder();
     const disk = await runtime.openDisk(data.path);
     await new ConfigFile(disk, runtime.crc32).save({ ...old, self: 1 });
@@ -120,7 +120,10 @@ test("after a failure at any step of saving, the files hold the old or the new c
     await expect(file.save({ ...next, self: 1 })).rejects.toThrow("failed");
     expect((await readSaved(disk, runtime.crc32))!.document).toEqual(found.document);
     await file.save({ ...next, self: 1 });
-    expect((await disk.list()).sort()).toEqual(["cluster", `cluster-${next.ranges!.layers[0]!.name}`]);
+    expect((await disk.list()).sort()).toEqual(
+      ["cluster", `cluster-${next.ranges!.layers[0]!.name}`].flatMap((name) => [name, `${name}.mirror`])
+        .sort(),
+    );
   }
 });
 
@@ -132,7 +135,7 @@ test("saving deletes unused layers, but no other file with a similar name", asyn
   }
   const stored = first(1, Infinity);
   await new ConfigFile(await runtime.openDisk(data.path), runtime.crc32).save({ ...stored, self: 1 });
-  expect(readdirSync(data.path).sort()).toEqual(["cluster", ...foreign]);
+  expect(readdirSync(data.path).sort()).toEqual(["cluster", ...foreign, "cluster.mirror"]);
 });
 
 test("a layer that a recovery loses before the document that names it is written again", async () => {

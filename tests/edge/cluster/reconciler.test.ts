@@ -1,5 +1,6 @@
 /** The background work with which a node carries out changes. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
+import * as fence from "../../../services/dispatch/logs/fence.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import type { Change } from "../../../edge/cluster/document/change.ts";
 import { initialDocument, withMeta } from "../../../edge/cluster/document/document.ts";
@@ -14,6 +15,7 @@ test("a group is removed only when this node's commands for it are answered, and
     change: (change: Change) => Promise.resolve(configStore.document = change(configStore.document)),
   };
   const side = { group: 2, pendingCommands: 1 };
+  using _ = spyOn(fence, "fenceGroup").mockResolvedValue();
   const applied = Promise.withResolvers<void>();
   const timers: (() => void)[] = [];
   new Reconciler({
@@ -27,9 +29,7 @@ test("a group is removed only when this node's commands for it are answered, and
     services: {
       replicas: [],
       barrier: () => applied.promise,
-      commandLevel: () => 4,
-      callsInFlight: () => () => false,
-      context: { upgraded: { isRecorded: () => false } },
+      callsInFlight: () => () => side.pendingCommands > 0,
     },
     logsIn: () => Promise.resolve([]),
     makeCheckpoints: () => Promise.resolve(),

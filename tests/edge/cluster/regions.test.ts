@@ -4,6 +4,7 @@ import * as fc from "fast-check";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import type { NodeView } from "../../../core/view.ts";
+import { advanceJobs } from "../../../edge/cluster/changes/move_jobs.ts";
 import type { Change } from "../../../edge/cluster/document/change.ts";
 import {
   announce,
@@ -38,7 +39,7 @@ import { founded, nodesIn } from "./regional.ts";
 const three = { fra: 3, iad: 3, sin: 3 };
 const each = (policy: object = {}) => Object.keys(three).map((name) => ({ name, ...policy }));
 const apply = (document: ClusterDocument, ...changes: Change[]): ClusterDocument =>
-  changes.reduce((next, change) => change(next), document);
+  changes.reduce((next, change) => advanceJobs(change(next)), document);
 const groupIn = ({ groups }: ClusterDocument, name: string) => groups.find((group) => group.name === name)!;
 const voters = (document: ClusterDocument, name: string): string =>
   namesOf(document, groupIn(document, name).acceptors).join(" ");

@@ -1,5 +1,5 @@
 /** What a cluster refuses when one node is full of each kind of state, and what continues. */
-import { expect, spyOn, test } from "bun:test";
+import { expect, spyOn } from "bun:test";
 import type { CarillonError } from "../../../core/errors.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
@@ -241,21 +241,6 @@ slow.test("a node without a disk refuses more data, but not its replacement", as
   await kv.deleteRange({ prefix: "value/" });
   await cluster.sleep(400);
   await kv.put("short", value);
-});
-
-test("a full table of large records also refuses those of deletions", async () => {
-  await using cluster = await start();
-  const [node, key] = [cluster.node("large"), long("present/", 0)];
-  await node.kv.put(key, "");
-  const { keySpace } = cluster.at("large").context;
-  Object.defineProperty(keySpace, "isShort", { get: () => true, set() {} });
-  using _ = spyOn(keySpace, "fullIndexOf").mockImplementation((_, growth) =>
-    growth === "records" ? { growth, kind: "idempotency", limitBytes: 1, node: "small" } : null
-  );
-  expect(await failureOf(node.txn().delete(key).commit({ idempotencyKey: "k" }))).toMatchObject(
-    refused("idempotency"),
-  );
-  expect((await node.txn().delete(key).commit()).ok).toBe(true);
 });
 
 slow.test("a node that is short of memory drops the data files that it has cached", async () => {

@@ -117,7 +117,7 @@ test("a wiped node does not take an old cluster for a native one", async () => {
 test("a hold keeps back only the commands that declare themselves new", async () => {
   const topology = withMeta(parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }] }));
   await using cluster = await Cluster.start(topology, heldAtLevel(6));
-  await cluster.settled();
+  await cluster.settled(6);
   const command = { service: kvService, group: 1, bytes: new Uint8Array(32), what, options: {}, isNew: true };
   const propose = () => failure(order(cluster.at(2).context, command));
   expect((await cluster.node(2).kv.put("k", "v")).ok).toBe(true);

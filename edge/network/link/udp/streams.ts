@@ -15,10 +15,7 @@ export const streamsMax = 8_192;
 const streamNumberMax = 131_071;
 /** Stands for the credit of the whole connection where a stream number is expected. */
 export const connectionCredit = -1;
-/**
- * A WINDOW frame for this stream, which cannot exist, asks for parity. Releases that do not know PARITY frames
- * ignore it, and never ask.
- */
+/** A WINDOW frame for this stream, which cannot exist, asks for parity. */
 const parityRequest: number = streamNumberMax + 1;
 /** Credit is announced when this share of it has been used, so a long path can keep the rest in flight. */
 const announceShare = 1 / 8;

@@ -34,7 +34,7 @@ export interface ErasureReport {
   readonly oldest: Stage;
   /**
    * Whether its files may be older than the purge, or a group has lost that. If not, it can only be repeating an erasure as a
-   * precaution. Absent for a move, and before 0.5.0.
+   * precaution. Absent for a move.
    */
   readonly isOutdated?: boolean;
 }

@@ -4,8 +4,6 @@ import { spawnSync } from "node:child_process";
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { DeployNode } from "../../../../edge/cli/deploy/platform.ts";
-import { withClusterId } from "../../../../edge/cli/rollout/cluster_id_line.ts";
-import { refreshScripts } from "../../../../edge/cli/deploy/scripts.ts";
 import { finish } from "../../../../edge/cli/rollout/levels.ts";
 import { type Release, releaseIn } from "../../../../edge/cli/deploy/release.ts";
 import { vacate } from "../../../../edge/cli/rollout/replace.ts";
@@ -15,7 +13,7 @@ import { open } from "../../../../mod.ts";
 import { currentLevel } from "../../../../services/call/levels/command_levels.ts";
 import { slow } from "../../../harness/slow.ts";
 import { inRealTime, onVirtualTime } from "../../../harness/virtual_time.ts";
-import { deployed, newFolder, runHere } from "../deploy/kit.ts";
+import { deployed, newFolder } from "../deploy/kit.ts";
 import { Fleet } from "./fleet.ts";
 
 onVirtualTime();
@@ -25,9 +23,9 @@ afterAll(() => rmSync(root, { recursive: true, force: true }));
 const folder = (): string => mkdtempSync(join(root, "in-"));
 const failureOf = (run: Promise<void>): Promise<string> => run.then(() => "", ({ message }) => message);
 
-/** Release 1 is 0.2.0, release 2 is 0.3.0, and release 3 is 0.4.0. */
+/** Release 1 is 0.5.0, and release 2 is 0.6.0. */
 class Levelled extends Fleet {
-  level = 3;
+  level = 6;
   readonly path = "my deployment";
   readonly data = folder();
 
@@ -40,7 +38,7 @@ class Levelled extends Fleet {
   }
 
   releaseOf(): Promise<Release> {
-    return Promise.resolve({ name: "it", level: this.release + 2, version: `0.${this.release + 1}.0` });
+    return Promise.resolve({ name: "it", level: this.release + 5, version: `0.${this.release + 4}.0` });
   }
 
   override async exec(node: DeployNode, script: string): Promise<Ran> {
@@ -49,18 +47,18 @@ class Levelled extends Fleet {
       const { status, stdout, stderr } = spawnSync("sh", ["-c", script], { env, encoding: "utf8" });
       return { code: status!, stdout, stderr };
     }
-    const isHeld = this.nodes.some(({ name }) => existsSync(join(this.data, name, "hold-level-3")));
+    const isHeld = this.nodes.some(({ name }) => existsSync(join(this.data, name, "hold-level-6")));
     if (
       script.includes("upgrade finish") ||
       !isHeld && this.nodes.every(({ name }) => this.box(name).runs === 2)
-    ) this.level = 4;
+    ) this.level = 7;
     const ran = await super.exec(node, script);
     if (ran.code !== 0 || !/^carillon (status|upgrade)/.test(script)) return ran;
     const { runs } = this.box(node.name);
     const more = {
-      version: `0.${runs + 1}.0`,
+      version: `0.${runs + 4}.0`,
       commandLevel: this.level,
-      ...isHeld && runs === 2 && this.level === 3 && { heldLevel: 3 },
+      ...isHeld && runs === 2 && this.level === 6 && { heldLevel: 6 },
     };
     return { ...ran, stdout: JSON.stringify({ ...JSON.parse(ran.stdout), ...more }) };
   }
@@ -70,7 +68,7 @@ slow.test("an upgrade is held, rolled back and finished, and then the earlier re
   const fleet = await Levelled.running();
   fleet.release = 2;
   await fleet.run((rollout) => up(rollout, { holds: true }));
-  expect(fleet.said.join("\n")).toContain("the upgrade is held at command level 3");
+  expect(fleet.said.join("\n")).toContain("the upgrade is held at command level 6");
   expect(fleet.said.join("\n")).toContain("carillon rollout finish --dir 'my deployment'");
   fleet.release = 1;
   await fleet.run(up);
@@ -80,9 +78,9 @@ slow.test("an upgrade is held, rolled back and finished, and then the earlier re
   fleet.release = 2;
   await fleet.run(up);
   await fleet.run((rollout) => finish(rollout, []), { isDryRun: true });
-  expect(fleet.level).toBe(3);
+  expect(fleet.level).toBe(6);
   await fleet.run((rollout) => finish(rollout, []));
-  // A repetition succeeds, although this executable is of a later release.
+  // A repetition succeeds.
   await fleet.run((rollout) => finish(rollout, []));
 
   [fleet.release, fleet.actions.length, fleet.box("fra-1").state] = [1, 0, "stopped"];
@@ -102,25 +100,26 @@ slow.test("the plan of an upgrade names both releases, and says whether it is fi
   };
   expect(await plan(false)).not.toContain("release:");
   fleet.release = 2;
-  expect(await plan(false)).toContain("release: 0.2.0 → 0.3.0\nthis upgrade is final");
-  expect(await plan(true)).toContain("release: 0.2.0 → 0.3.0\nthis upgrade can be rolled back");
+  expect(await plan(false)).toContain("release: 0.5.0 → 0.6.0\nthis upgrade is final");
+  expect(await plan(true)).toContain("release: 0.5.0 → 0.6.0\nthis upgrade can be rolled back");
 });
 
-slow.test("a held upgrade is not finished while the nodes run two releases that both know holds", async () => {
+test("no node restarts while one runs a release before 0.5.0", async () => {
   const fleet = await Levelled.running();
-  fleet.release = 2;
-  await fleet.run((rollout) => up(rollout, { holds: true }));
-  fleet.box("fra-1").runs = 3;
-  expect(await failureOf(fleet.run((rollout) => finish(rollout, [])))).toContain(
-    ": fra-2, fra-3 must be upgraded",
-  );
-});
-
-test("no node restarts while the cluster is below level 3", async () => {
-  const fleet = await Levelled.running();
-  [fleet.level, fleet.release] = [2, 2];
-  expect(await failureOf(fleet.run(up))).toContain("Upgrade all nodes to 0.2.0 first, or stop all nodes");
+  [fleet.box("fra-2").runs, fleet.release] = [0, 2];
+  expect(await failureOf(fleet.run(up))).toContain("the data of fra-2 is below command level 6");
   expect(fleet.actions).toEqual([]);
+});
+
+test("a directory below level 6 is upgraded only with all nodes stopped", async () => {
+  const fleet = await Levelled.running();
+  const sector = readFileSync(join(import.meta.dir, "../../../data/superblock_7.bin"));
+  writeFileSync(join(fleet.data, "fra-3/superblock"), Buffer.concat(Array(4).fill(sector)));
+  fleet.release = 2;
+  expect(await failureOf(fleet.run(up))).toContain("fra-3 is below command level 6");
+  expect(fleet.actions).toEqual([]);
+  for (const box of fleet.boxes.values()) box.state = "stopped";
+  expect(await failureOf(fleet.run(up))).toBe("");
 });
 
 test("no node restarts if the hold cannot be stored", async () => {
@@ -137,9 +136,7 @@ test("if all nodes are down, their data shows the level", async () => {
   const fleet = await Levelled.running();
   await (await open({ data: join(fleet.data, "fra-2"), http: false })).close();
   for (const box of fleet.boxes.values()) box.state = "stopped";
-  // The latest release that is too old.
-  fleet.release = currentLevel - 3;
-  expect(await failureOf(fleet.run(up))).toContain(`the cluster's data has level ${currentLevel}`);
+  expect(await failureOf(fleet.run(up))).toContain(`this cluster needs level ${currentLevel}`);
 });
 
 slow.test.each(["docker", "compose", "kubernetes", "fly"])(
@@ -180,48 +177,3 @@ test(
     }
   }),
 );
-
-test("up.sh, also that of 0.2.0, lets 0.2.0 install itself only below level 4", async () => {
-  const [cwd, bin] = [folder(), folder()];
-  await deployed(cwd, ["systemd", "--out", "d"]);
-  const script = join(cwd, "d/up.sh");
-  const text = readFileSync(script, "utf8");
-  writeFileSync(script, text.replace(/ {4}# The rollout of[^]*\n {4}fi\n/, ""));
-  expect(readFileSync(script, "utf8")).not.toContain("0.2.0");
-  for (const _ of [1, 2]) await inRealTime(() => refreshScripts(join(cwd, "d")))();
-  expect(readFileSync(script, "utf8")).toBe(text);
-  const run = (inPath: string, level: number): string => {
-    for (const [directory, version] of [[join(cwd, "d"), "0.2.0"], [bin, inPath]] as const) {
-      const program =
-        `#!/bin/sh\nif [ "$2" = run ]; then echo '{"commandLevel":${level}}'; else echo ${version}; fi\n`;
-      writeFileSync(join(directory, "carillon"), program, { mode: 0o755 });
-    }
-    return runHere(["sh", "-c", "sh d/up.sh 2>&1 || true"], { cwd, bin }).trim();
-  };
-  expect([run("0.2.0", 3), run("0.3.0", 4), run("0.2.0", 4)]).toEqual([
-    "0.2.0",
-    "0.3.0",
-    expect.stringContaining("too old"),
-  ]);
-});
-
-test("up.sh, also that of 0.3.0, keeps earlier releases from a directory with cluster.id", async () => {
-  const [cwd, bin] = [folder(), folder()];
-  await deployed(cwd, ["systemd", "--out", "d"]);
-  const [script, config] = [join(cwd, "d/up.sh"), join(cwd, "d/carillon.toml")];
-  const text = readFileSync(script, "utf8");
-  writeFileSync(script, text.replace(/ {4}# Releases before[^]*\n {4}fi\n/, ""));
-  expect(readFileSync(script, "utf8")).not.toContain("cluster.id");
-  for (const _ of [1, 2]) await inRealTime(() => refreshScripts(join(cwd, "d")))();
-  expect(readFileSync(script, "utf8")).toBe(text);
-  const run = (inDirectory: string, inPath: string): string => {
-    for (const [directory, version] of [[join(cwd, "d"), inDirectory], [bin, inPath]] as const) {
-      writeFileSync(join(directory, "carillon"), `#!/bin/sh\necho ${version}\n`, { mode: 0o755 });
-    }
-    return runHere(["sh", "-c", "sh d/up.sh 2>&1 || true"], { cwd, bin }).trim();
-  };
-  expect(run("0.3.0", "0.4.0")).toBe("0.3.0");
-  writeFileSync(config, withClusterId(readFileSync(config, "utf8"), "ab".repeat(16)));
-  expect([run("0.3.0", "0.4.0"), run("0.4.0", "0.3.0")]).toEqual(["0.4.0", "0.4.0"]);
-  for (const older of ["0.2.0", "0.3.0"]) expect(run(older, "0.3.0")).toContain("too old");
-});

@@ -172,17 +172,6 @@ test("the log is pinned after the checkpoint that a peer has fetched last", asyn
   );
 });
 
-test("a node of the previous release offers its checkpoint under the plain name", async () => {
-  const wants = exchange(2, (message, from) => {
-    if (message.kind !== "seek") return;
-    const offer = message.replica === "main" ? { position, bytes: 99 } : { position: start, bytes: 0 };
-    wants.exchange.onMessage(from, { ...message, ...offer, kind: "offer" });
-  });
-  expect(await wants.exchange.find("main", [1, 2, 3], start)).toEqual({
-    best: { name: "main", position, bytes: 99, sources: [1, 3] },
-  });
-});
-
 test.each(["whole", "damaged", "torn", "gone"])(
   "a data file is fetched from those that have it, though the first peer's is %s",
   async (what) => {

@@ -158,12 +158,12 @@ test("a directory of format 1 is migrated, also across a crash", async () => {
   const damaged = new FaultyDisk();
   await damaged.replace("identity", identity.map((byte, index) => index === 5 ? byte ^ 1 : byte));
   await expect(open(damaged)).rejects.toThrow('Cannot use "/test": its "identity" file is damaged');
-  const other = text.replace('"format":1', '"format":9');
+  const other = text.replace('"format":1', '"format":10');
   const newer = new FaultyDisk();
   const newerSum = runtime.crc32(new TextEncoder().encode(other)).toString(16).padStart(8, "0");
   await newer.replace("identity", new TextEncoder().encode(`${other}\n${newerSum}\n`));
   await expect(open(newer)).rejects.toThrow(
-    'Cannot use "/test": its format is 9, and this version reads formats 1 to 8',
+    'Cannot use "/test": its format is 10, and this version reads formats 1 to 9',
   );
 });
 
@@ -180,9 +180,9 @@ function inFormat(disk: FaultyDisk, format: number): void {
 
 test("a superblock of a newer format is refused as such", async () => {
   const disk = await made();
-  inFormat(disk, 9);
+  inFormat(disk, 10);
   await expect(open(disk)).rejects.toThrow(
-    'Cannot use "/test": its format is 9, and this version reads formats 1 to 8',
+    'Cannot use "/test": its format is 10, and this version reads formats 1 to 9',
   );
 });
 
@@ -251,7 +251,7 @@ test("the empty directory of a replicated node stays rejoining until the rejoin 
   await third.journal.close();
 });
 
-test.each([[5, 3], [6, 4], [7, 5], [8, 6]])(
+test.each([[5, 3], [6, 4], [7, 5], [8, 6], [9, 7]])(
   "a stored superblock of format %d has command level %d",
   async (format, level) => {
     const sector = await Bun.file(join(import.meta.dir, `../../../data/superblock_${format}.bin`)).bytes();
