@@ -77,11 +77,13 @@ const kept = (down: readonly number[] = []): Change => (document) =>
 const caughtUp: Change = (document) =>
   document.groups.flatMap(({ id, next }) => next?.learners.map((node) => markReady(id, node)) ?? [])
     .reduce((next, change) => change(next), document);
-const movesEnd: Change = (document) =>
-  [
+const movesEnd: Change = (document) => {
+  const next = [
     ...movesOf(document).flatMap((move) => [advanceMove(move, "committed"), switchKeys(move), endMove(move)]),
     ...(document.logMoves ?? []).map((move) => endBatch(move, false)),
   ].reduce((next, change) => advanceJobs(change(next)), document);
+  return next === document ? next : movesEnd(next);
+};
 
 describe("a region's local reads", () => {
   const spread = founded(three, { regions: regions.map(({ name }) => ({ name, survive: "region" })) });

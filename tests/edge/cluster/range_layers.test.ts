@@ -21,7 +21,6 @@ import type { Disk } from "../../../edge/runtime.ts";
 import { open } from "../../../mod.ts";
 import { Partitions } from "../../../services/call/partitions.ts";
 import { Cluster } from "../../harness/cluster.ts";
-import { heldAtLevel } from "../../harness/held.ts";
 import { reaching } from "../../harness/marks.ts";
 import { testSeed } from "../../harness/seed.ts";
 import { slow } from "../../harness/slow.ts";
@@ -179,10 +178,10 @@ test("format 2 opens, but not with a damaged or missing layer", async () => {
   }
 });
 
-slow.test("ranges leave the document only after a held upgrade, and survive restarts, a lost disk and a repair", async () => {
+slow.test("ranges leave the document, and survive restarts, a lost disk and a repair", async () => {
   // Their layer has two parts.
   await using cluster = await Cluster.start(withTenants(3_500), {
-    ...heldAtLevel(3),
+    durability: "sync",
     serviceLimits: { inlineRangeBytes: 100 },
   });
   await cluster.ready();
@@ -191,10 +190,9 @@ slow.test("ranges leave the document only after a held upgrade, and survive rest
   const owned = (node: string) => cluster.control(node).config().groups.map(({ keys }) => keys);
   await cluster.node("fra").kv.put("a/key", "kept");
   await move(cluster, "iad", "a/");
-  const inline = await stored();
+  const inline = (await readSaved(await runtime.openDisk(cluster.directory("fra")), runtime.crc32))!.document;
   expect(inline.format).toBe(1);
 
-  await cluster.node("fra").admin.finishUpgrade();
   for (const prefix of ["b/", "c/", "d/", "e/"]) await move(cluster, "iad", prefix);
   expect(await stored()).toMatchObject({ format: 2, groups: [{ keys: [] }, { keys: [] }] });
   const wanted = owned("fra");
