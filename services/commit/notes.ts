@@ -40,7 +40,7 @@ export type Request =
       /** The proposed timestamp of the first command. */
       readonly at: Stamp;
       readonly payloads: readonly Uint8Array[];
-      /** From command level 6. For each payload, or null: what its command changes in the region's other groups. */
+      /** For each payload, or null: what its command changes in the region's other groups. */
       readonly elsewhere?: readonly unknown[];
     }
     | {

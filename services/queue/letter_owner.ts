@@ -65,7 +65,7 @@ export class LetterOwner {
   /** Sorted. */
   deadLetterLogs(): readonly string[] {
     const all = deadLetterLogsOf(this.queues.rows, this.queue.name, this.consumer);
-    // All its letters are from before level 5.
+    // All its letters are from releases before 0.4.0, which did not count them.
     return all.length === 0 && this.#hasFailed ? [defaultFailures(this.log)] : all;
   }
 

@@ -128,7 +128,7 @@ async function refuseBeforeFirstWrite(
   if (first !== undefined && comparePositions(first, to) > 0) throw compactedError(to, first);
 }
 
-/** No key of the share before the result differs between the positions; null if none does. From command level 4. */
+/** No key of the share before the result differs between the positions; null if none does. */
 export const nextCall: PeerCall<Part & { readonly plan: Plan }, string | null> = peerCall(
   "revert.next",
   async (context, { group, range, plan }, options) => {

@@ -42,7 +42,7 @@ export async function withSince<T>(
   const resends = resendsOf(resent.options);
   for (;;) {
     const token = resends?.token;
-    const since = token === undefined ? undefined : await resentSince(context, resent, key, token);
+    const since = token === undefined ? undefined : resentSince(context, resent, key, token);
     try {
       return await lookUp(since);
     } catch (error) {

@@ -1,4 +1,4 @@
-/** Asks whether a node has room for a replica of a group. Needs command level 4. */
+/** Asks whether a node has room for a replica of a group. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, Millis, NodeId } from "../../../core/ids.ts";
 import { logBytesOf } from "../../replica/held.ts";

@@ -1,4 +1,4 @@
-/** Deletes listed entries for `erase`, without passing them through the history (docs/design/store.md#erasure). Command level 6. */
+/** Deletes listed entries for `erase`, without passing them through the history (docs/design/store.md#erasure). */
 import type { GroupId } from "../../../core/ids.ts";
 import { latest, parsePosition, type Position, start } from "../../../core/position.ts";
 import type { CallOptions, Entry } from "../../api.ts";

@@ -1,12 +1,8 @@
 /** Transactions that create, cancel and acknowledge jobs. No node has both groups, and the queues are in `eu`. */
 import { expect, test } from "bun:test";
 import type { JobTxn, Transaction, Txn } from "../../../services/api.ts";
-import { mkdirSync, writeFileSync } from "node:fs";
-import { holdMarker } from "../../../edge/node/disk/markers.ts";
 import { open } from "../../../mod.ts";
-import { wipe } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
-import { startRegional } from "../../harness/regional_cluster.ts";
 import { slow } from "../../harness/slow.ts";
 import { elapse } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";

@@ -1,5 +1,7 @@
 /** What evicts a history and what does not, what damage does to it, and its stored format. */
 import { expect, spyOn, test } from "bun:test";
+import { runtime } from "#runtime";
+import { StateHasher } from "../../../../services/integrity/state_hash.ts";
 import { type Position, start } from "../../../../core/position.ts";
 import { memoryFiles } from "../../../../edge/storage/checkpoints/memory_files.ts";
 import { compact } from "../../../../edge/storage/data/compactor.ts";
@@ -237,4 +239,13 @@ test("every kind of record outlasts a checkpoint", async () => {
   await install(node, store, await checkpointOf(node, store));
   node.kv.hold(at(9), [keyClaim("held", true)], true);
   expect([await shown(start), await shown(at(8), "t")]).toEqual(before);
+});
+
+test("the state hash does not depend on the history", async () => {
+  const hashes = await Promise.all([1, 1 << 20].map((historyBytes) => {
+    const { node: { replica }, put } = open(150, historyBytes);
+    for (const text of ["1", "2", "3", "4"]) put("k", text);
+    return new StateHasher(replica, replica.applied, runtime.crc32, pause).hash();
+  }));
+  expect(hashes[1]).toEqual(hashes[0]!);
 });
