@@ -46,7 +46,7 @@ export class Persistence {
   }
 
   /** The group that may acknowledge nothing more until this record is synced, if any. Call right after its drain. */
-  awaitingSync(record: JournalRecord, mustSync?: SyncRule): GroupId | null {
+  awaitingSync(record: JournalRecord, mustSync: SyncRule): GroupId | null {
     // An acceptor that forgets the incarnation which an epoch names cannot vote in it.
     if (record.kind === "life") return noGroup;
     if (record.kind === "ceiling") return null;
@@ -61,7 +61,6 @@ export class Persistence {
     // A restore would not notice that earlier pages are gone.
     const isRestoring = (group.context.topology.restoring ?? group.spec.restoring) !== undefined;
     if (group.id === metaId || isElection || changesVoters || isRestoring) return group.id;
-    if (mustSync === undefined) return null;
     if (record.kind === "accept") return needsSync(record.entry, mustSync) ? group.id : null;
     return "entries" in record && record.entries.some((entry) => needsSync(entry, mustSync))
       ? group.id

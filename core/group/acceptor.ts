@@ -178,7 +178,7 @@ export class Acceptor {
     }
     // With a full disk, commands are not accepted. They are fetched once there is space.
     if (ballot < log.ballot || this.#group.isFull && entry.kind === "batch") return;
-    if (ballot === log.ballot && entry.instance === log.last + 1) {
+    if (ballot === log.ballot && entry.instance === log.last + 1 && !this.#awaitsStart(entry)) {
       if (!log.fits(log.last, [entry])) return;
       this.append(entry);
     } else {
@@ -226,9 +226,19 @@ export class Acceptor {
     return instance + 1;
   }
 
+  /**
+   * Under `async`, a node that does not know its ballot's `start` to be decided would replace its log with the lost entries
+   * of a returning member. So it takes no command before that, whatever the coordinator's durability and the entry's path.
+   */
+  #awaitsStart({ kind }: Entry): boolean {
+    const { log, replicas } = this.#group;
+    return log.decided < log.start && kind === "batch" && replicas.mayLoseEntries;
+  }
+
   /** Appends the next entry of the ballot whose log this node holds. */
   append(entry: Entry): void {
-    const { log, context, clock } = this.#group;
+    const { log, context, clock, decidedHint } = this.#group;
+    decidedHint.recordStart();
     log.append(entry);
     clock.see(entry.stamp + entry.count - 1);
     this.fanout.concerns(entry);
@@ -244,7 +254,7 @@ export class Acceptor {
     if (!ahead || ahead.ballot < this.promised || ahead.ballot !== log.ballot) return;
     let next = ahead.entries.get(log.last + 1);
     for (const instance of ahead.entries.keys()) if (instance <= log.last) ahead.entries.delete(instance);
-    while (next) {
+    while (next && !this.#awaitsStart(next)) {
       ahead.entries.delete(next.instance);
       if (!log.fits(log.last, [next])) return;
       this.append(next);
@@ -274,6 +284,8 @@ export class Acceptor {
       return true;
     }
     this.install(ahead.ballot, ahead.base, ahead.start, entries);
+    // The same holds for adopted commands, and the `start` of their ballot.
+    if (this.#group.replicas.mayLoseEntries) this.#group.learner.claimed(ahead.base);
     return true;
   }
 

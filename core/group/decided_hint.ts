@@ -56,6 +56,12 @@ export class DecidedHint {
     this.#group.node.beatNow();
   }
 
+  /** Call before an entry is appended. A torn tail must not keep a command without the decision of its ballot's `start`. */
+  recordStart(): void {
+    const { log, replicas } = this.#group;
+    if (this.#recorded < log.start && log.start <= log.decided && replicas.mayLoseEntries) this.#record();
+  }
+
   flush(): void {
     const { log, context, id } = this.#group;
     if (this.#syncing === null && this.isStartUnsynced) {

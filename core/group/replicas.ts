@@ -35,6 +35,11 @@ export class Replicas {
     return this.#withoutReplica >= quorum;
   }
 
+  /** Whether a returning member may have decided entries that the acceptors have lost. */
+  get mayLoseEntries(): boolean {
+    return this.#group.context.isAsync && this.#group.id !== metaId;
+  }
+
   /** Whether acceptors may decide an entry without a replica, and lose it. */
   get mayBeBypassed(): boolean {
     return this.#group.context.isAsync && this.#areAbsentFrom(this.#group.spec.q2);
@@ -70,8 +75,8 @@ export class Replicas {
    * So they wait for it, and carry it.
    */
   allowCommands(ballot: Ballot, start: Instance): boolean {
-    const { id, log, decidedHint, context: { self, isAsync }, isLearner } = this.#group;
-    if (isAsync && id !== metaId && log.decided < start) return false;
+    const { log, decidedHint, context: { self }, isLearner } = this.#group;
+    if (this.mayLoseEntries && log.decided < start) return false;
     if (!this.mayBeBypassed) return true;
     if (isLearner && !decidedHint.isStartUnsynced) return true;
     return this.#all.some((node) => {

@@ -28,7 +28,9 @@ export class Restart {
         // The journal's hints may not reach this far. Entries above are dropped in any case.
         this.#restoreDecided(record.above);
         log.install(record.ballot, record.base, record.start, record.above, record.entries);
-        return acceptor.restore(record.ballot);
+        acceptor.restore(record.ballot);
+        // See `Acceptor.installAhead`.
+        return this.#restoreDecided(this.#group.replicas.mayLoseEntries ? record.base : record.above);
       case "learn":
         this.#restoreDecided(record.above);
         log.learn(record.above, record.entries);

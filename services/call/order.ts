@@ -20,6 +20,7 @@ import { type Elsewhere, sendOnBalance } from "./quotas/shards.ts";
 import { resendsOf } from "./idempotency/resends.ts";
 import { resentSince } from "./idempotency/resent_since.ts";
 import { checkStrict, passedByAll } from "./ordering/strict.ts";
+import { byTheRule } from "./ordering/synced.ts";
 import { changedNothing } from "./ordering/writes.ts";
 
 export interface Command {
@@ -91,7 +92,10 @@ function propose<T extends Ordered>(context: Context, command: Command, parts: n
   const { what, options, isNew } = command;
   // Every command passes here, so none can reach a replica of an earlier release that would skip it.
   const waiting = isNew ? upgraded.check(what, options) : upgraded.checkBase(what, options);
-  return waiting?.then(() => dispatch<T>(context, command, parts)) ?? dispatch(context, command, parts);
+  if (waiting === undefined && upgraded.isFinished) return dispatch(context, command, parts);
+  const run = (): Promise<T> => dispatch(context, command, parts);
+  const ordered = (): Promise<T> => isMultiGroup(command) ? run() : byTheRule(context, command, options, run);
+  return waiting?.then(ordered) ?? ordered();
 }
 
 function dispatch<T extends Ordered>(context: Context, command: Command, parts: number): Promise<T> {

@@ -28,7 +28,7 @@ export class GroupProgress {
   readonly #reported = new Map<string, Progress>();
   /** The number of queries to each group. They go to its replicas in turn. */
   readonly #queries = new Map<GroupId, number>();
-  /** The same key as `#reported`, for local replicas under `async`. Null while the sync is pending. */
+  /** The same key as `#reported`, for local replicas that need a sync. Null while the sync is pending. */
   readonly #synced = new Map<string, Progress | null>();
 
   constructor(options: ProgressOptions) {
@@ -70,7 +70,7 @@ export class GroupProgress {
     if (progress !== undefined) reply({ kind: "progress", asker, group, progress });
   }
 
-  /** A group that loses a decision has to ask for it again. So under `async`, its progress is synced, and used next time. */
+  /** A group that loses a decision has to ask for it again. So if an acceptor may not have synced it, the progress is synced, and used next time. */
   #local(asker: GroupId, group: GroupId, service: number): Progress | undefined {
     const { local, readSynced } = this.#options;
     const name = `${asker} ${group} ${service}`;

@@ -16,7 +16,7 @@ import { checkStrict, passedByAll } from "../call/ordering/strict.ts";
 import { type Catalog, encodeRemove, type Moved, type RemoveResult } from "../machines/log/catalog.ts";
 import { copyCatalog } from "./catalog_move.ts";
 import { generationOf, type Homed, plainName } from "../machines/log/command.ts";
-import { syncGroup } from "../call/ordering/synced.ts";
+import { beginSync, withOldAcceptors } from "../call/ordering/synced.ts";
 
 /**
  * Whether this node knows that the first group's catalog is sealed. From then on, each log's group stores its
@@ -69,13 +69,7 @@ export async function orderInCatalog<R extends { readonly kind: string }>(
   if (!hasLeftFirstGroup(context)) {
     check?.();
     const reply = await order<R>(context, { ...command, group: context.replicas.firstGroup!, options });
-    if (reply.result.kind !== "moved") {
-      // Records in other groups would outlive an entry that the catalog loses.
-      if (context.orderer.topology.groups.length > 1) {
-        await syncGroup(context, context.replicas.firstGroup!, options);
-      }
-      return reply as Done;
-    }
+    if (reply.result.kind !== "moved") return reply as Done;
   }
   checkStrict(context, options);
   if (!context.replicas.ownCatalog().machine.hasMoved) await finishMove(context, what, options);
@@ -91,10 +85,12 @@ export async function orderInCatalog<R extends { readonly kind: string }>(
 /** Removes a log that its group has deleted from the catalog. */
 export async function removeFromCatalog(
   context: Context,
-  { name }: Pick<Homed, "name">,
+  { name, home }: Homed,
   what: () => string,
   options: IdempotentOptions | undefined,
 ): Promise<Position> {
+  // Another client may have deleted it, and not yet have asked for the sync.
+  await beginSync(context, withOldAcceptors(context, [home]), options);
   const bytes = encodeRemove(plainName(name), generationOf(name));
   return (await orderInCatalog<RemoveResult>(context, { bytes, what, options })).position;
 }

@@ -20,7 +20,7 @@ import {
   encodeSeal,
   isOutcomeOfWhich,
 } from "../machines/log/catalog.ts";
-import { durably, mayLoseCommands } from "../call/ordering/synced.ts";
+import { withOldAcceptors } from "../call/ordering/synced.ts";
 
 /** An entry takes at most 162 bytes. */
 const entriesPerCommand = 500;
@@ -84,10 +84,7 @@ export class CatalogMove {
     // This node may merely be lagging. And no log can be created between the seal and the copy, so both
     // groups must be up.
     await Promise.all([first, own].map(({ replica }) => ready(context, replica, options, what)));
-    if (!first.machine.hasMoved) {
-      const group = first.replica.home;
-      await order(context, { service: catalogService, group, bytes: encodeSeal(), what, options });
-    }
+    if (!first.machine.hasMoved) await seal(context, options);
     MARK: mark?.("catalog move: the old catalog is sealed");
     await copyCatalog(context, options);
   }
@@ -110,7 +107,9 @@ function isWorthwhile({ nodes, groups, meta }: Topology, first: GroupSpec): bool
 /** Completes the move. This node's replica of the first group must have applied the seal. */
 export async function copyCatalog(context: Context, options: CallOptions): Promise<void> {
   const [first, own] = [context.replicas.firstCatalog().machine, context.replicas.ownCatalog().machine];
-  if (!own.hasMoved) await syncSeal(context, options);
+  // A first group that lost its seal would list logs that the copy lacks.
+  const maySkipSync = withOldAcceptors(context, [context.replicas.firstGroup!]).length > 0;
+  if (!own.hasMoved && maySkipSync) await seal(context, options);
   if (!own.hasMoved) await copyDeletions(context, options);
   while (!own.hasMoved) {
     // The configuration group holds a prefix of the entries in name order, whichever nodes sent them.
@@ -121,13 +120,9 @@ export async function copyCatalog(context: Context, options: CallOptions): Promi
   }
 }
 
-/** A first group that lost its seal would list logs that the copy lacks. Sealing again changes nothing otherwise. */
-async function syncSeal(context: Context, options: CallOptions): Promise<void> {
+async function seal(context: Context, options: CallOptions): Promise<void> {
   const group = context.replicas.firstCatalog().replica.home;
-  if (!mayLoseCommands(context, group)) return;
-  const seal = (): Promise<unknown> =>
-    order(context, { service: catalogService, group, bytes: encodeSeal(), what, options });
-  await durably(context, group, seal, options);
+  await order(context, { service: catalogService, group, bytes: encodeSeal(), what, options });
 }
 
 /** Copies the idempotency records of deletions, so that a node without the first group recognises a retry. */

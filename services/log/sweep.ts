@@ -5,19 +5,18 @@
  * A group's note that a log has moved away is not swept, because erasure depends on it.
  */
 import type { GroupId } from "../../core/ids.ts";
-import { metaId, type Topology } from "../../core/topology.ts";
+import type { Topology } from "../../core/topology.ts";
 import type { CallOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { order } from "../call/order.ts";
 import { ready } from "../call/ready.ts";
 import { stepwise } from "../call/pacing/stepwise.ts";
-import { beginSync } from "../call/ordering/synced.ts";
 import { logService } from "../machines/command.ts";
 import { encodeSweepCatalog, type SweepResult } from "../machines/log/catalog.ts";
 import { homedOf } from "../machines/log/catalog_items.ts";
 import { encodeExempt, encodeSweep, generationOf, type Homed, plainName } from "../machines/log/command.ts";
 import type { LogMachine } from "../machines/log/machine.ts";
-import { catalogGroup, orderInCatalog, readCatalog } from "./catalog_calls.ts";
+import { orderInCatalog, readCatalog } from "./catalog_calls.ts";
 
 const logsPerCommand = 200;
 /** The groups share `tombstonesMax`, but a sweep visits all logs, and must stay rare. */
@@ -41,9 +40,6 @@ export function isSweepDue(
 
 export async function sweepTombstones(context: Context, home: GroupId): Promise<void> {
   const { machine, replica } = context.replicas.log(home);
-  const syncs = await Promise.all(
-    [home, catalogGroup(context) ?? metaId].map((id) => beginSync(context, id)),
-  );
   await ready(context, replica, undefined, what);
   let catalog = await readCatalog(context, undefined, what);
   // A backup needs the tombstone while the source of a move may still have a copy.
@@ -80,7 +76,6 @@ export async function sweepTombstones(context: Context, home: GroupId): Promise<
         encodeExempt,
       );
     }
-    await Promise.all(syncs.map((sync) => sync()));
     for await (const names of stepwise(context, machine.names())) {
       const obsolete = names.filter((name) => generationOf(name) < floor && isObsolete(name));
       await send(obsolete, (logs) => encodeSweep(logs, floor));

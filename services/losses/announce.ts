@@ -10,7 +10,6 @@ import { kvService } from "../machines/command.ts";
 import { counterKey } from "../machines/kv/etcd_layout.ts";
 import { encodeAnnounce, type Loss, type LossId } from "../machines/kv/losses.ts";
 import { ownsCounter, revisionAfterLoss } from "./revisions.ts";
-import { durably } from "../call/ordering/synced.ts";
 
 /** Idempotent. All earlier history of the group counts as lost. */
 export async function announceLoss(
@@ -49,7 +48,7 @@ export async function announceRestore(
 
 async function announce(context: Context, group: GroupId, loss: Loss, options?: CallOptions): Promise<void> {
   const step = { group, service: kvService, bytes: encodeAnnounce(loss), what: "announce lost history" };
-  await durably(context, group, () => orderAt(context, step, true, options), options);
+  await orderAt(context, step, true, options);
 }
 
 /** Null if no key has been written. Any call to the etcd port writes the counter, so that does not count. */

@@ -14,7 +14,6 @@ import type { CallOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { orderAt } from "../call/ordering/order_at.ts";
 import { ready } from "../call/ready.ts";
-import { durably } from "../call/ordering/synced.ts";
 import { itemsMax } from "../commit/exchange.ts";
 import { parkingService } from "../machines/command.ts";
 import { encodeResolve } from "../machines/parking/command.ts";
@@ -149,21 +148,19 @@ async function settle(
     Promise.all(moving.map((replica) => ready(context, replica, options, () => what)));
   const open = (): readonly Parked[] => replicas.flatMap((replica) => openIn(replica, lost));
   await catchUp();
-  // Under `async`, a logged commit still needs its sync.
+  // An acceptor of 0.5.0 may not have synced a logged commit.
   const isAffected = open().length > 0 ||
     committed.some((name) => replicas.some((one) => hasCommitted(one, name)));
   if (!isAffected) return;
-  await durably(context, group, async () => {
-    const wanted = new Set(committed);
-    const all = open().filter(({ name, decision }) => decision === true || wanted.has(name))
-      .map(({ position, origin }) => ({ position, origin, commits: true, isVoid: false }));
-    // Even an empty command follows any decision that a node has proposed before it stopped.
-    for (let from = 0; from === 0 || from < all.length; from += itemsMax) {
-      const bytes = encodeResolve({ decisions: all.slice(from, from + itemsMax), progress: [] });
-      await orderAt(context, { service: parkingService, group, bytes, what }, true, options);
-    }
-    await catchUp();
-  }, options);
+  const wanted = new Set(committed);
+  const all = open().filter(({ name, decision }) => decision === true || wanted.has(name))
+    .map(({ position, origin }) => ({ position, origin, commits: true, isVoid: false }));
+  // Even an empty command follows any decision that a node has proposed before it stopped.
+  for (let from = 0; from === 0 || from < all.length; from += itemsMax) {
+    const bytes = encodeResolve({ decisions: all.slice(from, from + itemsMax), progress: [] });
+    await orderAt(context, { service: parkingService, group, bytes, what }, true, options);
+  }
+  await catchUp();
 }
 
 /** A group gives up a read lock without the others. */

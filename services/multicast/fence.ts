@@ -11,7 +11,6 @@ import { groupName, isOpen } from "../../core/topology.ts";
 import type { CallOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { orderAt } from "../call/ordering/order_at.ts";
-import { durably } from "../call/ordering/synced.ts";
 import { type Configuration, rankOf } from "../log/fences.ts";
 import { parkingService } from "../machines/command.ts";
 import { encodeResolve } from "../machines/parking/command.ts";
@@ -30,7 +29,7 @@ export async function fenceMessages(
   );
   const fence = { group, rank: rankOf(closedIn), isClosed: true };
   const what = "close a group to messages";
-  await Promise.all(others.map(({ id }) => durably(context, id, () => orderFence(context, id, fence, what))));
+  await Promise.all(others.map(({ id }) => orderFence(context, id, fence, what)));
 }
 
 /** Sends a message to several groups. It lifts the fence of a group that has opened again, and throws `joining` for any other. */

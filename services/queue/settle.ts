@@ -24,7 +24,7 @@ import { jobKeys } from "./job_key.ts";
 import type { DeadLetterLog } from "./options.ts";
 import type { DispositionResult, QueueResult } from "../machines/queue/machine.ts";
 import { removeFromCatalog } from "../log/catalog_calls.ts";
-import { durably, mayLoseCommands, syncGroup } from "../call/ordering/synced.ts";
+import { mayLoseWrites, syncedWrite, withOldAcceptors } from "../call/ordering/synced.ts";
 
 /** A consumer and its log, as users name them. */
 export interface ConsumerRef {
@@ -189,15 +189,14 @@ async function exists(context: Context, log: Homed, options: CallOptions | undef
     return name === log.name && home === log.home;
   } catch (error) {
     if (!(error instanceof CarillonError) || error.code !== "not-found") throw error;
-    await syncGroup(context, log.home, options);
     await removeFromCatalog(context, log, () => `create log "${plainName(log.name)}"`, options);
     return false;
   }
 }
 
 /**
- * A move, or a boundary between shards, has separated the queue from its dead-letter log. One transaction changes both, unless a
- * power failure could split it. Otherwise the record is appended first, so a failure in between can repeat the job, but not lose it.
+ * A move, or a boundary between shards, has separated the queue from its dead-letter log. One transaction changes both, unless one
+ * is spanned, or may have acceptors of 0.5.0. Then the record is appended first, so a failure in between can repeat the job, but not lose it.
  */
 async function failApart(
   ref: ConsumerRef,
@@ -211,7 +210,7 @@ async function failApart(
   const { logs: { context }, log, consumer } = ref;
   const homes = [(await find(context, log, options)).home, (await find(context, failures, options)).home];
   const canTransact = homes.every((home) => groupsReaching(context.orderer.topology, home).length === 1);
-  const isAtomic = canTransact && !homes.some((home) => mayLoseCommands(context, home));
+  const isAtomic = canTransact && withOldAcceptors(context, homes).length === 0;
   if (!isAtomic && (await inspect(ref, from, job, options)).isHeld) {
     const hash = new Hash().text(from.name).text(ref.consumer).number(offset).number(lease).digest();
     const append = (): Promise<unknown> =>
@@ -228,8 +227,8 @@ async function failApart(
     let home: GroupId;
     do {
       ({ home } = await find(context, failures, options));
-      await durably(context, home, append, options);
-    } while (mayLoseCommands(context, home) && knownLog(context, failures)?.home !== home);
+      await syncedWrite(context, [home], options, append);
+    } while (mayLoseWrites(context, home) && knownLog(context, failures)?.home !== home);
   }
   if (canTransact) {
     const records = isAtomic ? deadLettersOf(disposition) : [];

@@ -17,7 +17,7 @@ import type { ClusterConfig } from "../document/config_view.ts";
 import type { ClusterDocument } from "../document/document.ts";
 import { silentIn } from "../document/placement.ts";
 import { awaitsFirstRestore } from "../changes/restoring.ts";
-import { durably } from "../../../services/call/ordering/synced.ts";
+import { syncedWrite } from "../../../services/call/ordering/synced.ts";
 
 const adoptionMs = 2_000;
 const what = (): string => "open the restored data";
@@ -45,7 +45,7 @@ export class RestoreSteps {
         }
         const end = (): Promise<string> =>
           context.peers.call(endCall, [group.id], group.id, { what, avoidsLag: true });
-        return [group.id, await durably(context, group.id, end)] as const;
+        return [group.id, await syncedWrite(context, [group.id], undefined, end)] as const;
       }),
     );
     // The restore has replaced those that the backup has.

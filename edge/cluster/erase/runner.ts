@@ -275,9 +275,10 @@ export class JobRunner {
   async #conclude(stored: StoredJob, terms: Sweep): Promise<boolean> {
     const { prefix, keys, logs, unplace } = stored.job;
     const { services, signal } = terms;
-    // The second sweep takes what was in flight during the first, such as a dead letter, or what `async` has lost of it.
+    // The second sweep takes what was in flight during the first, such as a dead letter, or what `async` has brought back.
+    // The sync covers the users' deletions that it relies on, and the notices to partners.
     const { groups } = this.#context.orderer.topology;
-    const syncs = await Promise.all(groups.map(({ id }) => beginSync(this.#context, id, { signal })));
+    const sync = await beginSync(this.#context, groups.map(({ id }) => id), { signal });
     await sweep(terms);
     let { impact } = stored.job;
     if (impact?.hasPartitions) {
@@ -287,7 +288,7 @@ export class JobRunner {
     await terms.confirm();
     MARK: mark?.("erase: has deleted");
     const { erasure = null } = await services.kv.purge({ prefix }, { signal, insist: true });
-    await Promise.all(syncs.map((sync) => sync()));
+    await sync();
     MARK: mark?.("erase: has purged");
     const [left, document] = await Promise.all([countUnder(terms), this.document(signal)]);
     let returnedTo: string | null = null;

@@ -9,7 +9,7 @@ import { until } from "../reads/blocked.ts";
 import { peerCall } from "../peers/operations.ts";
 import { passed } from "../ready.ts";
 import { kvService } from "../../machines/command.ts";
-import { beginSync, type Sync } from "./synced.ts";
+import { beginSync, withOldAcceptors } from "./synced.ts";
 
 const what = (): string => "wait for the commands in flight";
 
@@ -33,7 +33,7 @@ export async function barrier(context: Context): Promise<void> {
  */
 export async function hasLoggedCommits(context: Context, lost: GroupId): Promise<boolean> {
   const groups = await awaitedAmong(context, [...context.replicas.kvs.keys()]);
-  const sync = await beginSyncOfAll(context, groups);
+  const sync = await beginSync(context, withOldAcceptors(context, groups));
   await orderNoOps(context, groups);
   const areLogged = context.replicas.ofUsers.flatMap(({ parking }) => [...parking.all])
     .every(({ participants, decision, outcome }) =>
@@ -41,12 +41,6 @@ export async function hasLoggedCommits(context: Context, lost: GroupId): Promise
     );
   if (areLogged) await sync();
   return areLogged;
-}
-
-/** A group that lost the outcome of a multi-group command could not ask the removed group again. */
-async function beginSyncOfAll(context: Context, groups: readonly GroupId[]): Promise<Sync> {
-  const syncs = await Promise.all(groups.map((group) => beginSync(context, group)));
-  return async () => void await Promise.all(syncs.map((sync) => sync()));
 }
 
 function orderNoOps(
@@ -92,7 +86,8 @@ async function localBarrier(
   atLeast: Position,
 ): Promise<Position> {
   const own = [...context.replicas.kvs.keys()].filter((group) => group === metaId || groups.includes(group));
-  const sync = await beginSyncOfAll(context, own);
+  // A group that lost the outcome of a multi-group command could not ask the removed group again.
+  const sync = await beginSync(context, withOldAcceptors(context, own));
   const replies = await orderNoOps(context, own);
   // Spanning groups accept no such command, but their clocks must reach the same position.
   const last = [atLeast, ...replies.map(({ position }) => position)].sort(comparePositions).at(-1)!;

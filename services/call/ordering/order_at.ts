@@ -3,6 +3,7 @@ import type { BadRequest, Reply } from "../../machines/machine.ts";
 import type { Context } from "../context.ts";
 import { type Command, order } from "../order.ts";
 import { peerCall } from "../peers/operations.ts";
+import { byTheRule } from "./synced.ts";
 
 /** A command in the form in which it is sent to another node. */
 export interface Step extends Pick<Command, "group" | "service" | "bytes" | "identity" | "isAdmitted"> {
@@ -40,5 +41,7 @@ export async function orderAt<R extends { readonly kind: string }>(
     effect: isRepeatable ? "repeatable" : "write",
   } as const;
   const args = { ...step, idempotencyKey: options?.idempotencyKey };
-  return await context.peers.call(stepCall, [step.group], args, calling) as Reply<Exclude<R, BadRequest>>;
+  const call = (): Promise<unknown> => context.peers.call(stepCall, [step.group], args, calling);
+  // The replica that orders it may run 0.5.0.
+  return await byTheRule(context, step, options, call) as Reply<Exclude<R, BadRequest>>;
 }

@@ -1,6 +1,6 @@
 /**
- * Under `async`, a group can lose commands that it has acknowledged. So a step in another group that relies on them first
- * waits until a quorum has synced them (docs/design/journal.md#what-async-syncs). Other commands do not wait with it.
+ * Under `async`, the rule in machines/must_sync.ts leaves two things unsynced: users' writes, and whatever an acceptor of 0.5.0
+ * votes for. A step that relies on either waits here until a quorum has synced it (docs/design/journal.md#what-async-syncs).
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Ballot, GroupId, Instance, NodeId } from "../../../core/ids.ts";
@@ -9,7 +9,11 @@ import type { LogProgress } from "../../../core/persistence.ts";
 import { groupName, hasGroup, metaId } from "../../../core/topology.ts";
 import type { CallOptions, Kv } from "../../api.ts";
 import type { Replica } from "../../replica/replica.ts";
+import { headerBytes } from "../../machines/command.ts";
+import { isOrdinaryWrite } from "../../machines/must_sync.ts";
 import type { Context } from "../context.ts";
+import { withOutcome } from "../effects.ts";
+import type { Command } from "../order.ts";
 import { type PeerCall, peerCall } from "../peers/operations.ts";
 import { polled } from "../pacing/polled.ts";
 import { prolongedOutage } from "../outages.ts";
@@ -18,56 +22,113 @@ import { ready } from "../ready.ts";
 /** The pause before a group is asked again whose coordinator has changed. */
 const electionPauseMs = 20;
 
-/** Resolves when all that the group has applied so far is synced. Throws `in-progress` if some of it may have been lost. */
+/** Resolves when all that the groups have applied so far is synced. Throws `in-progress` if some of it may have been lost. */
 export type Sync = () => Promise<void>;
 
 /**
- * Call this before the steps that the returned function is to cover. A sync alone would also succeed after their loss. But a
- * coordinator has all entries of its ballot, and a restart ends that ballot, so nothing is lost while the ballot is the same.
+ * Call this before reading or writing what the returned function is to cover. A sync alone, or a synced command, would also succeed
+ * after a loss. But a coordinator has all entries of its ballot, and a restart ends that ballot, so nothing is lost within one.
  */
-export async function beginSync(context: Context, group: GroupId, options?: CallOptions): Promise<Sync> {
-  const ballot = await syncGroup(context, group, options);
+export async function beginSync(
+  context: Context,
+  groups: readonly GroupId[],
+  { signal, timeoutMs }: CallOptions = {},
+): Promise<Sync> {
+  const exposed = groups.filter((group) => mayLoseWrites(context, group));
+  const options = { ...signal && { signal }, ...timeoutMs !== undefined && { timeoutMs } };
+  const ballots = (): Promise<Ballot[]> =>
+    Promise.all(
+      exposed.map((group) =>
+        context.requests.ask<Ballot>({ what: syncing(context, group), options, write: false }, (request) => {
+          sharedSync(context, group).then(
+            (ballot) => context.requests.settle(request, ballot),
+            (error: CarillonError) => context.requests.fail(request, error),
+          );
+        })
+      ),
+    );
+  const before = await ballots();
   return async () => {
-    if (await syncGroup(context, group, options) === ballot) return;
+    const after = await ballots();
+    const group = exposed.find((_, at) => after[at] !== before[at]);
+    if (group === undefined) return;
     MARK: mark?.("sync: the coordinator has changed since the first step");
-    const why = "its coordinator has changed, so the last steps have to be repeated";
+    const why = "its coordinator has changed, so it may have lost its newest writes; try again";
     throw new CarillonError("in-progress", `Cannot ${syncing(context, group)()}: ${why}`, {
       retryable: true,
     });
   };
 }
 
-/** Runs idempotent steps in a group and syncs them. Repeats them if they may have been lost in between. */
-export async function durably<T>(
+/** Runs a write, and resolves when it is synced. */
+export async function syncedWrite<T>(
   context: Context,
-  group: GroupId,
-  steps: () => Promise<T>,
-  options?: CallOptions,
+  groups: readonly GroupId[],
+  options: CallOptions | undefined,
+  write: () => Promise<T>,
 ): Promise<T> {
-  if (!mayLoseCommands(context, group)) return await steps();
-  for (let ballot = await syncGroup(context, group, options);;) {
-    const [before, result] = [ballot, await steps()];
-    ballot = await syncGroup(context, group, options);
-    if (ballot === before) return result;
-    MARK: mark?.("sync: steps are repeated after an election");
-  }
+  const sync = await beginSync(context, groups, options);
+  const result = await write();
+  await sync().catch((error: unknown) =>
+    Promise.reject(error instanceof CarillonError ? withOutcome(error, "unknown") : error)
+  );
+  return result;
 }
 
-/** Reads from a replica a state that no power failure can take back. Null if all its states are such. */
+/** Those of the groups that may have an acceptor of 0.5.0 with `async`, which syncs a command only when it is asked to. */
+export function withOldAcceptors(context: Context, groups: readonly GroupId[]): readonly GroupId[] {
+  return context.upgraded.isFinished ? [] : groups.filter((group) => mayLoseWrites(context, group));
+}
+
+/** Orders a command for one group, and asks for its sync if the rule covers it and some acceptors may not follow that. */
+export function byTheRule<T>(
+  context: Context,
+  { group, service, bytes }: Pick<Command, "group" | "service" | "bytes">,
+  options: CallOptions | undefined,
+  order: () => Promise<T>,
+): Promise<T> {
+  const groups = isOrdinaryWrite(service, bytes[headerBytes]!) ? [] : withOldAcceptors(context, [group]);
+  return groups.length === 0 ? order() : syncedWrite(context, groups, options, order);
+}
+
+/** Reads from a replica decisions that no power failure can take back. Null if all its decisions are such. */
 export function readSynced<T>(context: Context, replica: Replica, read: () => T): Promise<T> | null {
-  const { home } = replica;
-  if (!mayLoseCommands(context, home)) return null;
-  return durably(context, home, () => ready(context, replica, undefined, syncing(context, home)).then(read));
+  const groups = withOldAcceptors(context, [replica.home]);
+  const what = syncing(context, replica.home);
+  if (groups.length === 0) return null;
+  return syncedWrite(context, groups, undefined, () => ready(context, replica, undefined, what).then(read));
 }
 
-/** Resolves when a quorum has synced the group's present log. Returns its ballot, or 0 if there is nothing to wait for. */
-export async function syncGroup(context: Context, group: GroupId, given: CallOptions = {}): Promise<Ballot> {
-  if (!mayLoseCommands(context, group)) return 0;
+/** The sync of a group that is in progress, and the one that follows it. */
+interface Syncs {
+  readonly running: Promise<Ballot>;
+  next?: Promise<Ballot>;
+}
+
+const syncsOf = new WeakMap<Context["replicas"], Map<GroupId, Syncs>>();
+
+/** A page of a restore has a thousand calls, which share a sync. One that is in progress may have begun too early for the caller. */
+function sharedSync(context: Context, group: GroupId): Promise<Ballot> {
+  const all = syncsOf.get(context.replicas) ?? new Map<GroupId, Syncs>();
+  syncsOf.set(context.replicas, all);
+  const syncs = all.get(group);
+  const begin = (): Promise<Ballot> => {
+    const begun: Syncs = {
+      running: syncGroup(context, group).finally(() => begun.next === undefined && all.delete(group)),
+    };
+    all.set(group, begun);
+    return begun.running;
+  };
+  return syncs === undefined ? begin() : syncs.next ??= syncs.running.then(begin, begin);
+}
+
+/** Resolves when a quorum has synced the group's present log. Returns its ballot, or 0 if the group has been removed. */
+async function syncGroup(context: Context, group: GroupId): Promise<Ballot> {
+  if (!hasGroup(context.orderer.topology, group)) return 0;
   const { peers, limits, mono, after } = context;
-  const { signal, timeoutMs = limits.timeoutMs } = given;
   const what = syncing(context, group);
-  for (const end = mono() + timeoutMs; mono() < end;) {
-    const options = { timeoutMs: Math.max(1, Math.ceil(end - mono())), ...signal && { signal } };
+  for (const end = mono() + limits.timeoutMs; mono() < end;) {
+    const options = { timeoutMs: Math.max(1, Math.ceil(end - mono())) };
     const ballot = await peers.call(groupCall, [group], { group, isRelayed: false }, { what, options });
     if (ballot !== null) return ballot;
     await new Promise<void>((resolve) => after(electionPauseMs, resolve));
@@ -94,8 +155,8 @@ function asyncKey(node: NodeId): string {
   return `async/${node}`;
 }
 
-/** Whether a power failure can take commands of the group that other groups have acted on. */
-export function mayLoseCommands(
+/** Whether a power failure can take users' writes to the group that other groups have acted on. */
+export function mayLoseWrites(
   { orderer: { topology, journal }, replicas }: Context,
   group: GroupId,
 ): boolean {

@@ -1,22 +1,19 @@
 /** `kv.purge`: one command in each group that has or had keys or logs of the range (docs/design/store.md#erasure). */
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, NodeId } from "../../../core/ids.ts";
-import { mark } from "../../../core/mark.ts";
 import { comparePositions, formatPosition, latest, type Position, start } from "../../../core/position.ts";
 import { extended } from "../../../core/reasons.ts";
 import type { CallOptions, DeletedRange, IdempotentOptions, Purged, PurgingKv } from "../../api.ts";
 import { executed } from "../../call/reads/blocked.ts";
 import type { Context } from "../../call/context.ts";
 import { refuseNeighbours } from "../../call/arguments/neighbours.ts";
-import { withOutcome } from "../../call/effects.ts";
 import { formatErasureId } from "../../erasure/id.ts";
 import { order } from "../../call/order.ts";
 import { partitionsOf } from "../../call/partitions.ts";
 import { peerCall } from "../../call/peers/operations.ts";
 import { passed, ready } from "../../call/ready.ts";
-import { mayLoseCommands, syncGroup } from "../../call/ordering/synced.ts";
 import { kvService } from "../../machines/command.ts";
-import { encloses, type KeyRange, overlap, parseErased } from "../../machines/keys.ts";
+import { type KeyRange, overlap, parseErased } from "../../machines/keys.ts";
 import { encodePurge } from "../../machines/kv/command.ts";
 import { purgedRunsPerStep } from "../../machines/kv/history.ts";
 import { cleanAfter } from "../../machines/kv/purge.ts";
@@ -101,12 +98,7 @@ const purgeCall = peerCall(
   "purge",
   async (context, { group, keys, isOwner, strict }: Asked, options): Promise<Position | null> => {
     if (!isOwner && !await hasHad(context, group, keys, options)) return null;
-    for (;;) {
-      const position = await orderPurge(context, group, keys, { ...options, strict });
-      if (!mayLoseCommands(context, group) || await isSynced(context, position, keys, options)) {
-        return position;
-      }
-    }
+    return await orderPurge(context, group, keys, { ...options, strict });
   },
 );
 
@@ -128,33 +120,6 @@ async function orderPurge(
   // This replica has evicted changes meanwhile, which others may retain.
   if (comparePositions(again, through) > 0) await ordered(again);
   return position;
-}
-
-/**
- * A purge's id outlasts its record, so it must name one that no power failure can undo. Returns false if the record is evicted
- * already. A lost purge is not repeated, because the deletions before it may be lost too.
- */
-async function isSynced(
-  context: Context,
-  position: Position,
-  keys: KeyRange,
-  options: CallOptions,
-): Promise<boolean> {
-  const { replica, machine } = context.replicas.kv(position.group);
-  await syncGroup(context, position.group, options)
-    .then(() => ready(context, replica, options, what))
-    .catch((error: unknown) =>
-      Promise.reject(error instanceof CarillonError ? withOutcome(error, "unknown") : error)
-    );
-  const { erased } = machine.history.changes;
-  if (erased.hasEvicted(position)) return false;
-  if (erased.purges.some((one) => one.through.major === position.major && encloses(one, keys))) return true;
-  MARK: mark?.("purge: is lost before its sync");
-  throw new CarillonError(
-    "compacted",
-    `Cannot ${what()}: the group has lost its newest writes, and this purge with them; repeat recent deletions, and purge again`,
-    { outcome: "unknown" },
-  );
 }
 
 async function hasHad(

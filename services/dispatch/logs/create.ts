@@ -25,7 +25,6 @@ import { retainCreated, retentionOf } from "../../log/retain.ts";
 import { relocated } from "./relocation.ts";
 import { Logs } from "../../log/logs.ts";
 import { infoAfterChange } from "./describe.ts";
-import { syncGroup } from "../../call/ordering/synced.ts";
 import { raiseCatalogFloor } from "../../log/sweep.ts";
 
 /** Throws `exists-differently`, with the log's group, if the caller requires a different one. */
@@ -82,7 +81,6 @@ export async function createLog(
       // Another client is deleting the log, or was interrupted while doing so.
       // The removal changes nothing that callers see, so it must not keep the call from continuing on another node.
       const uncounted = carrying({ ...rest }, new Effects());
-      await syncGroup(context, listed.home, rest);
       // A recovery may have taken the floor from the catalog.
       if (isNew) await raiseCatalogFloor(context, there.machine.floor, "", uncounted);
       await removeFromCatalog(context, listed, what, uncounted);

@@ -12,7 +12,6 @@ import { catalogService } from "../../machines/command.ts";
 import type { BadRequest, Reply } from "../../machines/machine.ts";
 import { encodeWhich, type Moved, type WhichResult } from "../../machines/log/catalog.ts";
 import {
-  catalogGroup,
   catalogPosition,
   hasLeftFirstGroup,
   orderInCatalog,
@@ -24,7 +23,6 @@ import { findToRead, isLost, knownLog, orderIn, withoutConsistency } from "../..
 import type { LogResult } from "../../machines/log/outcome.ts";
 import { checkDrop } from "../../queue/unfinished.ts";
 import { relocated } from "./relocation.ts";
-import { durably } from "../../call/ordering/synced.ts";
 
 export interface DeletionOptions extends IdempotentOptions, DropOptions {
   /** Leaves a log of any other generation, such as one that was created after the caller had listed it. It implies `insist`. */
@@ -51,7 +49,7 @@ export async function deleteLog(
   let listed = knownLog(context, name);
   let reply: Reply<LogResult> | undefined;
   while (listed?.name === log.name) {
-    reply = await deleteInGroup(context, listed, what, rest);
+    reply = await orderIn(context, listed, { encode: encodeDeleteLog, trims: "all", what, options: rest });
     if (reply.result.kind !== "moved") break;
     listed = await relocated(context, listed, rest);
   }
@@ -84,27 +82,6 @@ async function checkJobs(
   const { idempotency } = context.replicas.catalog().replica;
   if (key !== undefined && idempotency.ofHome.find(parseScopedKey(key), start) !== undefined) return log;
   checkDrop(context, log, "all", what);
-}
-
-/** If the group lost the deletion and the catalog did not, the records would stay where no call can reach them. */
-function deleteInGroup(
-  context: Context,
-  log: Homed,
-  what: () => string,
-  options: IdempotentOptions | undefined,
-): Promise<Reply<LogResult>> {
-  let deletion: Reply<LogResult> | undefined;
-  const step = async (): Promise<Reply<LogResult>> => {
-    const reply: Reply<LogResult> = await orderIn(context, log, {
-      encode: encodeDeleteLog,
-      trims: "all",
-      what,
-      options,
-    });
-    // A repetition finds the log deleted.
-    return reply.result.kind === "deleted" ? deletion ??= reply : reply;
-  };
-  return catalogGroup(context) === log.home ? step() : durably(context, log.home, step, options);
 }
 
 /** Resolves the log to delete. With an idempotency key, every retry resolves to the same generation. */

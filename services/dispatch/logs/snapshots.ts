@@ -6,7 +6,7 @@ import { mark } from "../../../core/mark.ts";
 import { errorFrom } from "../../../core/reasons.ts";
 import type { AppendOptions, CallOptions, Log, Value } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
-import { durably, mayLoseCommands, syncGroup } from "../../call/ordering/synced.ts";
+import { beginSync, mayLoseWrites } from "../../call/ordering/synced.ts";
 import { find, knownLog, listed } from "../../log/find.ts";
 import type { Logs } from "../../log/logs.ts";
 
@@ -45,9 +45,11 @@ export async function checkSnapshotAppend(
   const own = await find(context, name, options);
   await Promise.all([`${partition}/commands`, `${partition}/results`].map(async (other) => {
     const home = (await listed(context, other, options))?.home;
-    if (home === undefined || home === own.home || !mayLoseCommands(context, home)) return;
-    if (!header.completes) return void await syncGroup(context, home, options);
-    const { next } = await durably(context, home, () => context.anywhere.log(other).info(options), options);
+    if (home === undefined || home === own.home || !mayLoseWrites(context, home)) return;
+    const sync = await beginSync(context, [home], options);
+    if (!header.completes) return;
+    const { next } = await context.anywhere.log(other).info(options);
+    await sync();
     if (next >= header.next) return;
     MARK: mark?.("sync: a snapshot is refused, because what it covers is lost");
     throw errorFrom("bad-request", {
@@ -87,7 +89,7 @@ export async function checkSnapshotTrim(
 }
 
 function mayLoseAny(context: Context): boolean {
-  return context.orderer.topology.groups.some(({ id }) => mayLoseCommands(context, id));
+  return context.orderer.topology.groups.some(({ id }) => mayLoseWrites(context, id));
 }
 
 /** These steps are not part of the caller's write. */
@@ -102,9 +104,10 @@ async function syncedHeader(
   options: CallOptions,
 ): Promise<Header | "empty" | null> {
   const log = context.anywhere.log(name);
-  const read = async () => [await lastHeader(log, options), await log.info(options)] as const;
-  for (let home = knownLog(context, name)?.home; home !== undefined && mayLoseCommands(context, home);) {
-    const [header, { group }] = await durably(context, home, read, options);
+  for (let home = knownLog(context, name)?.home; home !== undefined && mayLoseWrites(context, home);) {
+    const sync = await beginSync(context, [home], options);
+    const [header, { group }] = [await lastHeader(log, options), await log.info(options)];
+    await sync();
     const present = context.orderer.topology.groups.find((one) => one.name === group)?.id;
     if (present === home) return header;
     // The log has moved, and may have got the snapshot in its new group.

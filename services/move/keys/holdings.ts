@@ -28,7 +28,7 @@ import {
 } from "../../machines/kv/moves.ts";
 import { Copies } from "./copies.ts";
 import { orderAfter } from "./step_order.ts";
-import { beginSync } from "../../call/ordering/synced.ts";
+import { beginSync, withOldAcceptors } from "../../call/ordering/synced.ts";
 
 const what = "repair the owner of keys";
 const page = { reverse: false, keysOnly: false, limit: 500, bytes: 1 << 20 };
@@ -148,7 +148,7 @@ export async function mergeKeys(
   move: Move,
   sources: readonly KeySource[],
 ): Promise<void> {
-  const sync = await beginSync(context, target);
+  const sync = await beginSync(context, withOldAcceptors(context, [target]));
   await step(context, target, encodeConcurrentStep(opOpen, move, 0));
   const calling = { what: () => what, effect: "write", isBulk: true } as const;
   for (const { group, after } of sources) {
@@ -167,9 +167,7 @@ export async function mergeKeys(
 
 /** Follows `mergeKeys`. Reads and watches from before it get `compacted`. */
 export async function ownKeys(context: Context, group: GroupId, move: Move): Promise<void> {
-  const sync = await beginSync(context, group);
   await step(context, group, encodeStep(opOwn, move));
-  await sync();
 }
 
 /** The group deletes its entries, and refuses writes from now on. */
@@ -180,10 +178,8 @@ export async function disownKeys(
   owner: GroupId,
 ): Promise<void> {
   await orderAfter(context, owner, group);
-  const sync = await beginSync(context, group);
   await step(context, group, encodeConcurrentStep(opHandOver, move, 0));
   while (await step(context, group, encodeStep(opClear, move)));
-  await sync();
 }
 
 /** Ends an incoming move that nothing drives any more, and keeps its entries. */

@@ -58,7 +58,7 @@ import { needLeft, needOf } from "./need.ts";
 import { orderAfter } from "./step_order.ts";
 import { checkArrived, KeyVerifier } from "./verify_move.ts";
 import { watchGroup } from "../../kv/watch.ts";
-import { beginSync, durably } from "../../call/ordering/synced.ts";
+import { beginSync } from "../../call/ordering/synced.ts";
 
 /** The number of keys compared at a time. */
 const pageKeys = 1_000;
@@ -112,18 +112,17 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
       isCancellable,
     })
     : null;
-  const syncTarget = await beginSync(context, target, { signal });
   const opened = await step(context, target, open!).catch(async (error: unknown) => {
     if (error instanceof CarillonError && error.code === "disk-full") await room?.check();
     throw error;
   });
-  if (opened.isDone) return await syncTarget();
+  if (opened.isDone) return;
   MARK: mark?.("move: the target has opened the range");
   MARK: mark?.("move: resumed after its commit", concurrent?.isCommitted === true);
   MARK: mark?.("move: its source was given up", move.isSourceLost === true);
   // The target has the only copy.
-  if (move.isSourceLost) return await step(context, target, encodeStep(opOwn, move)).then(syncTarget);
-  const syncSource = await beginSync(context, source, { signal });
+  if (move.isSourceLost) return void await step(context, target, encodeStep(opOwn, move));
+  const syncSource = await beginSync(context, [source], { signal });
   MARK: mark?.("move: driven from a lagging replica", mayLack(context, context.replicas.kv(source), move));
   // A replica that lags may not have the keys of an earlier move yet. They arrive without a change that `follow` would see.
   await ready(context, context.replicas.kv(source).replica, { signal }, () => what);
@@ -173,8 +172,6 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
       await idempotency.copy();
       before = await follow(context, move, copies, before, signal);
     }
-    // Writers should not wait while the bulk of the copies is synced.
-    await syncTarget();
     // Once the keys are handed over, readers wait for the move.
     const pause = context.replicas.kv(source).machine.moves.hasHandedOver(move)
       ? null
@@ -213,9 +210,10 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
     await renewed.copy();
     isCopied = true;
     MARK: mark?.("move: the last changes are copied");
-    // The commit relies on the hand-over and on the copies.
-    await Promise.all([syncSource(), syncTarget()]);
-    (await verifier.compare())?.raise(!isCancellable);
+    // A difference that is due to lost writes is no reason to cancel.
+    const mismatch = await verifier.compare();
+    if (mismatch !== null) await syncSource();
+    mismatch?.raise(!isCancellable);
     await ordered;
   } finally {
     verifier.close();
@@ -227,25 +225,20 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
   MARK: mark?.("move: committed");
   await step(context, target, encodeStep(opOwn, move));
   MARK: mark?.("move: the target owns the keys");
-  await syncTarget();
 }
 
 /** Ends a cancelled move in its source, which serves the keys again if it had handed them over. */
 export async function reclaimKeys(context: Context, move: KeyMove): Promise<void> {
   const take = (op: number) =>
     step(context, move.source, encodeConcurrentStep(op, move, move.concurrent!.settled));
-  await durably(context, move.source, async () => {
-    if ((await take(opCancel)).more) await take(opReclaim);
-  });
+  if ((await take(opCancel)).more) await take(opReclaim);
 }
 
 /** Deletes the target's copies of a cancelled move. */
 export async function discardKeys(context: Context, move: KeyMove): Promise<void> {
   await orderAfter(context, move.source, move.target);
   const { settled } = move.concurrent!;
-  await durably(context, move.target, async () => {
-    while ((await step(context, move.target, encodeConcurrentStep(opDiscard, move, settled))).more);
-  });
+  while ((await step(context, move.target, encodeConcurrentStep(opDiscard, move, settled))).more);
 }
 
 /** Deletes the entries that a group still stores but no longer owns. `owner`: a group that must have received them. */
@@ -259,11 +252,9 @@ export async function clearKeys(
   if (target !== undefined) {
     await orderAfter(context, target, group, owner === target ? arrivedAt : undefined);
   }
-  await durably(context, group, async () => {
-    while ((await step(context, group, encodeStep(opClear, move))).more) {
-      await context.movePacer.admit(clearedPerCommand, 0);
-    }
-  });
+  while ((await step(context, group, encodeStep(opClear, move))).more) {
+    await context.movePacer.admit(clearedPerCommand, 0);
+  }
 }
 
 /** Gets the next keys to copy, each with the size of its type and value. */

@@ -12,7 +12,6 @@ import { encodeAppend } from "../../machines/log/command.ts";
 import { encodeStep, type MovingLog, opAssign } from "../../machines/log/move_command.ts";
 import type { Holding } from "../../machines/log/moves.ts";
 import { readCatalog } from "../../log/catalog_calls.ts";
-import { beginSync } from "../../call/ordering/synced.ts";
 import { sortedUnion } from "../../memory/sorted_union.ts";
 import { floorKey } from "../../machines/log/floor.ts";
 
@@ -99,9 +98,7 @@ export async function assignLog(
     after: start,
     logs: [log],
   };
-  const sync = await beginSync(context, group);
   await orderStep(context, { service: logMoveService, group, bytes: encodeStep(opAssign, step), what }, true);
-  await sync();
 }
 
 interface Duplicate {

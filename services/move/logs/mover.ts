@@ -7,7 +7,6 @@ import { assert } from "../../../core/assert.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import { comparePositions, type Position, start } from "../../../core/position.ts";
-import { metaId } from "../../../core/topology.ts";
 import type { ReadOptions } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
 import { IdempotencyCopier } from "../steps/idempotency_copier.ts";
@@ -27,11 +26,11 @@ import type { Extent } from "../../machines/log/outcome.ts";
 import { tombstoneOffset } from "../../machines/log/tombstone.ts";
 import { logClaim } from "../../machines/parking/claims.ts";
 import { RowCopy } from "../../machines/queue/row_copy.ts";
-import { catalogGroup, orderInCatalog, removeFromCatalog } from "../../log/catalog_calls.ts";
+import { orderInCatalog, removeFromCatalog } from "../../log/catalog_calls.ts";
 import { selectedLogs } from "./selected_logs.ts";
 import type { LogSelection } from "../../log/selection.ts";
 import { LogVerifier, notArrived } from "./verify_move.ts";
-import { beginSync, durably, type Sync } from "../../call/ordering/synced.ts";
+import { beginSync, type Sync } from "../../call/ordering/synced.ts";
 
 /** Bounds the size of a step, and the work while clients wait. */
 export const logsPerBatch = 100;
@@ -95,22 +94,14 @@ export class LogMover {
   ): Promise<"moved" | "over" | "cancelled"> {
     const context = this.#context;
     assert(task.source !== task.target, "Cannot move logs: their source is their target");
-    const begin = (group: GroupId): Promise<Sync> => beginSync(context, group, { signal });
-    const [source, target, catalog] = await Promise.all([
-      begin(task.source),
-      begin(task.target),
-      begin(catalogGroup(context) ?? metaId),
-    ]);
-    const sync: Syncs = { source, target, catalog };
+    const syncSource = await beginSync(context, [task.source], { signal });
     const wanted = await nextBatch(context, task);
-    await sync.catalog();
     const { result } = await step(context, task, "source", command.opSelect, { logs: wanted });
-    await sync.source();
     if (result.kind !== "batch") return "over";
     MARK: mark?.("log move: the source has selected a batch");
     MARK: mark?.("log move: resumed after its commit", task.isCommitted === true);
     const { logs } = result;
-    const copier = new Copier(context, task, logs, signal, sync, rowCopies);
+    const copier = new Copier(context, task, logs, signal, syncSource, rowCopies);
     let after = start;
     if (await copier.open() && await copier.copyWhileInUse()) {
       MARK: mark?.("log move: about to hand over");
@@ -130,15 +121,12 @@ export class LogMover {
       after = context.replicas.kv(task.source).replica.applied;
       await copier.copyRest();
     }
-    // The commit relies on the hand-over and on the copies.
-    await Promise.all([sync.source(), sync.target()]);
     MARK: mark?.("log move: about to commit");
     // After `own` the target accepts writes, so a cancel must be ruled out before it is even proposed.
     if (!await task.commit()) return "cancelled";
     MARK: mark?.("log move: committed");
     const { position, result: owned } = await step(context, task, "target", command.opOwn, { logs, after });
     MARK: mark?.("log move: the target owns the logs");
-    await sync.target();
     // A source that was recovered from before `select` may have chosen other logs than those that have moved.
     const missing = owned.kind === "over" ? await notArrived(context, task.target, logs) : [];
     await orderInCatalog(context, {
@@ -147,7 +135,6 @@ export class LogMover {
       options: undefined,
     });
     MARK: mark?.("log move: the catalog names the new owner");
-    await sync.catalog();
     // Without the hand-over, the source may have records that the target lacks. It keeps them for the repair.
     if (missing.length > 0 || owned.kind === "over" && await this.#lacksHandOver(task, logs)) {
       MARK: mark?.("log move: a recovered source has selected other logs", missing.length > 0);
@@ -172,11 +159,7 @@ export class LogMover {
   }
 
   /** Deletes the source's copies of logs that have moved. */
-  clear(task: LogMoveTask): Promise<void> {
-    return durably(this.#context, task.source, () => this.#clear(task));
-  }
-
-  async #clear(task: LogMoveTask): Promise<void> {
+  async clear(task: LogMoveTask): Promise<void> {
     const { result } = await step(this.#context, task, "source", command.opSelect);
     if (result.kind !== "batch") return;
     for (const { name } of await notArrived(this.#context, task.target, result.logs)) {
@@ -189,11 +172,7 @@ export class LogMover {
   }
 
   /** Ends a cancelled move in its source, which serves the logs again if it had handed them over. */
-  reclaim(task: LogMoveTask): Promise<void> {
-    return durably(this.#context, task.source, () => this.#reclaim(task));
-  }
-
-  async #reclaim(task: LogMoveTask): Promise<void> {
+  async reclaim(task: LogMoveTask): Promise<void> {
     const { result } = await step(this.#context, task, "source", command.opCancel);
     if (result.kind !== "batch" || result.logs.length === 0) return;
     MARK: mark?.("log move: the source takes back its logs");
@@ -203,15 +182,11 @@ export class LogMover {
   /** Deletes the target's copies of a cancelled move. */
   async discard(task: LogMoveTask): Promise<void> {
     MARK: mark?.("log move: the target discards its copies");
-    await durably(this.#context, task.target, () => step(this.#context, task, "target", command.opDiscard));
+    await step(this.#context, task, "target", command.opDiscard);
   }
 
   /** Removes the logs of a lost group from the catalog. */
-  forget(group: GroupId): Promise<void> {
-    return durably(this.#context, catalogGroup(this.#context) ?? metaId, () => this.#forget(group));
-  }
-
-  async #forget(group: GroupId): Promise<void> {
+  async forget(group: GroupId): Promise<void> {
     for (;;) {
       const logs = await this.list({ prefix: "" }, { group, limit: logsPerBatch });
       if (logs.length === 0) return;
@@ -228,8 +203,6 @@ export class LogMover {
   }
 }
 
-type Syncs = Readonly<Record<"source" | "target" | "catalog", Sync>>;
-
 type Tail<T> = T extends [unknown, ...infer Rest] ? Rest : never;
 
 /** Copies the state of a batch from this node's replica of the source. */
@@ -238,7 +211,7 @@ class Copier {
   readonly #task: LogMoveTask;
   readonly #logs: readonly command.MovingLog[];
   readonly #signal: AbortSignal;
-  readonly #sync: Syncs;
+  readonly #syncSource: Sync;
   readonly #idempotency: IdempotencyCopier;
   readonly #verifier: LogVerifier;
   /** By log, for those of which rows have been sent. */
@@ -263,7 +236,7 @@ class Copier {
     task: LogMoveTask,
     logs: readonly command.MovingLog[],
     signal: AbortSignal,
-    sync: Syncs,
+    syncSource: Sync,
     rowCopies: Map<string, RowCopy>,
   ) {
     this.#rowCopies = rowCopies;
@@ -271,7 +244,7 @@ class Copier {
     this.#task = task;
     this.#logs = logs;
     this.#signal = signal;
-    this.#sync = sync;
+    this.#syncSource = syncSource;
     this.#verifier = new LogVerifier(context, task, logs.map(({ name }) => name), signal);
     this.#pipeline = new StepPipeline(context, 1);
     this.#room = new RoomCheck(context, {
@@ -318,8 +291,6 @@ class Copier {
       isBehind = calls > 1 || this.#commands > Math.max(lastCommands, window.bytes / commandBytes);
     } while (isBehind && this.#copied !== null);
     if (this.#copied !== null) await this.#idempotency.copy();
-    // Clients should not wait while the bulk of the copies is synced.
-    await this.#sync.target();
     return this.#copied !== null;
   }
 
@@ -352,8 +323,8 @@ class Copier {
     if (this.#copied === null) return 0;
     const calls = await this.#verifier.compare(copied);
     if (copied === "all") await this.#replaceDrafts(this.#verifier);
-    // Copies that a power failure has taken are made again, and are no reason to cancel.
-    if (this.#verifier.mismatch !== null) await this.#sync.target();
+    // A difference that is due to lost writes is no reason to cancel.
+    if (this.#verifier.mismatch !== null) await this.#syncSource();
     this.#verifier.mismatch?.raise(this.#task.isCommitted === true);
     return calls;
   }
@@ -481,7 +452,7 @@ class Copier {
     }
     const after = this.#context.replicas.kv(this.#task.source).replica.applied;
     // A source that has lost records gives their offsets to others.
-    await this.#sync.source();
+    await this.#syncSource();
     await this.#pipeline.add(bytes, async () => {
       const extents = await this.#send(command.opCopy, { after, items });
       if (extents?.some(({ next }, index) => next < (ends.get(index) ?? 0))) this.#hasGap = true;

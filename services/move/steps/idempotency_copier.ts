@@ -14,6 +14,7 @@ import type { Context } from "../../call/context.ts";
 import { pause } from "../../call/ordering/move_steps.ts";
 import { order } from "../../call/order.ts";
 import type { Step } from "../../call/ordering/order_at.ts";
+import { byTheRule } from "../../call/ordering/synced.ts";
 import { peerCall } from "../../call/peers/operations.ts";
 import { StepPipeline } from "./step_pipeline.ts";
 
@@ -117,7 +118,9 @@ export class IdempotencyCopier {
   async #send(records: readonly KeyedRecord[]): Promise<void> {
     const step = this.#step;
     const calling = { what: () => step.what, effect: "repeatable", isBulk: true } as const;
-    const kind = await this.#context.peers.call(rememberCall, [step.group], { step, records }, calling);
+    const call = (): Promise<string | null> =>
+      this.#context.peers.call(rememberCall, [step.group], { step, records }, calling);
+    const kind = await byTheRule(this.#context, step, undefined, call);
     if (kind === null || kind === "moving" || kind === "applied") return;
     throw new CarillonError("in-progress", `Cannot ${step.what}: another node has taken over the move`, {
       retryable: true,

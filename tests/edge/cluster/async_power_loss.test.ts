@@ -1,12 +1,13 @@
 /** Under `async`, a disk stops syncing at some step of a change, and later loses power. Nothing older may be lost. */
 import { expect, spyOn, test } from "bun:test";
 import { Persistence } from "../../../core/persistence.ts";
-import { parseTopology } from "../../../core/topology.ts";
+import { metaId, parseTopology } from "../../../core/topology.ts";
 import { removeGroup } from "../../../edge/cluster/changes/removal.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { logsOf } from "../../../edge/state_machine/records.ts";
 import { snapshotRecord } from "../../../edge/state_machine/snapshots.ts";
-import { beginSync, durably } from "../../../services/call/ordering/synced.ts";
+import { Upgraded } from "../../../services/call/levels/upgraded.ts";
+import { beginSync } from "../../../services/call/ordering/synced.ts";
 import { Dispatcher } from "../../../services/dispatch/dispatcher.ts";
 import { purgesMax } from "../../../services/machines/kv/erased.ts";
 import { stateMachine } from "../../../state-machine.ts";
@@ -42,6 +43,37 @@ async function start(topology = apart, options: ClusterOptions = {}): Promise<Cl
   await cluster.node(source).log("jobs").append("old");
   await cluster.sleep(600);
   return cluster;
+}
+
+/** Until it is disposed, the upgrade is unfinished, and acceptors sync neither commands nor elections, as in 0.5.0. */
+function withOldAcceptors(): Disposable {
+  const { awaitingSync } = Persistence.prototype;
+  const old = spyOn(Persistence.prototype, "awaitingSync").mockImplementation(
+    function (this: Persistence, record) {
+      const isElection = (record.kind === "promise" || record.kind === "install") && record.group !== metaId;
+      if (isElection) return null;
+      // Without its entries, a record has no multi-group command either.
+      const bare = "entry" in record
+        ? { ...record, entry: { ...record.entry, batches: [] } }
+        : { ...record, entries: [] };
+      return awaitingSync.call(this, bare, () => false);
+    },
+  );
+  const isFinished = Object.getOwnPropertyDescriptor(Upgraded.prototype, "isFinished")!;
+  Object.defineProperty(Upgraded.prototype, "isFinished", { get: () => false });
+  return {
+    [Symbol.dispose](): void {
+      old.mockRestore();
+      Object.defineProperty(Upgraded.prototype, "isFinished", isFinished);
+    },
+  };
+}
+
+/** Each case with today's acceptors, and with those of 0.5.0. */
+function forBoth(cases: readonly (readonly [string, number])[]): [string, number, string][] {
+  return cases.flatMap(([mark, node]) =>
+    ["today", "0.5.0"].map((release) => [mark, node, release] as [string, number, string])
+  );
 }
 
 function stall(cluster: Cluster, ...stalled: number[]): void {
@@ -87,32 +119,35 @@ async function expectWhole(cluster: Cluster, keysIn: number, logIn: number): Pro
 
 const range = { from: "a", to: "b" };
 
-slow.test.each([
+slow.test.each(forBoth([
   ["move: the target has opened the range", target],
   ["move: about to hand over", source],
   ["move: committed", target],
   ["move: the source clears its copies", source],
-])("keys survive unsynced steps after %s, at n%d", async (mark, node) => {
+]))("keys survive unsynced steps after %s, at n%d of %s", async (mark, node, release) => {
   await using cluster = await start();
+  using _ = release === "today" ? null : withOldAcceptors();
   await Promise.all([losePowerFrom(cluster, mark, node), cluster.node(other).admin.moveKeys("g2", range)]);
   await expectWhole(cluster, target, source);
 });
 
-slow.test.each([
+slow.test.each(forBoth([
   ["log move: the target has opened the batch", target],
   ["log move: about to hand over", source],
   ["log move: committed", target],
   ["log move: the source clears its copies", source],
-])("a log survives unsynced steps after %s, at n%d", async (mark, node) => {
+]))("a log survives unsynced steps after %s, at n%d of %s", async (mark, node, release) => {
   await using cluster = await start();
+  using _ = release === "today" ? null : withOldAcceptors();
   const { admin } = cluster.node(other);
   await Promise.all([losePowerFrom(cluster, mark, node), admin.moveLogs("g2", { name: "jobs" })]);
   await expectWhole(cluster, source, target);
 });
 
-slow.test("a driver with sync waits for a target with async", async () => {
+slow.test("a driver with sync waits for a target of 0.5.0 with async", async () => {
   const options: ClusterOptions["options"] = (name) => name === "n2" ? {} : { durability: "sync" };
   await using cluster = await start(apart, { options });
+  using _ = withOldAcceptors();
   const { admin } = cluster.node(other);
   await Promise.all([losePowerFrom(cluster, "move: committed", target), admin.moveKeys("g2", range)]);
   await expectWhole(cluster, target, source);
@@ -144,7 +179,7 @@ slow.test("a cancelled move ends only when the source has synced that it serves 
   await expectWhole(cluster, source, source);
 });
 
-test("writes continue in both groups while a move waits for the target's disk", async () => {
+test("writes continue in the other groups while a move waits for the target's disk", async () => {
   await using cluster = await start();
   const { admin, kv } = cluster.node(other);
   const opened = cluster.pauseAt("move: the target has opened the range");
@@ -154,35 +189,26 @@ test("writes continue in both groups while a move waits for the target's disk", 
   resume();
   await cluster.sleep(1_000);
   expect(cluster.control(other).config().moves).toHaveLength(1);
-  for (const key of ["a", "m"]) expect(await cluster.time(() => kv.put(key, "new"))).toBeLessThan(50);
+  for (const key of ["a", "t"]) expect(await cluster.time(() => kv.put(key, "new"))).toBeLessThan(50);
 });
 
 test(
-  "a sync does not pass for that of steps which were lost before it",
-  reaching([
-    "sync: steps are repeated after an election",
-    "sync: the coordinator has changed since the first step",
-  ], async () => {
+  "a sync does not pass for that of writes which were lost before it",
+  reaching(["sync: the coordinator has changed since the first step"], async () => {
     await using cluster = await start();
-    const { context } = cluster.at(other);
     const { kv } = cluster.node(other);
-    const sync = await beginSync(context, target);
-    let runs = 0;
-    await durably(context, target, async () => {
-      if (++runs === 1) stall(cluster, target);
-      await kv.put("m", "step");
-      if (runs > 1) return;
-      await losePower(cluster, target);
-      await until("the step is lost", () => kv.get("m").then((entry) => entry === null, () => false));
-    });
-    expect((await kv.get("m"))?.text()).toBe("step");
+    const sync = await beginSync(cluster.at(other).context, [target]);
+    stall(cluster, target);
+    await kv.put("m", "unsynced");
+    await losePower(cluster, target);
+    await until("the write is lost", () => kv.get("m").then((entry) => entry === null, () => false));
     expect(await sync().catch((error) => error)).toMatchObject({ code: "in-progress" });
   }),
 );
 
 test("a sync needs the disks of a quorum, and no more", async () => {
   await using cluster = await start(together);
-  const sync = await beginSync(cluster.at(1).context, 1, { timeoutMs: 500 });
+  const sync = await beginSync(cluster.at(1).context, [1], { timeoutMs: 500 });
   for (const [node, outcome] of [[1, "synced"], [2, "timeout"]] as const) {
     stall(cluster, node);
     await cluster.node(1).kv.put("a", "new");
@@ -219,28 +245,75 @@ slow.test.each([["old", source], ["new", target]])(
   },
 );
 
-slow.test("a job stays in its queue until another group has synced its dead letter", async () => {
+slow.test.each(["today", "0.5.0"])(
+  "a job stays in its queue until another group has synced its dead letter: %s",
+  async (release) => {
+    await using cluster = await start();
+    using _ = release === "today" ? null : withOldAcceptors();
+    const node = cluster.node(source);
+    await node.log("failed").create({ group: "g1" });
+    await node.admin.moveLogs("g2", { name: "failed" });
+    await ended(cluster);
+    const queue = node.log("jobs").consumer("worker");
+    const { jobs } = await queue.take();
+    await cluster.sleep(100);
+    stall(cluster, target);
+    const fail = () =>
+      queue.settle({ fail: [jobs[0]!.id], failures: "failed" }).then(() => true, () => false);
+    await Promise.all([until("the job has failed", fail), losePower(cluster, target)]);
+    expect(await cluster.node(target).log("failed").info()).toMatchObject({ next: 1 });
+  },
+);
+
+slow.test("a job whose queue loses power does not run again beside its dead letter", async () => {
   await using cluster = await start();
-  const node = cluster.node(source);
+  const node = cluster.node(other);
   await node.log("failed").create({ group: "g1" });
   await node.admin.moveLogs("g2", { name: "failed" });
   await ended(cluster);
   const queue = node.log("jobs").consumer("worker");
-  const { jobs } = await queue.take();
-  await cluster.sleep(100);
-  stall(cluster, target);
-  const fail = () => queue.settle({ fail: [jobs[0]!.id], failures: "failed" }).then(() => true, () => false);
-  await Promise.all([until("the job has failed", fail), losePower(cluster, target)]);
-  expect(await cluster.node(target).log("failed").info()).toMatchObject({ next: 1 });
+  const { jobs } = await queue.take({ leaseMs: 5_000 });
+  await cluster.sleep(600);
+  stall(cluster, source);
+  const failing = queue.settle({ fail: [jobs[0]!.id], failures: "failed" }).catch(() => {});
+  await Promise.all([failing, losePower(cluster, source)]);
+  await cluster.sleep(30_000);
+  const [{ next: letters }, again] = [await node.log("failed").info(), await queue.take()];
+  expect(letters + again.jobs.length).toBe(1);
 });
 
-test("the catalog lists a log until its group has synced the deletion", async () => {
+slow.test("a transaction across groups survives a power failure in one of them", async () => {
   await using cluster = await start();
-  stall(cluster, source);
-  const deleted = cluster.node(other).log("jobs").delete().catch(() => {});
-  await Promise.all([deleted, losePower(cluster, source)]);
-  expect((await cluster.node(source).admin.check()).findings).toEqual([]);
+  const node = cluster.node(other);
+  stall(cluster, target);
+  const committing = node.txn().put("b", "both").put("m", "both").commit().catch(() => {});
+  await Promise.all([committing, losePower(cluster, target)]);
+  const read = async (key: string) =>
+    (await until("a read", () => node.kv.read(key).catch(() => null), 30_000)).entry?.text();
+  expect(await read("m")).toBe(await read("b"));
 });
+
+slow.test("an election waits for the disks of a quorum", async () => {
+  await using cluster = await start(together);
+  const coordinator = () => cluster.at(2).context.orderer.coordinatorOf(1);
+  expect(coordinator()).toBe(1);
+  stall(cluster, 3);
+  cluster.kill(1);
+  await cluster.sleep(10_000);
+  expect(coordinator()).toBe(0);
+});
+
+test.each(["today", "0.5.0"])(
+  "the catalog lists a log until its group has synced the deletion: %s",
+  async (release) => {
+    await using cluster = await start();
+    using _ = release === "today" ? null : withOldAcceptors();
+    stall(cluster, source);
+    const deleted = cluster.node(other).log("jobs").delete().catch(() => {});
+    await Promise.all([deleted, losePower(cluster, source)]);
+    expect((await cluster.node(source).admin.check()).findings).toEqual([]);
+  },
+);
 
 slow.test("restored data opens only when it is synced", async () => {
   await using cluster = await start();
@@ -254,6 +327,7 @@ slow.test("restored data opens only when it is synced", async () => {
 
 slow.test("a group remembers a transaction until the other one has synced the decision", async () => {
   await using cluster = await start(apart, { serviceLimits: { commitsKept: 1 } });
+  using _ = withOldAcceptors();
   const { commits } = cluster.at(source).context.replicas.kv(source).replica.parking;
   const commit = async (count: number): Promise<void> => {
     for (let n = 0; n < count; n++) {
@@ -368,6 +442,7 @@ slow.test.each([["has a log", true], ["is empty", false]])(
 
 slow.test("a change waits for the sync of a closed group that is electing its coordinator", async () => {
   await using cluster = await start(withSide);
+  using _ = withOldAcceptors();
   const { context: { orderer }, barrier } = cluster.at(1);
   for (const node of cluster.ids) {
     cluster.node(node).components.checkpoints.makeAll = () => new Promise(() => {});
@@ -476,27 +551,24 @@ slow.test("a purge that a power failure undoes has no id that later purges could
   expect(outcome).toMatchObject({ code: "timeout", outcome: "unknown" });
 });
 
-slow.test(
-  "a purge fails if its group loses it while the caller waits for the sync",
-  reaching(["purge: is lost before its sync"], async () => {
-    await using cluster = await start(together);
-    const { kv } = cluster.node(source);
-    const rejoin = cluster.partition([other]);
-    stall(cluster, target);
-    await kv.delete("a");
-    const outcome = kv.purge({ start: "a", end: "b" }, { timeoutMs: 60_000 }).catch((error) => error);
-    await cluster.sleep(1_000);
-    cluster.cutPower(target);
-    cluster.machine(target).disk.slowMs = 0;
-    rejoin();
-    const reconnect = cluster.partition([source]);
-    await cluster.open(target);
-    await until("the others continue", () => cluster.node(other).kv.put("b", "").catch(() => null), 30_000);
-    reconnect();
-    expect(await outcome).toMatchObject({ code: "compacted", outcome: "unknown" });
-    expect((await kv.get("a"))?.text()).toBe("old");
-  }),
-);
+slow.test("a purge is not acknowledged if its group loses it before the sync", async () => {
+  await using cluster = await start(together);
+  const { kv } = cluster.node(source);
+  const rejoin = cluster.partition([other]);
+  stall(cluster, target);
+  await kv.delete("a");
+  const outcome = kv.purge({ start: "a", end: "b" }, { timeoutMs: 20_000 }).catch((error) => error);
+  await cluster.sleep(1_000);
+  cluster.cutPower(target);
+  cluster.machine(target).disk.slowMs = 0;
+  rejoin();
+  const reconnect = cluster.partition([source]);
+  await cluster.open(target);
+  await until("the others continue", () => cluster.node(other).kv.put("b", "").catch(() => null), 30_000);
+  reconnect();
+  expect(await outcome).toMatchObject({ outcome: "unknown" });
+  expect((await kv.get("a"))?.text()).toBe("old");
+});
 
 slow.test("after later purges, a replica still tells a lost one from a kept one", async () => {
   await using cluster = await start();
@@ -505,12 +577,14 @@ slow.test("after later purges, a replica still tells a lost one from a kept one"
   const kept = await purge("a");
   await cluster.sleep(600);
   stall(cluster, source);
-  // As in earlier releases, the purge returns before its sync.
+  // Its id is stored by a client, and from a release that returned it before the sync.
+  const old = withOldAcceptors();
   const unsynced = spyOn(cluster.at(source).context.orderer.journal!, "sync").mockImplementation((done) =>
     done()
   );
   const lost = await purge("b");
   unsynced.mockRestore();
+  old[Symbol.dispose]();
   await losePower(cluster, source);
   const { kv, erasure } = cluster.node(source);
   await Promise.all(Array.from({ length: purgesMax + 1 }, () => kv.purge({ start: "a", end: "c" })));
@@ -587,7 +661,7 @@ slow.test(
 
 slow.test(
   "a restore's write is repeated if its coordinator restarts before the sync",
-  reaching(["restore: the coordinator has changed before a call was synced"], async () => {
+  reaching(["sync: the coordinator has changed since the first step"], async () => {
     await using cluster = await start();
     await cluster.node(other).admin.beginRestore("monday", { groups: ["g2"] });
     const { invoke } = Dispatcher.prototype;

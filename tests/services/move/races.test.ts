@@ -35,6 +35,7 @@ function responding(responses: unknown[]): Context {
     read: () => [{ position: start, type: "", bytes: new Uint8Array() }],
   };
   return fake({
+    upgraded: { isFinished: true },
     orderer: { topology: plain, self: 9, subscriptions: [] },
     replicas: { kvs: new Map(), log: () => ({ machine }) },
     peers: { call: () => responses.length > 0 ? Promise.resolve(responses.shift()) : expect.unreachable() },
