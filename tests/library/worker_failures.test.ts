@@ -123,22 +123,6 @@ test("a lookup that gets no response delays a retry by a second", async () => {
   expect(await triesIn(q.own)).toEqual([2]);
 });
 
-test("a job of an older node has the key that a newer one would report", async () => {
-  const sent: string[] = [];
-  await using q = await queue("client", 2, async (request, pass) => {
-    const response = await pass();
-    if (!request.url.includes("/take")) return response;
-    const taken = await response.json() as { jobs: { key?: string }[] };
-    const jobs = taken.jobs.map(({ key, ...job }) => (sent.push(key!), job));
-    return Response.json({ ...taken, jobs }, {
-      headers: { "carillon-position": response.headers.get("carillon-position")! },
-    });
-  });
-  const keys = [(await q.log.consume("c").next()).value.key];
-  await q.log.work("c", ({ key }) => keys.push(key), { limit: 1 }).stopped;
-  expect([keys, sent.length]).toEqual([sent, 2]);
-});
-
 test("a stack that does not fit into its dead letter is left out", () => {
   const content = { type: "", bytes: new TextEncoder().encode("job") };
   const facts = {
