@@ -125,7 +125,7 @@ export async function doctor(call: Call): Promise<number> {
   return findings.some(({ level }) => level === "wrong") ? exits.failed : exits.fine;
 }
 
-/** Null if the node is too old to have this route, or is not part of a cluster. */
+/** Null if the node is not part of a cluster. */
 async function clusterOf(admin: Admin): Promise<ClusterConfig | null> {
   try {
     return await admin.config();

@@ -59,7 +59,7 @@ export class RemoteLeases {
           return {
             jobs: documentsOf(document, "jobs").map((job) => jobOf(job, this.#log, this.#name)),
             ...document.isolated === true && { isolated: true as const },
-            ...maybeNumber({ generation, ...document }, "generation"),
+            ...maybeNumber(document, "generation"),
             position: textOf(document, "position"),
           };
         },

@@ -35,7 +35,7 @@ export function areComparable(one: string | undefined, other: string | undefined
 
 /**
  * Turns `Machine.build` into a name that is valid in a media type. An invalid value is ignored rather than refused,
- * because an older program may use a field `build` for something else.
+ * because a program may use a field `build` for something else.
  */
 export function buildName(build: unknown): string | undefined {
   if (typeof build !== "string" || build === "") return undefined;

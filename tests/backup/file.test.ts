@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import * as fc from "fast-check";
 import { inChunks } from "../../edge/backups/file/blocks.ts";
 import { type BackupSection, readBackup, writeBackup } from "../../edge/backups/file/content.ts";
+import { firstLine } from "../../edge/formats/backup_frame.ts";
 import type { Backup } from "../../services/backup/backup.ts";
 import { startNodes } from "../edge/protocols/http/nodes.ts";
 import { servicesCluster, twoGroups } from "../harness/services_cluster.ts";
@@ -76,7 +77,7 @@ test("no end, no block and no byte can be missing or wrong", async () => {
   for (let length = 0; length < file.byteLength; length++) {
     expect([length, await refusal(file.subarray(0, length))]).toEqual([
       length,
-      expect.stringMatching(/^Cannot read "x": (it is empty|its end is missing)/),
+      expect.stringContaining(length < firstLine.length ? "it is not a backup" : "its end is missing"),
     ]);
   }
   for (let block = 0; block < blocks.length; block++) {

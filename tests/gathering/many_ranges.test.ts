@@ -41,7 +41,6 @@ async function cluster(tenants: number, filled: (index: number) => boolean) {
   }));
   const made = start({ nodes: 3, topology: { groups }, peers });
   const bare = made.services[2]!;
-  while (made.services.some((node) => node.commandLevel() < 4)) await made.timers.advance(100);
   const keys = indexes.filter(filled).map((index) => `${tenant(index)}k`);
   await Promise.all(keys.map((key) => made.services[Number(key.slice(2, 8)) % 2]!.kv.put(key, "1")));
   /** The peer calls that an action makes, with their numbers. */

@@ -18,7 +18,7 @@ import { heldAtLevel } from "../harness/held.ts";
 
 const signer = await newSigner("one");
 
-test("organizations have their own keys, and no retry is applied twice after an upgrade, a refresh or a move", async () => {
+test("organizations have their own keys, and no retry is applied twice after a refresh or a move", async () => {
   const topology = parseTopology({
     nodes: [{ name: "n1" }, { name: "n2" }],
     groups: [
@@ -26,10 +26,7 @@ test("organizations have their own keys, and no retry is applied twice after an 
       { name: "b", acceptors: ["n2"], learners: ["n2"], keys: [{ from: "u" }] },
     ],
   });
-  await using cluster = await Cluster.start(withMeta(topology), {
-    ...heldAtLevel(4),
-    options: () => ({ token: root }),
-  });
+  await using cluster = await Cluster.start(withMeta(topology), { options: () => ({ token: root }) });
   await cluster.ready();
   const { admin, kv } = cluster.node("n1");
   const terms = { grants: grants("keys t/{org}/*=write", "keys u/{sub}/*=write"), claims: { org: "org" } };
@@ -38,11 +35,6 @@ test("organizations have their own keys, and no retry is applied twice after an 
   const as = async (org: string) => await cluster.client("n2", await signer.sign({ org }));
   const count = async (org: string, key: string, idempotencyKey: string) =>
     await (await as(org)).kv.increment(key, 1, { idempotencyKey });
-  await count("acme", "t/acme/n", "before");
-  expect((await failure(count("zeta", "t/zeta/n", "before"))).code).toBe("key-reused");
-  await admin.finishUpgrade();
-  await count("acme", "t/acme/n", "before");
-
   for (const org of ["acme", "zeta", "acme", "zeta"]) {
     await count(org, `t/${org}/n`, "one");
     await count(org, "u/ada/n", "own");
@@ -56,7 +48,7 @@ test("organizations have their own keys, and no retry is applied twice after an 
   await until("the move has ended", () => !cluster.control("n1").config().moves?.length);
   await count("zeta", "u/ada/n", "own");
   const entries = await kv.getMany(["t/acme/n", "t/zeta/n", "u/ada/n"]);
-  expect(entries.map((entry) => entry?.text())).toEqual(["12", "11", "21"]);
+  expect(entries.map((entry) => entry?.text())).toEqual(["11", "11", "21"]);
 });
 
 test("a restored table finds a retry that names no tenant, until its record is evicted", () => {

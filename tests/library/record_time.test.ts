@@ -1,6 +1,7 @@
 /** Records carry the time of their append. */
 import { expect, test } from "bun:test";
 import { open } from "../../edge/open.ts";
+import { encodeAppend, opAppend } from "../../services/machines/log/command.ts";
 import { LogMachine } from "../../services/machines/log/machine.ts";
 import { Reader } from "../../services/memory/bytes.ts";
 import { headerBytes } from "../../services/machines/command.ts";

@@ -223,13 +223,3 @@ slow.test.each(["ts", "rr"])("an HTTP caller marks its resends, under the merge 
   // Without the header, it is a first attempt.
   expect(await (await append("evicted")).json()).toMatchObject({ first: 3 });
 });
-
-slow.test("during a held upgrade, a resend is proposed like a first attempt", async () => {
-  const topology = withMeta(parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }] }));
-  await using cluster = await Cluster.start(topology, { ...small, ...heldAtLevel(5) });
-  await cluster.settled(5);
-  await turnOver(cluster.node("n1"));
-  const headers = { "idempotency-key": "new", "carillon-resend": "0" };
-  const response = await fetch(`${cluster.url("n1")}/v1/increment?key=n`, { method: "POST", headers });
-  expect(await response.json()).toMatchObject({ value: 1 });
-});

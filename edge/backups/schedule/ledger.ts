@@ -3,7 +3,7 @@
  * this is how it learns that a backup is complete. A restore needs none of it.
  *
  *     backup/parts/TIME/DIVISION/PART        the number of parts
- *     backup/parts/TIME/verified/PART/FILE   the losses that preceded the part; 0.2.0 ignores it, since it is no number
+ *     backup/parts/TIME/verified/PART/FILE   the losses that preceded the part
  *     backup/holds/CAUSE/GROUP/EPOCH         a `Hold`
  *     backup/restores/RESTORE                the time of the backup that follows it
  */

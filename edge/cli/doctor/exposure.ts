@@ -2,7 +2,7 @@
 import type { Listener } from "../../access/telemetry.ts";
 import { type Finding, type Report, warning } from "./findings.ts";
 
-/** Null if the node is too old to report it. */
+/** Null if the node reports no HTTP port. */
 export function listenerIn(metrics: string): Listener | null {
   const labels = /^carillon_http_listener_info\{(.*)\} 1$/m.exec(metrics)?.[1];
   const has = (name: keyof Listener): boolean => labels!.includes(`${name}="true"`);

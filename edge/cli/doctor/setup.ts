@@ -1,7 +1,7 @@
 /** Parses how a node is set up from its `/metrics`. */
 import type { Deployment } from "../../runtime.ts";
 
-/** A field is undefined if the node cannot tell, or is too old to report it. */
+/** A field is undefined if the node cannot tell. */
 export interface Setup {
   readonly machine?: string | undefined;
   readonly deployment?: Deployment | undefined;

@@ -99,8 +99,8 @@ slow.test("a move that fails or is blocked says so, and `pending` is its part of
 });
 
 slow.test("a held upgrade and a peer's overdue erasure are listed once, and fail no doctor", async () => {
-  await using cluster = await Cluster.start(topology, heldAtLevel(4));
-  await cluster.settled(4);
+  await using cluster = await Cluster.start(topology, heldAtLevel(6));
+  await cluster.settled(6);
   let minutes = 29;
   cluster.node("n3").components.checkpoints.erasure = () => ({ forMs: minutes * 60_000, waitsFor: "moves" });
   expect(await listed(cluster, "n1")).toEqual(["upgrade-held"]);

@@ -269,18 +269,12 @@ test("streams of a group without a quorum", async () => {
   await askAll(cluster.node, called("followMessages", "followOrder"));
 });
 
-/** Once `isOlder` is set, some node lacks every command. */
-function besideOlderNode(): Disposable & { isOlder: boolean } {
-  const refusal = new CarillonError("joining", "Cannot write yet: n2 must be upgraded first");
-  const spies = [
-    spyOn(Upgraded.prototype, "reached").mockImplementation((level) => level === 2 || !state.isOlder),
-    spyOn(Upgraded.prototype, "supports").mockImplementation((level) => level === 2 || !state.isOlder),
-    spyOn(Upgraded.prototype, "check").mockImplementation(() =>
-      state.isOlder ? Promise.reject(refusal) : undefined
-    ),
-  ];
-  const state = { isOlder: false, [Symbol.dispose]: () => spies.forEach((spy) => spy.mockRestore()) };
-  return state;
+/** Refuses every later command, as a node does whose data is closed for a restore. */
+function closeData({ services: { restoreGate } }: TestNode): void {
+  Object.defineProperty(restoreGate, "isActive", { value: true });
+  restoreGate.check = () => {
+    throw new CarillonError("joining", "Cannot write yet: a backup is being restored");
+  };
 }
 
 test("changes of the cluster that cannot be made now", async () => {
@@ -315,20 +309,16 @@ test("changes of the cluster that cannot be made now", async () => {
     const changes = described.filter(({ operation: { errors } }) => errors.includes("joining"));
     await askAll(cluster.node, [...changes.filter((what) => writes.includes(what)), ...called("locate")]);
   }
-  // The second node may run an earlier version, which does not know all commands.
-  using peer = besideOlderNode();
   await using cluster = await start({}, { nodes: [{ name: "n1" }, { name: "n2" }] });
   await cluster.node.services.log("copy").create();
-  peer.isOlder = true;
+  closeData(cluster.node);
   await askAll(cluster.node, writes.filter(({ path }) => path.startsWith("/v1/logs")));
   const dated = await cluster.node.request("/v1/logs/copy/records", {
     method: "POST",
     headers: { "content-type": "application/vnd.carillon.records+json" },
     body: '{"records":[{"text":"x","appendedAtMs":1}]}',
   });
-  // Nothing but the gate that all commands pass holds this append back.
   expect(await dated.clone().json()).toMatchObject({ code: "joining", outcome: "none" });
-  expect((await cluster.node.services.log("copy").info()).next).toBe(0);
   seen.add(`appendRecords ${await answerOf(dated)}`);
 });
 
@@ -359,15 +349,14 @@ test("a recovery that leaves damage", async () => {
   await askAll(cluster.node, called("endRecovery"));
 });
 
-test("writes that some nodes do not know yet", async () => {
+test("writes to data that is closed", async () => {
   const groups = [{ name: "main", keys: [{}] }, { name: "other" }];
-  using peer = besideOlderNode();
   await using cluster = await start({}, { nodes: [{ name: "n1" }, { name: "n2" }], groups });
   const { node } = cluster;
   await node.services.log("audit").append("two");
   await askAll(node, called("settleRecords"), { query: { release: "1-1-1" } });
   await node.services.log("far").create({ group: "other" });
-  peer.isOlder = true;
+  closeData(node);
   await askAll(node, called("addEntry", "incrementEntry", "commitTransaction"));
   const body = '{"ops":[{"put":"user/ada","text":"x","keepTtl":true}]}';
   expect(await (await node.request("/v1/txn", { method: "POST", body })).json())

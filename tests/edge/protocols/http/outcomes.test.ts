@@ -203,17 +203,6 @@ slow.test("a transaction whose response finds no room is applied once, and its r
   expect(await (await post(ops.slice(1))).json()).toMatchObject({ status: 429, outcome: "none" });
 });
 
-test("the client does not repeat a write that a node of c2bd5cb has applied and then refused", async () => {
-  let posts = 0;
-  await using client = clientOf(({ method }) => {
-    if (method === "GET") return new Response("");
-    posts++;
-    const message = "Cannot accept this request now: the answer has 140000000 bytes, and other clients …";
-    return problem(new CarillonError("overloaded", message, { retryable: true }));
-  });
-  expect([await outcomeOf(client.txn().sum("n").get("a").commit()), posts]).toEqual(["unknown", 1]);
-});
-
 test("a success that the client cannot read is not none", async () => {
   const headers = { "carillon-position": "0".repeat(20) };
   await using client = clientOf(() => new Response("{", { status: 200, headers }));
