@@ -14,7 +14,6 @@ import { Cluster } from "../harness/cluster.ts";
 import { failure } from "../harness/failure.ts";
 import { claims, newSigner } from "../harness/provider.ts";
 import { until } from "../harness/until.ts";
-import { heldAtLevel } from "../harness/held.ts";
 
 const signer = await newSigner("one");
 

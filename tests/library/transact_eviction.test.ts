@@ -1,13 +1,10 @@
 /** Writes are resent automatically while other writes turn the table of idempotency records over. */
 import { expect, test } from "bun:test";
-import { parseTopology } from "../../core/topology.ts";
-import { withMeta } from "../../edge/cluster/document/document.ts";
 import { sendBy } from "../../edge/requests/send.ts";
 import { type Carillon, open } from "../../mod.ts";
 import { partitionsOf } from "../../services/call/partitions.ts";
-import { Cluster } from "../harness/cluster.ts";
+import type { Cluster } from "../harness/cluster.ts";
 import { failure } from "../harness/failure.ts";
-import { heldAtLevel } from "../harness/held.ts";
 import { reaching } from "../harness/marks.ts";
 import { slow } from "../harness/slow.ts";
 import { until } from "../harness/until.ts";

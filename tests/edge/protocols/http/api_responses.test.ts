@@ -11,7 +11,6 @@ import { Admission } from "../../../../edge/access/admission.ts";
 import { Tokens } from "../../../../edge/access/tokens.ts";
 import type { ClusterControl } from "../../../../edge/cluster/control.ts";
 import { Events } from "../../../../edge/health/events.ts";
-import { Upgraded } from "../../../../services/call/levels/upgraded.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 import { answerOf, answersOf } from "./described.ts";
 import { type AppContext, startNodes, type TestCluster, type TestNode } from "./nodes.ts";
@@ -269,12 +268,8 @@ test("streams of a group without a quorum", async () => {
   await askAll(cluster.node, called("followMessages", "followOrder"));
 });
 
-/** Refuses every later command, as a node does whose data is closed for a restore. */
-function closeData({ services: { restoreGate } }: TestNode): void {
-  Object.defineProperty(restoreGate, "isActive", { value: true });
-  restoreGate.check = () => {
-    throw new CarillonError("joining", "Cannot write yet: a backup is being restored");
-  };
+function closeData({ services: { restoreGate, context } }: TestNode): void {
+  restoreGate.adopt({ ...context.orderer.topology, restoring: "monday" }, []);
 }
 
 test("changes of the cluster that cannot be made now", async () => {
