@@ -25,7 +25,7 @@ import {
 import { fly } from "./deploy/fly.ts";
 import { imageIn } from "./deploy/kept_image.ts";
 import { kubernetes } from "./deploy/kubernetes.ts";
-import { layoutNotes, regroupingNotes } from "./deploy/layout_notes.ts";
+import { layoutNotes } from "./deploy/layout_notes.ts";
 import { checkPlainText } from "./deploy/plain_text.ts";
 import type { Plan, Platform } from "./deploy/platform.ts";
 import { monitoringFiles, scrapesName, withAllTargets } from "./deploy/prometheus.ts";
@@ -94,7 +94,7 @@ export async function deploy(call: Call, policies?: LivePolicies): Promise<numbe
   });
   // Operators add their Alertmanager to this file.
   const extended = addition === null ? null : withAllTargets(scrapes, plan, platform);
-  const regeneration = await Regeneration.of(directory, cluster.label, config);
+  const regeneration = await Regeneration.of(directory);
   const generated = { ...!cluster.isOwn && { [configFile]: config }, ...filesOf(plan) };
   const planBefore = { ...plan, nodes: before.nodes, regions: before.regions };
   const earlier = addition === null ? {} : {
@@ -121,7 +121,6 @@ export async function deploy(call: Call, policies?: LivePolicies): Promise<numbe
 
   const again = commandLine(call, (command.flags ?? []).map(({ name }) => name));
   const compared = await compareFiles(directory, files, { force: call.on("force"), again, earlier });
-  const regrouping = await regroupingNotes(cluster, directory, config);
   // Write the secrets first: a configuration is useless without the private keys that it lists.
   const hidden = await writeSecrets(directory, [
     ...keys.files,
@@ -136,7 +135,6 @@ export async function deploy(call: Call, policies?: LivePolicies): Promise<numbe
     ...edits,
     ...edits.length > 0 && aside !== null ? [`the replaced files are in ${aside}`] : [],
     ...cluster.notes,
-    ...regrouping,
     ...image === null || call.text("image") !== undefined
       ? []
       : [`the image is still ${image}; to upgrade, name another with --image`],

@@ -13,7 +13,6 @@ import { urlsOf } from "./connect.ts";
 import { addedFile, configFile } from "./deploy/files.ts";
 import { type DeployNode, hostOf, machineOf, type Plan } from "./deploy/platform.ts";
 import { nodesNamed } from "./deploy/resizing.ts";
-import { refreshScripts } from "./deploy/scripts.ts";
 import { noNodeRuns } from "./no_response.ts";
 import { word } from "./failure.ts";
 import { renew as renewCertificates } from "./rollout/certificates.ts";
@@ -55,7 +54,6 @@ export async function upWithFiles(call: Call): Promise<number> {
     // Nodes that have started empty still wait for the old cluster.
     ...isNew && { restartsAll: true },
   };
-  if (!call.on("dry-run")) await refreshScripts(directory.path);
   if (!call.on("here")) {
     // A dry run has kept the old id.
     return await running(call, directory, (rollout) => bringUp(rollout, options), {
@@ -93,7 +91,6 @@ export async function upWithFiles(call: Call): Promise<number> {
 export async function finish(call: Call): Promise<number> {
   const directory = await Directory.of(call);
   const lost = call.text("lost")?.split(",").map((name) => name.trim()) ?? [];
-  if (!call.on("dry-run")) await refreshScripts(directory.path);
   return await running(call, directory, (rollout) => finishUpgrade(rollout, lost));
 }
 

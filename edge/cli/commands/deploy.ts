@@ -31,7 +31,7 @@ const flags: readonly Flag[] = [
     name: "shards",
     value: "auto|N|off",
     help:
-      "groups of each region; off is for nodes of an earlier release (default for a new cluster: auto, one for every 3 nodes)",
+      "groups of each region; off is one group on all its nodes (default for a new cluster: auto, one for every 3 nodes)",
   },
   {
     name: "survive",

@@ -20,7 +20,6 @@ import { regionSection } from "./config_text.ts";
 import { addedFile, type ConfigFile, configFile } from "./files.ts";
 import { addedLayout, placementFlags } from "./layout.ts";
 import { type DeployNode, hostOf, ownEndpoint, type Platform } from "./platform.ts";
-import { releaseWithoutShards } from "./release.ts";
 import { withoutEntries } from "./table_edits.ts";
 import { section } from "../../config/toml_text.ts";
 
@@ -132,9 +131,7 @@ export async function additionOf(
   const path = joinPath(directory, addedFile);
   const before = await readTextIfThere(path) ?? `${heading}\n`;
   const others = await policies?.() ?? cluster.regions;
-  // A deployment that has no shards may run a release that has none.
-  const isSharded = await releaseWithoutShards(call, directory) === null &&
-    others.some((other) => other.name !== region && hasShards(other));
+  const isSharded = others.some((other) => other.name !== region && hasShards(other));
   const { nodes, regions: [policy] } = addedLayout(call, platform, region, isSharded);
   const present = cluster.nodes.filter((node) => node.region === region);
   const { label, listen } = cluster;

@@ -55,12 +55,11 @@ export function alertsOf(job: string): readonly Alert[] {
       `No node of ${job} responds and is ready`,
       "Run carillon doctor. Start the machines; if they run, check their certificates and the metrics token. Only if all disks are lost, run carillon rollout restore.",
     ),
-    // The average outlasts a quorum that returns for a moment. Nodes of 0.2.0 report only the groups that they host.
+    // The average outlasts a quorum that returns for a moment.
     critical(
       "GroupUnavailable",
       "count by (job, group) ((carillon_group_unavailable == 1" +
-        " or avg_over_time(carillon_group_unavailable[3m]) > 0.5 and carillon_group_unavailable" +
-        ` or carillon_group_inflight unless on (instance, group) carillon_group_coordinator) ${undrained})`,
+        ` or avg_over_time(carillon_group_unavailable[3m]) > 0.5 and carillon_group_unavailable) ${undrained})`,
       outageFor,
       `Requests for group ${group} fail at {{ $value }} nodes, which reach no quorum of it`,
       "Run carillon doctor. Start or reconnect the machines. Only if a region's disks are lost, run carillon rollout restore --region NAME.",

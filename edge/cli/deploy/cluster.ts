@@ -23,7 +23,6 @@ import {
   type Platform,
   type TlsFiles,
 } from "./platform.ts";
-import { releaseWithoutShards } from "./release.ts";
 import { checkNoProxy, chooseTls, type TlsChoice, withTls } from "./tls.ts";
 import { runtime } from "#runtime";
 
@@ -217,9 +216,8 @@ async function newCluster(call: Call, platform: Platform, directory: string): Pr
   const hosts = listOf(call, "hosts");
   const settings = hosts === undefined ? [] : [{ key: "listen.hosts", value: hosts }];
   const tls = await chooseTls(call, platform, directory, { file: null, isOwn: false, tls: null });
-  const earlier = await releaseWithoutShards(call, directory);
-  const { nodes, regions, global } = newLayout(call, platform, earlier === null);
-  const cluster = place(
+  const { nodes, regions, global } = newLayout(call, platform);
+  return place(
     platform,
     {
       name,
@@ -236,8 +234,6 @@ async function newCluster(call: Call, platform: Platform, directory: string): Pr
     },
     nodes.map((node) => ({ ...node, keys: null })),
   );
-  const note = `${earlier} seems to be of an earlier release, so the regions get no shards`;
-  return earlier === null || regions.length === 0 ? cluster : { ...cluster, notes: [note] };
 }
 
 /** Gives the nodes their names and addresses on the platform. */

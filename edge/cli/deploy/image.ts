@@ -19,7 +19,7 @@ export function dockerfile(plan: Pick<Plan, "image" | "isTls">, extra: readonly 
     "# For commands that run in the container.",
     `ENV CARILLON_URL=${schemeOf(plan)}://localhost:${ports.http}`,
     "",
-    "# Healthy means ready for clients. The node keeps the time at which it last was in a file; an earlier release is asked.",
+    "# Healthy means ready for clients. The node keeps the time at which it last was in a file; without one, it is asked.",
     "HEALTHCHECK --interval=10s --timeout=5s --start-period=24h \\",
     `  CMD ${JSON.stringify(["bash", "-c", healthCheck(plan.isTls)])}`,
     ...extra,
@@ -27,10 +27,7 @@ export function dockerfile(plan: Pick<Plan, "image" | "isTls">, extra: readonly 
   ].join("\n");
 }
 
-/**
- * For nodes that serve plain HTTP. It is a variable, because an earlier release would refuse the setting in its file, and
- * could not be rolled back to.
- */
+/** For nodes that serve plain HTTP. */
 export const plaintextVariable: string = variableOf("listen.plaintext");
 
 /** Only for an image that belongs to one deployment. */

@@ -211,7 +211,7 @@ function resources({ memoryMb }: Plan): string {
             limits: { cpu: "2", memory: ${memoryMb}Mi }`;
 }
 
-/** Only for a region with shards: a change of the template restarts the pods, and earlier releases do not know these. */
+/** Only for a region with shards, because a change of the template restarts the pods. */
 function failureDomains({ regions }: Plan, { region }: StatefulSet): string {
   if (regions.find(({ name }) => name === region)?.shards === undefined) return "";
   return `            # Replicas avoid sharing a machine or a zone. The zone is empty unless Kubernetes copies its label to pods.

@@ -13,7 +13,7 @@ export interface Layout {
   readonly global?: GlobalInput;
 }
 
-/** Each gives every region a group. Without them, the flags describe one group, as they do in earlier releases. */
+/** Each gives every region a group. Without them, the flags describe one group. */
 export const placementFlags: readonly string[] = [
   "nodes-per-region",
   "nodes-per-machine",
@@ -28,9 +28,8 @@ export const placementFlags: readonly string[] = [
 export const usualPerRegion = 3;
 const perRegionMax = 48;
 
-/** `isSharded`: whether regions have shards if no flag decides it. */
-export function newLayout(call: Call, platform: Platform, isSharded: boolean): Layout {
-  return withShards(call, platform, machinesOf(call, platform), isSharded);
+export function newLayout(call: Call, platform: Platform): Layout {
+  return withShards(call, platform, machinesOf(call, platform), true);
 }
 
 /** The layout with one node on each machine. */
@@ -69,6 +68,7 @@ export function addedLayout(call: Call, platform: Platform, region: string, isSh
   return withShards(call, platform, evenLayout(call, [region], count), isSharded);
 }
 
+/** `isSharded`: whether regions have shards if no flag decides it. */
 function withShards(call: Call, platform: Platform, layout: Layout, isSharded: boolean): Layout {
   const count = call.number("nodes-per-machine", { min: 1, max: perMachineMax }) ?? 1;
   const shards = shardsIn(call) ?? (isSharded || count > 1 ? "auto" : "off");

@@ -1,11 +1,7 @@
-/** Warnings about layouts that defeat their purpose, and about files that would contradict a running cluster. */
-import { CarillonError } from "../../../core/errors.ts";
-import { parseCluster } from "../../cluster/regions/input.ts";
+/** Warnings about layouts that defeat their purpose. */
 import { regionsToSurvive } from "../../cluster/document/policy.ts";
-import { isDirectory, joinPath, readTextIfThere } from "../../runtime/system.ts";
 import { word } from "../failure.ts";
-import { type Cluster, loadAsNode } from "./cluster.ts";
-import { type ConfigFile, configFile, secretsDirectory } from "./files.ts";
+import type { Cluster } from "./cluster.ts";
 import { usualPerRegion } from "./layout.ts";
 
 /** More acceptors than this survive no further region. */
@@ -52,33 +48,4 @@ export function layoutNotes(
   return [
     `all ${nodes.length} nodes vote in one group, so ${cost}. For a group and a key prefix in each region, ${remedy}`,
   ];
-}
-
-/** The first start fixes the groups, so `text` must not replace those of an earlier run unnoticed. */
-export async function regroupingNotes(cluster: Cluster, directory: string, text: string): Promise<string[]> {
-  if (cluster.isOwn) return [];
-  const path = joinPath(directory, configFile);
-  const earlier = await readTextIfThere(path);
-  const refusal =
-    "nodes that have run with other groups refuse to start, unless commands have changed the cluster since";
-  if (earlier === null) {
-    const isReused = cluster.file === null && cluster.regions.length > 0 &&
-      await isDirectory(joinPath(directory, secretsDirectory));
-    return isReused ? [`${directory} has the secrets of an earlier cluster: ${refusal}`] : [];
-  }
-  const before = groupsIn({ path, text: earlier });
-  return before === null || before === groupsIn({ path, text })
-    ? []
-    : [`the groups differ from those that ${path} had: ${refusal}`];
-}
-
-/** Null for a file with which no node could have started. */
-function groupsIn(file: ConfigFile): string | null {
-  try {
-    const { groups } = parseCluster(loadAsNode(file).topology);
-    return JSON.stringify(groups.map(({ name, id, acceptors, q2 }) => [name, id, acceptors.toSorted(), q2]));
-  } catch (error) {
-    if (error instanceof CarillonError) return null;
-    throw error;
-  }
 }

@@ -15,8 +15,6 @@ export interface Hunk {
   readonly generated: readonly string[];
   /** `deleted`: the operator has only removed lines. `both`: the generator has changed the edited lines too. */
   readonly change: "none" | "generator" | "operator" | "deleted" | "both";
-  /** The lines around it show that the earlier text had more between them. */
-  readonly isCut?: boolean;
   /** Of `present`, the lines that no known fingerprint covers. */
   readonly edited?: readonly string[];
 }
@@ -43,13 +41,13 @@ export function hunksOf(
   ) {
     if (x > i || y > j) {
       const [isEdited, isNew] = [oldKnown.slice(i, x).includes(false), nextKnown.slice(j, y).includes(false)];
+      // The lines around it show that the earlier text had more between them.
       const isCut = x === i &&
         (nextKnown[j - 1] === true && !oldKnown[i - 1] || nextKnown[y] === true && !oldKnown[x]);
       const edited = old.slice(i, x).filter((_, at) =>
         !oldKnown.slice(Math.max(i + at - 1, 0), i + at + 2).includes(true)
       );
-      // With both neighbours known, the text is that of a release that lacked the lines.
-      const isDeleted = x === i && !isNew && !(oldKnown[i - 1] && oldKnown[x]);
+      const isDeleted = x === i && !isNew;
       const change = isNew && (isEdited || isCut)
         ? "both"
         : isEdited
@@ -57,7 +55,7 @@ export function hunksOf(
         : isDeleted
         ? "deleted"
         : "generator";
-      hunks.push({ present: old.slice(i, x), generated: next.slice(j, y), change, isCut, edited });
+      hunks.push({ present: old.slice(i, x), generated: next.slice(j, y), change, edited });
     }
     if (x < old.length) hunks.push({ present: [old[x]!], generated: [next[y]!], change: "none" });
     [i, j] = [x + 1, y + 1];

@@ -14,7 +14,6 @@ import { isKustomizationOf, keptKustomization } from "./kustomization.ts";
 import { fingerprintsOf, type Hunk, hunksOf } from "./line_edits.ts";
 import type { Plan } from "./platform.ts";
 import { scrapesName } from "./prometheus.ts";
-import { releasedFingerprints } from "./released_fingerprints.ts";
 import { unitFile } from "./systemd.ts";
 import { blockAt, blocksIn, indentOf, linesOf, withBlockOf } from "./yaml_blocks.ts";
 
@@ -40,29 +39,17 @@ const generatedLinesMax = 4;
 
 export class Regeneration {
   readonly #directory: string;
-  readonly #label: string;
   /** By file, the fingerprints of its last generated text. Releases before 0.5.0 recorded none. */
   readonly #record: Map<string, readonly string[]>;
-  /** This run changes the configuration, so the generated lines change for that reason too. */
-  readonly #isReconfigured: boolean;
 
-  private constructor(directory: string, label: string, record: string, isReconfigured: boolean) {
+  private constructor(directory: string, record: string) {
     this.#directory = directory;
-    this.#label = label;
-    this.#isReconfigured = isReconfigured;
     const entries = linesOf(record).filter((line) => /^[^#].* /.test(line)).map((line) => line.split(" "));
     this.#record = new Map(entries.map(([name, ...fingerprints]) => [name!, fingerprints]));
   }
 
-  /** `config`: the new text of the configuration file. */
-  static async of(directory: string, label: string, config: string): Promise<Regeneration> {
-    const read = (name: string): Promise<string | null> => readTextIfThere(joinPath(directory, name));
-    return new Regeneration(
-      directory,
-      label,
-      await read(generatedFile) ?? "",
-      config !== await read(configFile),
-    );
+  static async of(directory: string): Promise<Regeneration> {
+    return new Regeneration(directory, await readTextIfThere(joinPath(directory, generatedFile)) ?? "");
   }
 
   /** The generated files, with the edits that can be carried over. */
@@ -103,7 +90,7 @@ export class Regeneration {
       if (name === "nodes.yaml") notes.push(...newSetNotes(path, present, text));
       const hunks = this.#hunks(name, present, text).filter(isEdit);
       if (hunks.length === 0) continue;
-      const doubt = this.#record.has(name) ? "" : ", unless 0.2.0 or earlier wrote them";
+      const doubt = this.#record.has(name) ? "" : ", or an earlier release's";
       const home = homes[name] === undefined ? "" : `; to keep them, put them into ${homes[name]}`;
       notes.push(
         `${path} loses these edits (- yours${doubt}; + generated)${home}:${
@@ -130,20 +117,11 @@ export class Regeneration {
     return readTextIfThere(joinPath(this.#directory, name));
   }
 
+  /** Without a record, any difference may be an edit. */
   #hunks(name: string, present: string, generated: string): Hunk[] {
-    const recorded = this.#record.get(name);
-    const known = new Set(recorded ?? releasedFingerprints.match(/\S{4}/g));
-    const hunks = hunksOf(present, generated, (text) => {
-      // The fingerprints of earlier releases are those of a cluster with the default name.
-      const renamed = fingerprintsOf(text.replace(new RegExp(`\\b${this.#label}\\b`, "g"), "carillon"));
-      return fingerprintsOf(text).map((one, at) => known.has(one) || !recorded && known.has(renamed[at]!));
-    });
-    // They cover several releases and configurations, so lines that are missing may just be new to this one.
-    if (recorded !== undefined || !this.#isReconfigured && name in homes) return hunks;
-    return hunks.map((hunk) => {
-      if (hunk.present.length > 0) return hunk;
-      return { ...hunk, change: hunk.isCut && name !== scrapesName ? "both" : "generator" };
-    });
+    const known = new Set(this.#record.get(name));
+    return hunksOf(present, generated, (text) => fingerprintsOf(text).map((one) => known.has(one)))
+      .map((hunk) => known.size > 0 || hunk.change === "none" ? hunk : { ...hunk, change: "both" });
   }
 }
 

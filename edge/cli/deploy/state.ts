@@ -10,7 +10,7 @@ export function replacedFolder(): string {
   return `${stateDirectory}/replaced-${new Date().toISOString().replace(/\D/g, "")}`;
 }
 
-/** Writes a file below `stateDirectory`, which git ignores also in a directory of an earlier release. */
+/** Writes a file below `stateDirectory`, which git ignores even if the directory's .gitignore lacks it. */
 export async function saveState(directory: string, path: string, content: Uint8Array): Promise<void> {
   await replaceFile(
     joinPath(directory, stateDirectory, ".gitignore"),

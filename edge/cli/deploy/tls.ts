@@ -92,7 +92,7 @@ export function withTls({ path, text }: ConfigFile, files: TlsFiles): string {
 export function plainHttpNotes(nodes: readonly Endpoint[], again: string): string[] {
   if (nodes.every((node) => isBehindProxy(node, false) || isLoopback(hostOf(node)))) return [];
   return [
-    "clients reach the nodes without TLS. Unless a proxy terminates it, upgrade all nodes, " +
-    `then turn it on and give the clients https:// URLs: ${again} --tls --force`,
+    "clients reach the nodes without TLS. Unless a proxy terminates it, " +
+    `turn it on and give the clients https:// URLs: ${again} --tls --force`,
   ];
 }

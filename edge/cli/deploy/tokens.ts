@@ -58,7 +58,7 @@ export async function tokensOf(
       credentials.push(...earlier.filter((listed) => listed.name === name));
       continue;
     }
-    // An earlier release made these secrets. It could not read a file that lists tokens, after a rollback.
+    // The directory of an existing cluster gets no further tokens.
     if (stored === undefined && root.file.text === null) continue;
     const token = stored ?? newToken(name, { grants }, runtime.entropy).token;
     credentials.push({ name, hash: hashOf(token), grants });

@@ -35,10 +35,6 @@ export interface Edit {
   readonly commands: readonly Words[];
   /** Why it is not applied. */
   readonly obstacle?: Obstacle;
-  /** Nodes that still read the file would look for keys in the wrong group. */
-  readonly hidesKeys?: true;
-  /** Restarts apply it too, until the cluster stores its configuration. `preferred`: that keeps the file in charge. */
-  readonly byRestart?: "possible" | "preferred";
 }
 
 const none = "none";
@@ -137,7 +133,6 @@ function regionEdit(name: string, was: Fields, wanted: Fields, has: Fields): Edi
   return {
     differences: described(`regions.${name}`, was, fields, has),
     commands: [["regions", "set", name, ...flagsOf(fields)]],
-    ...["survive", "replicas", "localReads"].every((field) => !(field in due)) && { byRestart: "possible" },
   };
 }
 
@@ -165,7 +160,7 @@ function groupEdits(before: FileLayout, file: FileLayout, config: ClusterConfig)
         ["groups", "add", name, ...flagsOf({ acceptors: group.acceptors, ...learners && { learners } })],
         ...Object.keys(rest).length === 0 ? [] : [["groups", "set", name, ...flagsOf(rest)]],
       ];
-      return [refused, { differences: [listing(`groups.${name}`, false)], commands, byRestart: "preferred" }];
+      return [refused, { differences: [listing(`groups.${name}`, false)], commands }];
     }
     const due = dueIn(was, settable, has);
     // A quorum that the command omits would get its default.
@@ -175,12 +170,9 @@ function groupEdits(before: FileLayout, file: FileLayout, config: ClusterConfig)
         (field) => /^q\d$/.test(field) && field in input && shown(input[field]) === shown(has[field]),
       )
       : {};
-    const keepsVotes = !("q2" in due) &&
-      shown(group.acceptors.toSorted()) === shown(now?.acceptors.toSorted());
     return [refused, {
       differences: described(`groups.${name}`, was, due, has),
       commands: [["groups", "set", name, ...flagsOf({ ...due, ...quorums })]],
-      ...keepsVotes && { byRestart: "preferred" },
     }];
   });
   const deleted = before.groups.filter(({ name, input }) =>
@@ -234,7 +226,7 @@ function keyEdits(before: FileLayout, file: FileLayout, config: ClusterConfig): 
               cluster: holders.map(({ name }) => name).join(" and ") || titleOf(source),
             }],
             commands: [moveOf(range, source, target)],
-            ...!covers(normalized(target.claims), range) && { obstacle: "unclaimed", hidesKeys: true },
+            ...!covers(normalized(target.claims), range) && { obstacle: "unclaimed" },
           };
         })
     );

@@ -46,13 +46,9 @@ export async function serveCertificates(rollout: Rollout, nodes: readonly Deploy
     const { name } = node;
     const wanted = await rollout.records.serialOf(name);
     if (wanted === null) return;
-    const before = await servedBy(rollout, node);
-    if (before.serial === wanted) return;
+    if ((await servedBy(rollout, node)).serial === wanted) return;
     if (!rollout.begins(`sending ${name} its certificate`, `send ${name} its certificate`)) return;
     await rollout.driver.sendCertificate(node);
-    if (before.isOlder) {
-      return rollout.say(`${name} runs an earlier release, which cannot report what it serves`);
-    }
     await rollout.until(`${name} serves its new certificate`, async () => {
       const { serial, expires, reason } = await servedBy(rollout, node);
       if (serial !== wanted) return reason ?? `it serves the one with the serial number ${serial}`;
@@ -67,14 +63,12 @@ interface Served {
   readonly expires?: string;
   /** Why the node's port could not be asked. */
   readonly reason?: string;
-  readonly isOlder?: boolean;
 }
 
 async function servedBy({ driver }: Rollout, node: DeployNode): Promise<Served> {
   const ran = await driver.exec(node, "carillon rollout served --ndjson");
   const said = documentIn(ran) as Served | null;
   if (said !== null && ran.code === exits.fine) return said;
-  if (said !== null && ran.code === exits.usage) return { isOlder: true };
   if (said !== null && ran.code === exits.unavailable) return { reason: complaintOf(ran) };
   throw new CarillonError("internal", `Cannot check the certificate of ${node.name}: ${complaintOf(ran)}`);
 }

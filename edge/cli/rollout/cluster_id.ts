@@ -1,20 +1,17 @@
-/** Writes `cluster.id` to a deployment, so that its nodes never begin an empty cluster. Nodes report an id only once level 5 is final. */
+/** Writes `cluster.id` to a deployment, so that its nodes never begin an empty cluster. */
 import type { CarillonError } from "../../../core/errors.ts";
 import { errorFrom } from "../../../core/reasons.ts";
-import type { ClusterStatus } from "../../../services/api.ts";
-import { clusterIdLevel } from "../../network/link/cluster_gate.ts";
 import { printable } from "../../util/escape.ts";
 import { sleep } from "../../util/timer.ts";
 import { configFile, locationFile } from "../deploy/files.ts";
 import type { DeployNode } from "../deploy/platform.ts";
-import { levelOfVersion } from "../deploy/release.ts";
 import type { Driver } from "./driver.ts";
 import { recordLocation } from "./location.ts";
 import { isBlank } from "./loss.ts";
 import { type Records, type Rollout, rolloutLine } from "./rollout.ts";
 import { statusesIn, type Survey, survey } from "./survey.ts";
 
-/** A cluster draws its id within moments of its start or upgrade, unless a member is down. */
+/** A cluster draws its id within moments of its start, unless a member is down. */
 const looksMax = 5;
 const pauseMs = 500;
 
@@ -56,7 +53,7 @@ export async function shareClusterId(rollout: Rollout, nodes: readonly DeployNod
   for (let looks = 1; before === undefined && looks <= looksMax; looks++) {
     const found = await rollout.look();
     await adoptClusterId(rollout, found);
-    if (!statusesIn(found).every(isAboutToDraw)) break;
+    if (statusesIn(found).some(({ clusterId, durability }) => clusterId || durability === "memory")) break;
     await sleep(clock, pauseMs);
   }
   const id = await records.clusterId();
@@ -65,11 +62,6 @@ export async function shareClusterId(rollout: Rollout, nodes: readonly DeployNod
   if (before !== undefined) await locate(rollout);
   if (driver.sendClusterId !== undefined) await driver.sendClusterId(nodes, id);
   else if (before === undefined) say("each node gets cluster.id with its next image");
-}
-
-function isAboutToDraw({ clusterId, heldLevel, durability, version }: ClusterStatus): boolean {
-  return clusterId === undefined && heldLevel === undefined && durability !== "memory" &&
-    (levelOfVersion(version) ?? 0) >= clusterIdLevel;
 }
 
 /** Whether all nodes that respond are empty, and have begun no cluster. */

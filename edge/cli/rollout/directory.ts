@@ -35,7 +35,7 @@ import { refounding } from "../deploy/refounding.ts";
 import { writeSecrets } from "../deploy/secrets.ts";
 import { word } from "../failure.ts";
 import { Output } from "../io/output.ts";
-import { type AskImage, type Release, releaseIn, releaseWithoutShards } from "../deploy/release.ts";
+import { type AskImage, type Release, releaseIn } from "../deploy/release.ts";
 import type { Location } from "./driver.ts";
 import { locationIn, locationText } from "./location.ts";
 import { type Roles, rolesFile } from "./roles.ts";
@@ -252,10 +252,8 @@ export class Directory implements Records {
     const neighbours = this.nodes.filter((other) =>
       other !== node && machineOf(other) === machineOf({ link })
     );
-    // 0.2.0 refuses a host. With one, a node also listens on the port of its URL, which may be a proxy's.
-    const mayHaveHost =
-      await releaseWithoutShards(deployCall(this.#call, this.platform, this.path), this.path) === null &&
-      listenOf({ ...node, host }, this.plan)?.port === this.plan.listen?.port;
+    // With a host, a node also listens on the port of its URL, which may be a proxy's.
+    const mayHaveHost = listenOf({ ...node, host }, this.plan)?.port === this.plan.listen?.port;
     // The name of a host cannot have the colons of an IPv6 address.
     const domain = node.host === undefined && !mayHaveHost ? {} : {
       host: neighbours.find((other) => other.host && hostOf(other) === host)?.host ??

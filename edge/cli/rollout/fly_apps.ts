@@ -107,7 +107,7 @@ export class FlyApps {
     }
   }
 
-  /** A warning for each host that has several nodes, as a deployment of an earlier release may. */
+  /** A warning for each host that has several nodes. */
   async sharedHosts(): Promise<string[]> {
     const zones = await this.#zonesOf(this.#workspace.plan.nodes);
     return [...zones.values()].filter((names) => names.length > 1).map((names) =>

@@ -124,19 +124,12 @@ export function kubernetesDriver(workspace: Workspace): Driver {
     return hashOf(JSON.stringify([template, await workspace.digestOf([])]));
   }
 
-  /** As rollouts up to 0.3.0 have annotated their pods. */
-  async function olderDigestOf({ spec }: Manifest): Promise<string> {
-    return hashOf(JSON.stringify([spec?.template, await workspace.digestOf([])]));
-  }
-
   async function isMadeFromFiles(node: DeployNode, pod: Pod | null, config?: Uint8Array): Promise<boolean> {
     const set = (await manifests()).find((one) => isSet(one) && one.metadata.name === setOf(node, label));
     if (set === undefined) {
       refuse(`nodes.yaml: it has no StatefulSet for ${node.name}; ${regenerate(workspace)}`);
     }
-    return [await digestOf(set, config), await olderDigestOf(set)].includes(
-      pod?.metadata.annotations?.[annotation] ?? "",
-    );
+    return await digestOf(set, config) === pod?.metadata.annotations?.[annotation];
   }
 
   /** The sets of added regions whose pods could not start yet. `wanted` are members, or have just been invited. */

@@ -27,7 +27,7 @@ export function withoutPolicy<Manifest extends Budget>(budget: Manifest): Manife
   return { ...budget, spec };
 }
 
-/** For the spec of a pod or of a template. The plain `/readyz` of 0.4.0 also fails at a node that a quorum needs. */
+/** For the spec of a pod or of a template. A plain `/readyz` also fails at a node that a quorum needs. */
 export function hasEvictionProbe(spec: Probed | undefined): boolean {
   const path = spec?.containers?.find(({ name }) => name === "carillon")?.readinessProbe?.httpGet?.path ?? "";
   return new URLSearchParams(path.split("?")[1]).get("exclude") === podProbe;

@@ -228,11 +228,6 @@ export class DirectoryLedger implements Ledger {
           const [version, own] = [theirs.get(path), this.#own.get(path)];
           // A step that needs the executable asks for it.
           if (path === executableFile && own === undefined) continue;
-          // A rollback by the executable of 0.2.0 leaves the receipt, which is compared too.
-          if (
-            version?.digest !== recorded.get(path)?.digest && !isSecret(path) &&
-            wasReplaced(path, version, receipt)
-          ) continue;
           const isKnown = isBehind && (version === undefined || wasReplaced(path, version, newest)) ||
             await seen.follows(path, version, own, newest) ||
             await seen.mayBring(path, own, newest, this.#options.isDisposable);
@@ -377,7 +372,7 @@ function lastApplied(installed: readonly Installed[], own: Versions): LayoutText
   const newest = newestOf(installed);
   const texts = newest?.receipt && (newest.receipt.applied ?? textsOf(newest.recorded));
   if (texts && layoutIn(texts) !== null) return texts;
-  // 0.2.0 leaves no receipt, and a receipt cannot hold UTF-16. Only the nodes' configuration file is known then.
+  // A receipt may be missing, and cannot hold UTF-16. Only the nodes' configuration file is known then.
   return newest?.versions.has(configFile)
     ? textsOf(new Map([...own, [configFile, newest.versions.get(configFile)!]]))
     : null;

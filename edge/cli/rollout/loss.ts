@@ -12,7 +12,6 @@ import { exits } from "../command.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import type { Driver } from "./driver.ts";
 import { allOf } from "./lock.ts";
-import { saysNothingIsLost } from "./older_losses.ts";
 import { type Records, type Rollout, rolloutLine } from "./rollout.ts";
 import { documentIn, isDown, isUnreachable, statusesIn, type Survey, troubleOf } from "./survey.ts";
 import { complaintOf, quote } from "./workspace.ts";
@@ -34,10 +33,7 @@ export async function lossesAt({ driver }: Rollout, via: DeployNode): Promise<Lo
   if (ran.code === exits.precondition && said?.losses !== undefined) return said;
   const { message = complaintOf(ran), because } = said?.error ?? {};
   if (because?.kind === "has-quorum") return { losses: [], objection: because.text };
-  const hasQuorums = because === undefined
-    ? saysNothingIsLost(message)
-    : ["nothing-lost", "damaged"].includes(because.kind);
-  return hasQuorums ? { losses: [] } : message;
+  return ["nothing-lost", "damaged"].includes(because?.kind ?? "") ? { losses: [] } : message;
 }
 
 /** The data groups that the diagnosis finds lost, each with its missing acceptors. Only the platform knows about their disks. */

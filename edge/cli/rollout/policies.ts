@@ -1,5 +1,4 @@
 /** Applies the operator's edits of `[regions]`, `[global]` and `[groups]` by commands, since running nodes do not read those tables. */
-import { CarillonError } from "../../../core/errors.ts";
 import { errorFrom } from "../../../core/reasons.ts";
 import { printable } from "../../util/escape.ts";
 import type { DeployNode } from "../deploy/platform.ts";
@@ -11,61 +10,43 @@ import { type Survey, troubleOf } from "./survey.ts";
 import { quote } from "./workspace.ts";
 
 const reasons: Readonly<Record<Obstacle, string>> = {
-  "fixed": "it cannot change once the cluster stores its configuration",
+  "fixed": "a running cluster cannot change it",
   "new-node": 'a running cluster gets further nodes from "carillon rollout up --add"',
   "unclaimed": "a rollout moves data only to a region whose table names it",
   "deletion": "a rollout removes nothing because its table is missing",
 };
 
-/** Throws if an edit would undo a runtime change, or hide keys. */
+/** Throws if an edit would undo a runtime change. */
 export function checkEdits(rollout: Rollout, found: Survey): void {
-  const edits = outstanding(rollout, found);
-  if (found.config?.version) return refuseConflicts(rollout, edits, "No node was changed");
-  const hiding = edits.find(({ hidesKeys }) => hidesKeys);
-  if (
-    hiding === undefined || found.responding.every(({ name }) => troubleOf(found.seen.get(name)) !== null)
-  ) return;
-  throw errorFrom("check-failed", {
-    action: "apply an edit",
-    text: `the nodes would not find the keys: ${valuesOf(hiding.differences)}`,
-    remark: ". No node was changed. Undo the edit, or move the data first",
-    next: lineOf(rollout, hiding),
-  });
+  refuseConflicts(rollout, outstanding(rollout, found), "No node was changed");
 }
 
 /**
- * Precedes all restarts. Nodes still read the tables of a cluster that has never changed, and would refuse other acceptors or
- * look for keys in the wrong group. Returns whether it has applied the edits, which stores the configuration.
+ * Precedes all restarts. A standalone node and a cluster of 0.5.0 may not store their configuration, and would then read the edited
+ * tables. Returns whether it has applied edits, which stores the configuration.
  */
 export async function applyFirstEdits(rollout: Rollout, found: Survey): Promise<boolean> {
-  const [edits, [via]] = [outstanding(rollout, found), found.responding];
-  if (found.config?.version !== 0 || via === undefined || troubleOf(found.seen.get(via.name)) !== null) {
-    return false;
-  }
-  if (edits.some(({ obstacle }) => obstacle) || edits.every(({ byRestart }) => byRestart === "preferred")) {
-    return false;
-  }
-  const away = found.config.nodes.find(({ name }) => found.seen.get(name)?.kind !== "responds");
-  if (edits.every(({ byRestart }) => byRestart)) {
-    // The nodes may need this rollout's release for them.
-    const isAccepted = away === undefined &&
-      await rollout.command([...edits[0]!.commands[0]!, "--dry-run"], via).then(
-        () => true,
-        (error: unknown) => {
-          if (error instanceof CarillonError && error.code !== "cancelled") return false;
-          throw error;
-        },
-      );
-    if (!isAccepted) return false;
-  } else if (away !== undefined) {
+  const { config, seen, responding: [via] } = found;
+  if (config?.version !== 0 || via === undefined || troubleOf(seen.get(via.name)) !== null) return false;
+  const edits = outstanding(rollout, found);
+  const refuse = ({ differences }: Edit, text: string, next?: string): never => {
+    const remark = ". No node was changed. Roll out without the edit first";
     throw errorFrom("check-failed", {
-      action: `apply the edit of ${edits[0]!.differences[0]!.key}`,
-      text: `${away.name} ${troubleOf(found.seen.get(away.name))}, and could not start with the edited file`,
-      remark: ". No node was changed. Roll out without the edit first",
+      action: `apply the edit of ${differences[0]!.key}`,
+      text,
+      remark,
+      next,
     });
+  };
+  const hiding = edits.find(({ obstacle }) => obstacle === "unclaimed");
+  if (hiding !== undefined) refuse(hiding, "the nodes would not find the keys", lineOf(rollout, hiding));
+  const due = edits.filter(({ obstacle }) => obstacle === undefined);
+  const away = config.nodes.find(({ name }) => seen.get(name)?.kind !== "responds")?.name;
+  if (due.length > 0 && away !== undefined) {
+    refuse(due[0]!, `${away} ${troubleOf(seen.get(away))}, and could not start with the edited file`);
   }
-  await apply(rollout, edits, via);
-  return true;
+  await apply(rollout, due, via);
+  return due.length > 0;
 }
 
 /**
@@ -85,7 +66,7 @@ export async function applyEdits(
   const edits = outstanding(rollout, found);
   if (config === null || config.version === 0 && edits.length > 0) return [];
   refuseConflicts(rollout, edits, "The edit was not applied");
-  for (const drift of config.version === 0 ? [] : driftOf(before, file, config)) {
+  for (const drift of driftOf(before, file, config)) {
     const values = drift.differences.map(({ key, file, cluster }) =>
       `${key} = ${cluster} (the file has ${file})`
     );
@@ -129,7 +110,10 @@ export async function deferEdits(rollout: Rollout): Promise<readonly string[]> {
   return keys;
 }
 
-/** `policies`: the node runs on the directory's files, except for tables that it ignores because the configuration `isStored`. */
+/**
+ * `policies`: the node runs on the directory's files, except for tables that it ignores because the configuration `isStored`.
+ * Leaving them out of the digest of files would be simpler, but would change the digests that rollouts have recorded.
+ */
 export async function lagOf(
   { driver, ledger }: Rollout,
   node: DeployNode,

@@ -5,7 +5,6 @@ import type { ClusterConfig } from "../../cluster/document/config_view.ts";
 import { groupsOf, quorumOf } from "../../cluster/recovery/evidence.ts";
 import { exits } from "../command.ts";
 import type { Driver } from "./driver.ts";
-import { obstacleInSurvey } from "./older_quorum.ts";
 import { documentIn, type Survey, troubleOf } from "./survey.ts";
 import { complaintOf, quote } from "./workspace.ts";
 
@@ -19,15 +18,12 @@ export async function obstacleTo(
   driver: Pick<Driver, "exec">,
   warn?: (text: string) => void,
 ): Promise<string | null> {
-  const via = found.responding.find(({ name }) => {
-    const sighting = found.seen.get(name);
-    return sighting?.kind === "responds" && sighting.status.notReadyReasons !== undefined &&
-      troubleOf(sighting) === null;
-  });
-  if (via === undefined) return obstacleInSurvey(node, found);
+  const { seen, responding: [via] } = found;
+  if (via === undefined) return "no node responds";
+  const trouble = troubleOf(seen.get(via.name));
+  if (trouble !== null) return `no node is ready: ${via.name} ${trouble}`;
   const ran = await driver.exec(via, `carillon nodes drain ${quote(`node:${node}`)} --ask --ndjson`);
-  // A rollback has installed an older executable already, or the node is no longer a member.
-  if (ran.code === exits.usage) return obstacleInSurvey(node, found);
+  if (ran.code === exits.usage && found.config?.nodes.every(({ name }) => name !== node)) return null;
   const said = documentIn(ran) as Partial<StopAnswer & { error: { message: string } }> | null;
   if (said?.reasons === undefined) {
     return `${via.name} gives no answer (${said?.error?.message ?? complaintOf(ran)})`;
@@ -53,7 +49,7 @@ export async function obstacleToEmptying(
   for (const [name, sighting] of found.seen) {
     if (name === node || sighting.kind !== "responds" || troubleOf(sighting) !== null) continue;
     const { groups, configurationGroup } = sighting.status;
-    // The configuration group has nothing to lose before the first runtime change.
+    // The configuration group has nothing to lose until it stores the configuration.
     const stuck = [...groups, ...configurationGroup && found.config!.version > 0 ? [configurationGroup] : []]
       .find(({ acceptors, coordinator }) =>
         coordinator === null && acceptors.includes(node) && acceptors.includes(name)

@@ -69,12 +69,9 @@ function commandsFor({ config, seen }: Serving, leaving: readonly string[]): str
     if (groups.length > 0 && next !== undefined) successors.set(name, next.name);
   }
   const rest = leaving.filter((name) => !successors.has(name));
-  // In one change, no replica moves to a node that leaves too. Nodes before 0.4.0 take one name at a time.
-  const batches = config.pendingReasons === undefined || rest.length === 0
-    ? rest.map((name) => [name])
-    : [rest];
   return [
     ...[...successors].map(([name, next]) => ["nodes", "replace", name, "--by", next]),
-    ...batches.map((names) => ["nodes", "remove", ...names]),
+    // In one change, no replica moves to a node that leaves too.
+    ...rest.length === 0 ? [] : [["nodes", "remove", ...rest]],
   ];
 }

@@ -125,7 +125,7 @@ export async function announceMove(
   const { driver, records, say } = rollout;
   if ((await rollout.lookAlone()).config?.version === 0) {
     say(
-      "the cluster has never been changed at runtime, so the other nodes read the new address only when they start",
+      "the cluster does not store its configuration yet, so the other nodes read the new address only when they start",
     );
     return await up(rollout);
   }

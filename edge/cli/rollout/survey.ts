@@ -107,8 +107,9 @@ export function documentIn({ stdout }: Ran): unknown {
 export function troubleOf(sighting: Sighting | undefined): string | null {
   switch (sighting?.kind) {
     case "responds": {
-      // A release before 0.4.0 sends none, and must get as far as its refusal.
-      const reason = sighting.status.notReadyReasons?.find(({ kind }) => kind !== "drained")?.text;
+      // A node that is too old sends no kinds, and must reach the refusal of its release.
+      const { notReady, notReadyReasons } = sighting.status;
+      const reason = notReady.find((_, index) => notReadyReasons?.[index]?.kind !== "drained");
       return reason === undefined ? null : `is not ready (${reason})`;
     }
     case "silent":

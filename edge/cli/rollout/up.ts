@@ -82,7 +82,7 @@ class Up {
     const first = await this.#firstLook();
     await rollout.ledger.review(rollout, first);
     let found = await rollout.untilNoTwin(first, this.#members);
-    // Before its first change, a cluster that lacks machines may just be in the middle of its installation.
+    // Until it stores its configuration, a cluster that lacks machines may just be in the middle of its installation.
     if (found.config?.version) await refuseLostQuorum(rollout, found, this.#members(found));
     await refuseEmptied(rollout, found, this.#members(found));
     const isNew = rollout.records.nodes.some(({ isInvited }) => !isInvited) &&
@@ -99,7 +99,7 @@ class Up {
     this.#isStored = hasChanged || Boolean(found.config?.version);
     if (!rollout.isDryRun) await this.#checkAll(found);
     const held = this.#options.holds ? await hold(rollout, found, release) : null;
-    // A cluster with shards stores its configuration at once, so a repetition could not tell that these are outdated.
+    // A new cluster stores its configuration immediately, so a repetition could not tell that these are outdated.
     for (const { name, isInvited } of isNew && !rollout.isDryRun ? rollout.records.nodes : []) {
       if (isInvited) await rollout.records.saveInvitation(name, null);
     }
@@ -137,7 +137,7 @@ class Up {
     } else rollout.say(`up to date and ready: ${namesOf([...members, ...newcomers]) || "no node"}`);
   }
 
-  /** The chosen nodes that belong to the cluster. Until it has changed at runtime, the file decides. */
+  /** The chosen nodes that belong to the cluster. Until it stores its configuration, the file decides. */
   readonly #members = ({ config, seen }: Survey): readonly DeployNode[] =>
     this.#chosen.filter(({ name, isInvited }) => {
       if (config === null) return !isInvited || !["absent", "failed"].includes(seen.get(name)!.kind);

@@ -55,10 +55,10 @@ export interface Receipt {
 
 export interface Installed {
   readonly node: DeployNode;
-  /** Null after a rollout of 0.2.0. */
+  /** Null if it is missing or damaged. */
   readonly receipt: Receipt | null;
   readonly recorded: Versions;
-  /** The same, unless the node's real files differ: after an interruption, an edit there, or a rollout of 0.2.0. */
+  /** The same, unless the node's real files differ: after an interruption or an edit there, or without a receipt. */
   readonly versions: Versions;
   readonly files: NodeFiles;
 }

@@ -6,7 +6,6 @@ import { CarillonError } from "../../../../core/errors.ts";
 import type { Selection } from "../../../backups/restore/restore.ts";
 import { parseName } from "../../../backups/stored/layout.ts";
 import type { ClusterConfig, GroupConfig } from "../../../cluster/document/config_view.ts";
-import { recoverCommand } from "../../../cluster/recovery/recovery.ts";
 import { isPlaced, regionOfGroup } from "../../../cluster/regions/owner.ts";
 import { joinPath, readTextIfThere } from "../../../runtime/system.ts";
 import { lacksSome, selectionOf, selectsData } from "../../backup/restore_selection.ts";
@@ -14,7 +13,7 @@ import { pendingButMoves } from "../../cluster/cluster.ts";
 import { refuseLastCopies, regionOf, restoreLine } from "../loss.ts";
 import { announceMove, currentBeside } from "../replace.ts";
 import { isMerged, type Roles, rolesToKeep, setSavedRoles } from "../roles.ts";
-import { type Rollout, rolloutLine } from "../rollout.ts";
+import { type Rollout } from "../rollout.ts";
 import { isUnreachable, reaches } from "../survey.ts";
 import { namesOf, up } from "../up.ts";
 import { quote } from "../workspace.ts";
@@ -22,7 +21,6 @@ import type { Verified } from "./backups.ts";
 import { lossOf, type RegionLoss } from "./region_loss.ts";
 import {
   checkRelease,
-  closingLevel,
   refuse,
   refuseHolders,
   refuseReturned,
@@ -61,7 +59,6 @@ export async function restoreRegions(
     await refuseLastCopies(rollout, removed, request.again("--discard"));
   }
   const sources: Sources = isEmpty ? new Map() : await sourcesOf(rollout, request, regions, loss);
-  checkLevel(request, loss);
   const roles = await rolesToKeep(request.directory, config, {
     lost,
     joining: joining.map(({ name }) => name),
@@ -162,29 +159,6 @@ async function checkPossible(
       `carillon deploy kubernetes --out ${quote(directory.path)} --force`,
     );
   }
-}
-
-/** What it suggests cannot be undone, so it follows the checks of the machines and the backup. */
-function checkLevel({ directory }: Request, { via, status, lost, losses, uncopied }: RegionLoss): void {
-  if ((status.commandLevel ?? 0) >= closingLevel) return;
-  const isHeld = status.heldLevel !== undefined;
-  const reason = isHeld
-    ? "the upgrade is held, so the nodes cannot keep applications away from the data"
-    : "the nodes must run 0.3.0 to keep applications away from the data";
-  const upgrade = rolloutLine(directory, isHeld ? "finish" : "up");
-  if (lost.length === 0) refuse(reason, upgrade);
-  // The level can rise only while the configuration group has a quorum.
-  if (isHeld && losses.every(({ group }) => group !== "")) refuse(reason, `${upgrade} --lost ${lost.join()}`);
-  const removal = losses.length + uncopied.length === 0
-    ? `nodes remove ${lost[0]}`
-    : recoverCommand(lost, uncopied);
-  refuse(
-    `${reason}. If the disks of ${
-      lost.join(", ")
-    } are lost for good, stop their applications, continue without them, ` +
-      `run "${upgrade}", and repeat this command`,
-    `${rolloutLine(directory, "run")} --via ${via.name} -- ${removal}`,
-  );
 }
 
 async function sourcesOf(

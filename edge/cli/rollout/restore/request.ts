@@ -1,5 +1,6 @@
 /** What the restores of a region and of a cluster are given, and the checks that they share. */
 import { errorFrom } from "../../../../core/reasons.ts";
+import { baseLevel } from "../../../../services/call/levels/command_levels.ts";
 import type { DeployNode } from "../../deploy/platform.ts";
 import type { Directory } from "../directory.ts";
 import { releaseOf } from "../levels.ts";
@@ -28,9 +29,6 @@ export function refuse(reason: string, next: string): never {
   throw errorFrom("check-failed", { action: "restore", text: reason, remark: ". Nothing was changed", next });
 }
 
-/** Closing data needs this command level. */
-export const closingLevel = 4;
-
 /** The new nodes must be able to start before the old ones are taken away. `node`: where an image can be tried. */
 export async function checkRelease(
   rollout: Rollout,
@@ -38,9 +36,9 @@ export async function checkRelease(
   node: DeployNode,
 ): Promise<void> {
   const release = await releaseOf(rollout, node);
-  if (release !== null && release.level < closingLevel) {
+  if (release !== null && release.level < baseLevel) {
     refuse(
-      `${release.name} is too old to keep applications away from the data. Replace it with 0.3.0 or later`,
+      `${release.name} is too old. Replace it with 0.5.0 or later`,
       again("").trim(),
     );
   }

@@ -115,7 +115,7 @@ withKubernetes("Kubernetes: a deployment is installed, changed, renewed, extende
   expect(await operator.run("VIA=c-syd-1 sh deploy/kubernetes/cli.sh kv get syd/a")).toBe("1");
   expect([...new Set(await operator.starts())]).toEqual(["c-syd-1"]);
 
-  // With the probe of 0.4.0, an unready pod may be one that a quorum needs.
+  // With a plain probe, an unready pod may be one that a quorum needs.
   await operator.run(
     "sed -i 's|/readyz?[^\"]*|/readyz|' deploy/kubernetes/nodes.yaml; carillon rollout up c-0",
   );

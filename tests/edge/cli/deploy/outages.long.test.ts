@@ -61,7 +61,7 @@ test("one node of a region dies, then two, then the region, then every node", as
   expect(await diagnosis(cluster)).toStartWith("✗\tnode sin-1\tdoes not respond");
 
   cluster.kill("sin-2");
-  const two = await expectCritical(cluster, "GroupUnavailable sin");
+  await expectCritical(cluster, "GroupUnavailable sin");
   expect(await diagnosis(cluster)).toMatch(
     /^✗\toutage\tsin-1, sin-2 cannot be .*: carillon recover --url \S+$/,
   );
@@ -88,11 +88,9 @@ test("one node of a region dies, then two, then the region, then every node", as
   });
 
   const crashLoop = (down: Scrape): Scrape[] => [1, 2, 3].flatMap(() => [healthy, ...held(down, 3)]);
-  const ofEarlierRelease = new Map([...two].filter(([series]) => !/unavailable|drained|failed/.test(series)));
   checkAlerts(healthy, [
     { scrapes: crashLoop(none), from: 4, critical: ["ClusterDown"] },
     { scrapes: crashLoop(region), from: 4, critical: ["GroupUnavailable sin"] },
-    { scrapes: held(ofEarlierRelease, 4), from: 2, critical: ["GroupUnavailable sin"] },
     { scrapes: [...held(region, 4), ...held(none, 4), ...held(healthy, 4)], from: 11, critical: [] },
   ]);
 });

@@ -110,7 +110,7 @@ async function unrecorded(platform: string, flags: string = "") {
 slow.test.each([
   [/^# A ready pod[^]*?^---\n/m, "+ kind: PodDisruptionBudget"],
   [/^ *# Like \/readyz[^]*?(?=^ *lifecycle:)/m, "+ readinessProbe:"],
-])("the deletion of %s is listed, although this release has changed those lines", async (lines, shown) => {
+])("the deletion of %s is listed without a record", async (lines, shown) => {
   const files = await unrecorded("kubernetes", "--image c:1");
   files.edit("nodes.yaml", (text) => text.replace(lines, ""));
   const listed = await files.force();
@@ -120,7 +120,8 @@ slow.test.each([
 slow.test("a Compose project stays without a name, and a Fly app without its size", async () => {
   const compose = await unrecorded("compose");
   compose.edit("compose.yaml", (text) => text.replace(/^#\n#.*\nname:.*\n/m, ""));
-  expect([await compose.force(), compose.yaml("compose.yaml").name]).toEqual([[], undefined]);
+  await compose.force();
+  expect(compose.yaml("compose.yaml").name).toBeUndefined();
 
   const fly = await unrecorded("fly", "--nodes n1,n2,n3 --regions fra");
   fly.edit("n1.toml", (text) => text.replace(/^\[\[vm[^]*?^memory.*\n/m, ""));
@@ -128,11 +129,14 @@ slow.test("a Compose project stays without a name, and a Fly app without its siz
   expect(fly.read("n1.toml")).not.toContain("[[vm]]");
 });
 
-slow.test("generated lines beside an edit are not listed", async () => {
-  const files = await unrecorded("compose");
-  const limits = "  # Each connection uses a file descriptor.\n  ulimits:\n    nofile: 65536\n";
-  files.edit("compose.yaml", (text) => text.replace("30s\n", `60s\n${limits}`));
-  expect(await files.force()).toEqual(["- stop_grace_period: 60s", "+ stop_grace_period: 30s"]);
+slow.test("without a record, no deletion is undone unnoticed", async () => {
+  const files = await unrecorded("kubernetes", "--image c:1");
+  files.edit("nodes.yaml", (text) => text.replace(/^ *resources:\n.*\n(.*\n *limits.*\n)?/m, ""));
+  files.edit("prometheus.yml", (text) => text.replace(/^rule_files.*\n/m, ""));
+  expect(await files.force()).toEqual(
+    expect.arrayContaining(["+ resources:", expect.stringMatching(/^\+ rule_files/)]),
+  );
+  expect(files.read("prometheus.yml")).not.toContain("rule_files");
 });
 
 slow.test.each(savings)(

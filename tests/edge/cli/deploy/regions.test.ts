@@ -154,7 +154,6 @@ test("one group across regions is warned of, and nothing regroups it or renames 
   // Like the export of a cluster that was converted while it ran.
   writeFileSync(join(cwd, "exported.toml"), `${before["carillon.toml"]}[regions.fra]\n[regions.iad]\n`);
   const again = await deployment(cwd, ["kubernetes", "--config", "exported.toml", "--force"]);
-  expect(again.notes).toContainEqual(expect.stringMatching(/^the groups differ/));
   expect(again.notes).toContainEqual(expect.stringMatching(/^the keys of fra, iad are unavailable while/));
   expect(Object.keys(manifestsIn(directory, "StatefulSet"))).toEqual(["carillon", "carillon-sin"]);
 });

@@ -1,6 +1,6 @@
 /** carillon deploy: which deployments get shards, and several nodes on a machine. */
 import { afterAll, expect, test } from "bun:test";
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import type { Call } from "../../../../edge/cli/command.ts";
 import { loadAsNode } from "../../../../edge/cli/deploy/cluster.ts";
@@ -111,20 +111,6 @@ test("a deployment without shards gets none from a rerun or an added region", as
   await deploy(cwd, "kubernetes --add-region syd");
   expect(["carillon.toml", "added.toml", "nodes.yaml"].map((name) => read(cwd, name)).join())
     .not.toMatch(/shards|NODE_HOST/);
-});
-
-test("an earlier release gets no field that it would refuse", async () => {
-  const cwd = folder();
-  const { notes } = await deploy(cwd, `kubernetes ${fra} --image a.invalid/c:0.2.0`);
-  expect(notes).toEqual([expect.stringContaining("the regions get no shards")]);
-  expect(read(cwd, "carillon.toml") + read(cwd, "nodes.yaml")).not.toMatch(/shards|NODE_HOST/);
-
-  const other = folder();
-  mkdirSync(join(other, "d"));
-  writeFileSync(join(other, "d/carillon"), "CARILLON_URL commands/3");
-  await expect(deploy(other, `systemd ${fra} --nodes-per-machine 2`)).rejects.toThrow("upgrade it first");
-  await deploy(other, `systemd ${fra}`);
-  expect(read(other, "carillon.toml")).not.toContain("shards");
 });
 
 test.each([

@@ -79,7 +79,7 @@ test(
   240_000,
 );
 
-test("edited roles and prefixes keep the data of a cluster that has never changed", async () => {
+test("edited roles and prefixes keep the data, and restart no node", async () => {
   await using site = new Site();
   await site.start({ fra: 3, iad: 1, sin: 1 });
   await site.at("fra-1", "kv put t/1 one");

@@ -228,7 +228,7 @@ test("an old kubectl is named before anything is applied, and the pod for a vers
   expect(lines.at(-1)).toMatch(/"resources":\{"requests":.*"limits":/);
 });
 
-/** The generated objects, and a pod of 0.4.0. `field`: what the API server does with the budget's policy. */
+/** The generated objects, and a pod with a plain probe. `field`: what the API server does with the budget's policy. */
 function upgradingPod(field: "stores" | "drops" | "refuses") {
   const generated = String(kubernetes.files({ ...plan, image: "c:1" })["nodes.yaml"]);
   const plain = generated.replace(/\/readyz\?[^"]*/, "/readyz");

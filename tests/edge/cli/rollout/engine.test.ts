@@ -148,11 +148,9 @@ describe("up", () => {
     fleet.release++;
     fleet.box("fra-3").state = "stopped";
     expect(await failureOf(fleet.run(only(fleet, "fra-1")))).toEndWith(
-      "until the cluster can spare fra-1: group fra would lose its quorum: fra-3 is not running",
+      "until the cluster can spare fra-1: group fra would lose its quorum: fra-3 is away",
     );
     await fleet.run(only(fleet, "iad-1"));
-    fleet.pending = ["group iad gets other acceptors"];
-    expect(await failureOf(fleet.run(only(fleet, "iad-2")))).toContain("the cluster is changing");
     expect(fleet.actions).toEqual(["restart iad-1"]);
   });
 
@@ -215,7 +213,7 @@ describe("up", () => {
     fleet.members.set("x", { region: "fra", state: "member" });
     fleet.groups.get("fra")!.push("x");
     fleet.release++;
-    expect(await failureOf(fleet.run(up))).toContain("group fra would lose its quorum: x does not respond");
+    expect(await failureOf(fleet.run(up))).toContain("group fra would lose its quorum: x is away");
     fleet.box("x").state = "running";
     await forget(fleet).run(up);
     expect(fleet.actions).toEqual(["restart fra-1", "restart fra-3"]);

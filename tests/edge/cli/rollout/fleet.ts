@@ -53,7 +53,6 @@ export class Fleet implements Driver, Records {
   readonly members = new Map<string, { region: string; state: string; invitation?: string }>();
   /** Acceptors by group. */
   readonly groups = new Map<string, string[]>();
-  pending: string[] = [];
   /** Groups without a coordinator, although their nodes report ready, as they do for another region's group. */
   leaderless: string[] = [];
   /** Nodes that also run on a machine that the directory does not name. */
@@ -284,7 +283,7 @@ export class Fleet implements Driver, Records {
     });
     const [first, second, operand = ""] = words;
     if (first === "rollout") return json({ serial: this.box(via).serial, expires: "later" });
-    if (first === "recover") return json({ error: { message: "every group has a quorum" } }, 2);
+    if (first === "recover") return json({ error: { because: { kind: "nothing-lost" } } }, 2);
     const node = second === "--url" ? new URL(operand).hostname : via;
     if (!this.#responds(node)) return json({ error: { message: "no server is listening" } }, 5);
     if (first === "status") {
@@ -302,8 +301,16 @@ export class Fleet implements Driver, Records {
         coordinator: this.leaderless.includes(name) || !hasQuorum(acceptors) ? null : node,
       }));
       const isDrained = this.members.get(node)?.state === "drained";
-      const notReady = [...this.#reasons(node), ...isDrained ? ["this node is drained: undo it"] : []];
-      return this.box(node).statusFailure ?? json({ node, nodes, groups, notReady });
+      const notReadyReasons = [
+        ...this.#reasons(node).map((text) => ({ kind: "other", text })),
+        ...isDrained ? [{ kind: "drained", text: "this node is drained" }] : [],
+      ];
+      const notReady = notReadyReasons.map(({ text }) => text);
+      return this.box(node).statusFailure ?? json({ node, nodes, groups, notReady, notReadyReasons });
+    }
+    if (second === "drain") {
+      const name = operand.replace("node:", "");
+      return this.members.has(name) ? json({ reasons: this.#objections(name) }) : json({ error: {} }, 2);
     }
     if (second === "ls") return json(this.#config());
     this.actions.push(`${first} ${second} ${operand}`);
@@ -319,6 +326,19 @@ export class Fleet implements Driver, Records {
     return json({ invitation });
   }
 
+  /** The answer of `nodes drain --ask`. */
+  #objections(node: string): { kind: string; text: string }[] {
+    const unwell = (names: Iterable<string>): string[] =>
+      [...names].filter((name) => name !== node && !this.isReady(name));
+    return [...this.groups].filter(([, acceptors]) =>
+      acceptors.includes(node) && unwell(acceptors).length > 0 &&
+      2 * (acceptors.length - 1 - unwell(acceptors).length) <= acceptors.length
+    ).map(([group, acceptors]) => ({
+      kind: "quorum-at-risk",
+      text: `group ${group} would lose its quorum: ${unwell(acceptors).join(", ")} is away`,
+    }));
+  }
+
   #namesIn(region: string): string[] {
     return [...this.members].flatMap(([name, member]) => member.region === region ? [name] : []);
   }
@@ -327,7 +347,7 @@ export class Fleet implements Driver, Records {
     const regions = new Set([...this.members.values()].map(({ region }) => region));
     return {
       version: this.version,
-      pending: this.pending,
+      pending: [],
       nodes: [...this.members].map(([name, member]) => ({
         name,
         ...member,

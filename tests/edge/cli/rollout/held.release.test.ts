@@ -1,72 +1,69 @@
-/** Deployments that an earlier release has generated and started. */
+/** Deployments that 0.5.0 has generated and started. */
 import { expect } from "bun:test";
 import { readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { currentLevel } from "../../../../services/call/levels/command_levels.ts";
 import { needsRelease, OlderRelease } from "../../../harness/older_release.ts";
-import { peerReleases } from "../../../upgrade/kit.ts";
 import { bring, newFolder, runHere } from "../deploy/kit.ts";
 import { Machine, withMachine } from "../deploy/machine.ts";
 import { Operator } from "../deploy/operator.ts";
 
-const release = "a419f3e2";
+const release = "604251765";
 const withRelease = OlderRelease.exists(release) ? withMachine : needsRelease(release);
 
-for (const { version, commit, level } of peerReleases) {
-  withRelease(
-    `an upgrade from ${version} is held, interrupted, rolled back and finished`,
-    async () => {
-      await using older = await OlderRelease.of(commit);
-      await using machine = await Machine.make();
-      const cwd = newFolder();
-      try {
-        const [written, directory] = [join(cwd, "deploy/systemd"), "/root/deploy"];
-        runHere([...older.command, "deploy", "systemd"], { cwd });
-        older.compile(join(written, "old"));
-        bring(machine, written, directory);
-        machine.write(
-          "/usr/local/bin/systemctl",
-          readFileSync(join(import.meta.dir, "../deploy/systemctl.sh"), "utf8"),
-          0o755,
-        );
-        const run = async (script: string, code: number = 0): Promise<string> => {
-          const done = await machine.run(script, { directory });
-          expect(done.code, `${script}: ${done.stdout}${done.stderr}`).toBe(code);
-          return done.stdout + done.stderr;
-        };
-        const status = async (): Promise<unknown> => JSON.parse(await run("sh cli.sh status --ndjson"));
-        await run("mv carillon new && ln old carillon && sh up.sh");
+withRelease(
+  "an upgrade from 0.5.0 is held, interrupted, rolled back and finished",
+  async () => {
+    await using older = await OlderRelease.of(release);
+    await using machine = await Machine.make();
+    const cwd = newFolder();
+    try {
+      const [written, directory] = [join(cwd, "deploy/systemd"), "/root/deploy"];
+      runHere([...older.command, "deploy", "systemd"], { cwd });
+      older.compile(join(written, "old"));
+      bring(machine, written, directory);
+      machine.write(
+        "/usr/local/bin/systemctl",
+        readFileSync(join(import.meta.dir, "../deploy/systemctl.sh"), "utf8"),
+        0o755,
+      );
+      const run = async (script: string, code: number = 0): Promise<string> => {
+        const done = await machine.run(script, { directory });
+        expect(done.code, `${script}: ${done.stdout}${done.stderr}`).toBe(code);
+        return done.stdout + done.stderr;
+      };
+      const status = async (): Promise<unknown> => JSON.parse(await run("sh cli.sh status --ndjson"));
+      await run("mv carillon new && ln old carillon && sh up.sh");
 
-        await run(
-          "ln -f new carillon; sh up.sh --hold >said & until grep -q ^installing said; do kill -0 $! || exit; sleep 0.1; done; kill $!; wait $!",
-          130,
-        );
-        expect(await run("ls /run")).not.toContain(".rollout");
-        expect(await run("sh up.sh && sh cli.sh kv put during kept")).toContain(
-          `held at command level ${level}`,
-        );
-        expect(await status()).toMatchObject({ commandLevel: level, heldLevel: level });
+      await run(
+        "ln -f new carillon; sh up.sh --hold >said & until grep -q ^installing said; do kill -0 $! || exit; sleep 0.1; done; kill $!; wait $!",
+        130,
+      );
+      expect(await run("ls /run")).not.toContain(".rollout");
+      expect(await run("sh up.sh && sh cli.sh kv put during kept")).toContain(
+        "held at command level 6",
+      );
+      expect(await status()).toMatchObject({ commandLevel: 6, heldLevel: 6 });
 
-        await run("ln -f old carillon && sh up.sh");
-        expect(await status()).toMatchObject({ version });
-        expect(await run("sh cli.sh kv get during")).toBe("kept");
+      await run("ln -f old carillon && sh up.sh");
+      expect(await status()).toMatchObject({ version: "0.5.0" });
+      expect(await run("sh cli.sh kv get during")).toBe("kept");
 
-        expect(await run("ln -f new carillon && sh up.sh && ./carillon rollout finish")).toContain(
-          `all nodes have command level ${currentLevel}`,
-        );
-        expect(await run("ln -f old carillon && sh up.sh", 2)).toContain("too old");
-        await run("cmp new /usr/local/bin/carillon");
-      } finally {
-        rmSync(cwd, { recursive: true, force: true });
-      }
-    },
-    400_000,
-  );
-}
+      expect(await run("ln -f new carillon && sh up.sh && ./carillon rollout finish")).toContain(
+        `all nodes have command level ${currentLevel}`,
+      );
+      expect(await run("ln -f old carillon && sh up.sh", 2)).toContain("too old");
+      await run("cmp new /usr/local/bin/carillon");
+    } finally {
+      rmSync(cwd, { recursive: true, force: true });
+    }
+  },
+  400_000,
+);
 
 type Run = (script: string) => Promise<string>;
 
-/** A deployment of 0.2.0 in `d`, with a backup in `saved`. In scripts, `carillon` is this release. */
+/** A deployment of 0.5.0 in `d`, with a backup in `saved`. In scripts, `carillon` is this release. */
 async function installed(machine: Machine, platform: string, flags: string): Promise<Run> {
   await using older = await OlderRelease.of(release);
   older.compile(join(older.directory, "old"));
@@ -79,15 +76,6 @@ async function installed(machine: Machine, platform: string, flags: string): Pro
 }
 
 const twoRegions = "--regions fra,sin --nodes-per-region 1";
-const loseSin = "(cd d; docker compose rm --stop --force sin-1); docker volume rm sin-1";
-const restore = "carillon rollout restore --dir d --region sin --from saved --yes --wait 90s";
-
-/** Loses sin, and follows the advice of the refused restore. */
-async function expectWayOut(run: Run): Promise<void> {
-  await run(`${loseSin}; until sh d/cli.sh recover 2>&1 | grep -q sin-1; do sleep 1; done`);
-  const [, upgrade, recover] = /run "(.*?)".*\n *try: (.*)/.exec(await run(`! ${restore}`))!;
-  expect(await run(`${recover}; ${upgrade}; ${restore}; sh d/cli.sh kv get sin/a`)).toEndWith("kept");
-}
 
 withRelease(
   "Compose: a held upgrade is reverted and rolled back",
@@ -98,28 +86,25 @@ withRelease(
       "fra-1 is back on its previous files",
     );
     expect(await run("sed -i s#/none.key#/tls.key# d/carillon.toml; sh d/up.sh --hold")).toContain(
-      "held at command level 3",
+      "held at command level 6",
     );
-    expect(await run("cp old d/carillon; sh d/up.sh; sh d/cli.sh --version")).toEndWith("0.2.0\n");
+    expect(await run("cp old d/carillon; sh d/up.sh; sh d/cli.sh --version")).toEndWith("0.5.0\n");
   },
   600_000,
 );
 
-withRelease("Compose: a region that is lost during a hold is restored by the printed steps", async () => {
+withRelease("Compose: a region that is lost during a hold is restored", async () => {
   await using machine = await Machine.make();
   const run = await installed(machine, "compose", twoRegions);
   await run("sh d/up.sh --hold");
-  await expectWayOut(run);
-  expect(await run("cp old d/carillon; ! sh d/up.sh")).toContain("too old");
+  await run(`(cd d; docker compose rm --stop --force sin-1); docker volume rm sin-1
+    until sh d/cli.sh recover 2>&1 | grep -q sin-1; do sleep 1; done`);
+  const restore = "carillon rollout restore --dir d --region sin --from saved --yes --wait 90s";
+  expect(await run(`${restore}; sh d/cli.sh kv get sin/a`)).toEndWith("kept");
+  expect(await run("carillon rollout finish --dir d; cp old d/carillon; ! sh d/up.sh")).toContain("too old");
   // In the stand-in, every image has the machine's executable.
   await run("mv old /usr/local/bin/carillon; carillon deploy compose --out d --image own:stable --force");
   expect(await run("! sh d/up.sh")).toContain("the image own:stable: it is too old");
-}, 600_000);
-
-withRelease("Compose: a region of 0.2.0 is restored by the printed steps", async () => {
-  await using machine = await Machine.make();
-  const run = await installed(machine, "compose", twoRegions);
-  await expectWayOut(run);
 }, 600_000);
 
 for (const platform of ["docker", "fly"]) {
@@ -131,9 +116,9 @@ for (const platform of ["docker", "fly"]) {
       0o755,
     );
     const run = await installed(machine, platform, "--name c --nodes localhost --regions fra");
-    const finish = /held at command level 3.* run: (.*)/.exec(await run("sh d/up.sh --hold"))![1];
+    const finish = /held at command level 6.* run: (.*)/.exec(await run("sh d/up.sh --hold"))![1];
     expect(await run("cp old d/carillon; sh d/up.sh; sh d/cli.sh status --ndjson")).toContain(
-      '"version":"0.2.0"',
+      '"version":"0.5.0"',
     );
     expect(await run(`cp new/carillon d; sh d/up.sh; ${finish}`)).toMatch(
       new RegExp(`held at.*all nodes have command level ${currentLevel}`, "s"),

@@ -93,7 +93,7 @@ class Team {
     });
   }
 
-  /** As 0.2.0 does it, without a receipt. */
+  /** Without a receipt. */
   install(directory: string, chosen = nodes): void {
     for (const node of chosen) {
       for (const path of [config, token, s3]) {
@@ -191,18 +191,11 @@ test.each([true, false])(
   },
 );
 
-test("nodes of 0.2.0 accept changed settings, but another secret only on request", async () => {
+test("nodes without a receipt accept changed settings, but another secret only on request", async () => {
   const team = new Team();
   team.install(team.mine);
   await expect(team.up(edit(copyOf(team.mine), { [token]: "older" }))).rejects.toThrow(unseen(token));
   await team.up(edit(team.mine, setting(2)));
-});
-
-test("a rollback by the executable of 0.2.0 does not stop the next upgrade", async () => {
-  const { team, mine } = await started();
-  await team.up(edit(mine, setting(2)));
-  team.install(edit(mine, setting(1)));
-  await team.up(edit(mine, setting(3)));
 });
 
 test("a node that has missed a rotation is put back without the revoked token", async () => {
@@ -328,7 +321,9 @@ test("a root token in UTF-16 is refused before a node gets it", async () => {
   await team.up(team.mine);
   for (const text of ["\ufeffnew\r\n", "unmarked"]) {
     writeFileSync(join(team.mine, token), Buffer.from(text, "utf16le"));
-    await expect(team.up(team.mine)).rejects.toThrow(/token: it is UTF-16.*as UTF-8. No node was changed/);
+    await expect(team.up(team.mine)).rejects.toThrow(
+      /token: it is (UTF-16|not UTF-8 text); save it as UTF-8. No node was changed/,
+    );
   }
   expect(textOf(team.files.get(nodes[0]!)!.get(token))).toBe("leaked");
   await team.up(edit(team.mine, { [token]: "new\r\n" }));
