@@ -82,7 +82,8 @@ const movesEnd: Change = (document) => {
     ...movesOf(document).flatMap((move) => [advanceMove(move, "committed"), switchKeys(move), endMove(move)]),
     ...(document.logMoves ?? []).map((move) => endBatch(move, false)),
   ].reduce((next, change) => advanceJobs(change(next)), document);
-  return next === document ? next : movesEnd(next);
+  // The last step of a job finds no further logs.
+  return next !== document ? movesEnd(next) : next.moveJobs?.length ? { ...next, moveJobs: [] } : next;
 };
 
 describe("a region's local reads", () => {

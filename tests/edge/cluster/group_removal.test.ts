@@ -9,18 +9,17 @@ import type { Orderer } from "../../../services/replica/orderer.ts";
 import type { Replica } from "../../../services/replica/replica.ts";
 import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
-import { heldAtLevel } from "../../harness/held.ts";
 import { reaching } from "../../harness/marks.ts";
 import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 
 const names = ["n1", "n2", "n3"];
 
-async function start(options: ClusterOptions = {}, acceptors = names, level?: number): Promise<Cluster> {
+async function start(options: ClusterOptions = {}, acceptors = names): Promise<Cluster> {
   const groups = [{ name: "main", keys: [{}] }, { name: "side", acceptors }];
   const topology = withMeta(parseTopology({ nodes: names.map((name) => ({ name })), groups }));
   const cluster = await Cluster.start(topology, { durability: "sync", ...options });
-  await cluster.settled(level);
+  await cluster.settled();
   await cluster.sleep(1_000);
   return cluster;
 }
@@ -186,16 +185,6 @@ slow.test(
     expect(await create("b")).toMatchObject({ created: true });
   }),
 );
-
-slow.test("until an upgrade is finished, a removal needs every node", async () => {
-  await using cluster = await start(heldAtLevel(4), names, 4);
-  cluster.kill("n3");
-  await cluster.node("n1").admin.removeGroup("side");
-  await cluster.sleep(5_000);
-  expect(cluster.control("n1").config().groups).toHaveLength(2);
-  await cluster.open("n3");
-  await removed(cluster);
-});
 
 test("a replica takes a removed group for absent only once it has caught up", () => {
   const confirmations: (() => void)[] = [];

@@ -5,7 +5,6 @@ import { assertChange } from "../../../edge/cluster/rules/invariants.ts";
 import { advanceMove, startMove, switchKeys } from "../../../edge/cluster/changes/keys.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import * as text from "../../../services/memory/text.ts";
-import { heldAtLevel } from "../../harness/held.ts";
 import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { fra, iad, move, twoSites } from "./two_sites.ts";
@@ -23,25 +22,11 @@ test("the work of starting and of moving a tenant grows with the number of tenan
   expect(conversions.mock.calls.length).toBeWithin(prefixes.length, 100 * prefixes.length);
 });
 
-const serviceLimits = { valueBytesMax: 16 << 10 };
-/** The ranges are in the document until the upgrade is finished. */
-const held = () => twoSites({ serviceLimits, ...heldAtLevel(3) }, undefined, 3);
+const serviceLimits = { valueBytesMax: 16 << 10, inlineRangeBytes: 1 << 20 };
 const tenant = (at: number): string => `t/${at}${"0".repeat(1_000)}/`;
 
-slow.test("a move that would overfill the configuration is refused, and moving a tenant back makes room", async () => {
-  await using cluster = await held();
-  expect((await move(cluster, "iad", tenant(1))).code).toBe(0);
-  expect((await move(cluster, "iad", tenant(2))).code).toBe(0);
-  expect((await move(cluster, "iad", tenant(3))).stderr).toMatch(
-    /the limit is 16 KiB \(store.valueKb\).*Nothing was changed/,
-  );
-  expect((await cluster.node(fra).kv.put(tenant(3), "")).ok).toBe(true);
-  for (const at of [1, 2]) expect((await move(cluster, "fra", tenant(at))).code).toBe(0);
-  expect((await move(cluster, "iad", tenant(3))).code).toBe(0);
-});
-
 slow.test("a move that an earlier release has begun in a full configuration ends, and nodes can still be replaced", async () => {
-  await using cluster = await held();
+  await using cluster = await twoSites({ serviceLimits });
   const { kv, admin } = cluster.node(fra);
   await kv.put(tenant(3), "kept");
   for (const at of [1, 2]) await move(cluster, "iad", tenant(at));

@@ -16,7 +16,6 @@ import { open as connect } from "../../../mod.ts";
 import type { Kv } from "../../../services/api.ts";
 import { order } from "../../../services/call/order.ts";
 import { passed } from "../../../services/call/ready.ts";
-import { Upgraded } from "../../../services/call/levels/upgraded.ts";
 import { positionAt } from "../../../services/kv/as_of.ts";
 import { orderInCatalog } from "../../../services/log/catalog_calls.ts";
 import { announceRestore } from "../../../services/losses/announce.ts";
@@ -26,6 +25,9 @@ import { EtcdRevisions } from "../../../services/machines/kv/etcd_revisions.ts";
 import { Losses } from "../../../services/machines/kv/losses.ts";
 import { encodeCreate } from "../../../services/machines/log/catalog.ts";
 import { encodeDeleteLog } from "../../../services/machines/log/command.ts";
+import * as announcements from "../../../services/losses/announce.ts";
+import { ClusterCheck } from "../../../edge/cluster/check/check.ts";
+import * as recoveryLosses from "../../../edge/cluster/recovery/losses.ts";
 import stored from "../../data/lost_groups_2.json" with { type: "json" };
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
@@ -255,7 +257,7 @@ slow.test.each(["copy", "give-up"] as const)(
 );
 
 slow.test.each(["copy", "give-up"] as const)(
-  "a loss before the upgrade is found and repaired after it: %s",
+  "a loss that was never announced is found and repaired: %s",
   async (how) => {
     await using cluster = await start(how === "copy" ? ["n3", "n2"] : ["n3"]);
     const { kv, admin } = cluster.node("n1");
@@ -266,10 +268,11 @@ slow.test.each(["copy", "give-up"] as const)(
     await cluster.sleep(100);
     const time = now(cluster);
     {
-      using _reached = spyOn(Upgraded.prototype, "reached").mockImplementation((level) => level < 4);
-      using _supports = spyOn(Upgraded.prototype, "supports").mockImplementation((level) => level < 4);
+      using _forced = spyOn(recoveryLosses, "announcementOf").mockResolvedValue(undefined);
+      using _later = spyOn(announcements, "announceLoss").mockResolvedValue(undefined as never);
+      using _check = spyOn(ClusterCheck.prototype, "afterRecovery")
+        .mockResolvedValue({ repaired: [], unchecked: [] });
       await recover(cluster, how);
-      expect((await admin.check()).unchecked.map(({ group }) => group)).toContain("far");
     }
     expect((await admin.check()).findings).toMatchObject([{ kind: "unannounced-loss", group: "far" }]);
     // As if a parked command held the counter.

@@ -9,9 +9,8 @@ const newCluster = closedAfterEach(afterEach);
 test("beside an older node, a command is not proposed if the check of its level refuses it", async () => {
   const { kv } = newCluster({}).services[0]!;
   const refusal = new CarillonError("joining", "Cannot write yet: n2 must be upgraded first");
-  using _reached = spyOn(Upgraded.prototype, "reached").mockImplementation((level) => level <= 2);
   await kv.put("a", "kept");
-  using _check = spyOn(Upgraded.prototype, "check").mockImplementation(() => Promise.reject(refusal));
+  using _check = spyOn(Upgraded.prototype, "checkBase").mockImplementation(() => Promise.reject(refusal));
   await expect(kv.put("a", "new")).rejects.toMatchObject({ code: "joining" });
   expect((await kv.get("a"))?.text()).toBe("kept");
 });
