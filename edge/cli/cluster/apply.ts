@@ -1,6 +1,6 @@
 /** carillon config apply: carries out what an edited file specifies, as the commands that an operator would type. */
 import { CarillonError } from "../../../core/errors.ts";
-import { errorFrom, extended } from "../../../core/reasons.ts";
+import { errorFrom, extended, reworded } from "../../../core/reasons.ts";
 import type { ClusterConfig } from "../../admin/api.ts";
 import { quoted } from "../../cluster/document/refusals.ts";
 import type { Config } from "../../config.ts";
@@ -25,7 +25,11 @@ const unchanged = ". Nothing was changed";
 export async function apply(call: Call): Promise<number> {
   const { output, environment } = call;
   const path = call.operands[0] ?? (environment.CARILLON_CONFIG || "carillon.toml");
-  const sources = await sourcesOf(silent(call, { ...call, flags: new Map([["config", path]]) }));
+  const sources = await sourcesOf(silent(call, { ...call, flags: new Map([["config", path]]) })).catch(
+    (error: CarillonError) => {
+      throw reworded(error, { next: "carillon config apply --help" });
+    },
+  );
   const file = loadAsNode(sources.file!);
   const { config, plan } = await compare(call, path, file);
   const steps = plan.steps.flatMap(({ commands }) => commands);
