@@ -130,7 +130,7 @@ async function sendOnce<T>(context: Context, command: Command, parts: number): P
   try {
     for (let waitMs = keyInUseMs;; waitMs = Math.min(2 * waitMs, keyInUseMsMax)) {
       const token = resendsOf(options)?.token;
-      const since = token === undefined ? undefined : await resentSince(context, command, key, token);
+      const since = token === undefined ? undefined : resentSince(context, command, key, token);
       const freed = keyFreed(context, command, key);
       if (freed !== null) await freed;
       refuseBlocked(context, command.groups ?? [group], service, bytes, what);

@@ -18,7 +18,6 @@ import { kvOperations } from "../operations/kv.ts";
 import { consumerOperations, logOperations } from "../operations/log.ts";
 import { type Operation, optionsIn, runOn } from "../operations/operation.ts";
 import { parseJobOptions } from "../queue/times.ts";
-import { requireSupport } from "../txn/renewals.ts";
 import { reads, type Step, writes } from "../txn/steps.ts";
 import { Transaction } from "./txn/txn.ts";
 import { checkRanges } from "./txn/unclear_ranges.ts";
@@ -63,21 +62,18 @@ export function forward(context: Context, call: Call, groups: readonly GroupId[]
     }
     case "steps": {
       const steps = args[0] as Step[];
-      const commit = (): Promise<unknown> => send(txnCall, { args: { steps, action: what() }, passed });
-      const run = (): Promise<unknown> => requireSupport(context, steps, options)?.then(commit) ?? commit();
+      const run = (): Promise<unknown> => send(txnCall, { args: { steps, action: what() }, passed });
       // A replica of 0.5.0 does not check the ranges.
       return checkRanges(context, steps, options)?.then(run) ?? run();
     }
     default: {
       const method = operation.scope === "catalog" ? listMethod : operation.method;
       const plain: JobOptions = portableOptions(operation, options);
-      const run = (): Promise<unknown> => send(methodCall, { subject, method, args: [...args, plain] });
-      if (plain.dueAt === undefined && plain.id === undefined || !("dueAt" in operation.options)) {
-        return run();
+      // A date cannot be sent.
+      if ("dueAt" in operation.options && (plain.dueAt !== undefined || plain.id !== undefined)) {
+        Object.assign(plain, parseJobOptions(plain));
       }
-      // A date cannot be sent, and a replica of an earlier release would ignore both options.
-      Object.assign(plain, parseJobOptions(plain));
-      return context.upgraded.check(what, options, 5)?.then(run) ?? run();
+      return send(methodCall, { subject, method, args: [...args, plain] });
     }
   }
 }

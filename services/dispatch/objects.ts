@@ -28,8 +28,6 @@ import { InvokedKv, kvOperations } from "../operations/kv.ts";
 import { InvokedConsumer, InvokedLog } from "../operations/log.ts";
 import { type Invoker, Runner, runOn } from "../operations/operation.ts";
 import { consume, type WorkerHost } from "../queue/consume.ts";
-import { supportedSettlement } from "../queue/level.ts";
-import { needsLevel6 } from "../queue/older_settlement.ts";
 import { takeRemotely } from "../queue/remote_take.ts";
 import { work, type WorkerCalls } from "../queue/worker.ts";
 import { tail } from "./gather/tail.ts";
@@ -227,12 +225,6 @@ class DispatchedConsumer extends InvokedConsumer {
     const taken = await this.#take(options);
     for (const job of taken.jobs) Object.assign(job, { log: this.#log, consumer: this.name });
     return taken;
-  }
-
-  override settle(settlement: api.Settlement): Promise<api.Settled> {
-    if (!this.#context.peers.isNeeded || !needsLevel6(settlement ?? {})) return super.settle(settlement);
-    // A replica of an earlier release would ignore those jobs.
-    return supportedSettlement(this.#context, settlement).then((supported) => super.settle(supported));
   }
 
   #take(options?: api.TakeOptions): Promise<api.Taken> {

@@ -18,7 +18,7 @@ import { toBase64Url } from "../memory/text.ts";
 import { queueService } from "../machines/command.ts";
 import { encodeAppend, generationOf, type Homed, plainName } from "../machines/log/command.ts";
 import type { StoredRecord } from "../machines/log/tail_run.ts";
-import { deadLettersOf, type Disposition, encodeSettle, opSettleV3 } from "../machines/queue/command.ts";
+import { deadLettersOf, type Disposition, encodeSettle } from "../machines/queue/command.ts";
 import { failureOf, formatJobId, type JobId, type JobIdentity, namesOf } from "./job.ts";
 import { jobKeys } from "./job_key.ts";
 import type { DeadLetterLog } from "./options.ts";
@@ -54,7 +54,6 @@ export async function orderSettlement(
         consumer,
         failures?.name ?? "",
         home === (failures?.home ?? home) ? dispositions : [],
-        opSettleV3,
       ),
     what: () => `settle records of log "${log}"`,
     options: withoutConsistency(options),

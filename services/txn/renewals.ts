@@ -10,9 +10,8 @@ import type { Context } from "../call/context.ts";
 import { ready } from "../call/ready.ts";
 import type { KeyRange } from "../machines/keys.ts";
 import { rangeClaim } from "../machines/parking/claims.ts";
-import { isOnJob } from "../machines/txn/kinds.ts";
 import { deadlineSum, impossibleSum } from "../machines/txn/ranges.ts";
-import { type Step, what } from "./steps.ts";
+import { what } from "./steps.ts";
 
 interface Asked {
   readonly group: GroupId;
@@ -20,22 +19,6 @@ interface Asked {
   readonly unrenewedSince: Position;
   /** The replica must have the checked entries, which may be newer than `unrenewedSince`. */
   readonly after: Position;
-}
-
-/** Throws `joining` if a node of an earlier release might ignore such a check or `keepTtl`, or misread a step on a job. */
-export function requireSupport(
-  { upgraded }: Context,
-  steps: readonly Step[],
-  options: CallOptions | undefined,
-): Promise<void> | undefined {
-  if (upgraded.reached(5)) return undefined;
-  if (steps.some(isOnJob)) {
-    return upgraded.check(() => "delay, cancel or acknowledge a job in a transaction", options, 5);
-  }
-  if (upgraded.reached(4)) return undefined;
-  if (steps.some((step) => "keepTtl" in step)) return upgraded.check(() => "keep a TTL", options, 4);
-  if (!steps.some((step) => "unrenewedSince" in step)) return undefined;
-  return upgraded.check(() => "check for renewals", options, 4);
 }
 
 /** The sum of the range's deadlines at this node's replica, or one that fails the check if an entry may have been renewed. */

@@ -1,4 +1,5 @@
 /** One user's idempotency keys in two organizations. */
+import { recordsOf, wholeRecords } from "../harness/older_checkpoint.ts";
 import { expect, test } from "bun:test";
 import { start } from "../../core/position.ts";
 import { parseTopology } from "../../core/topology.ts";
@@ -7,7 +8,6 @@ import { IdempotencyTable } from "../../services/machines/idempotency/table.ts";
 import { DataFiles } from "../../services/machines/store/data_files.ts";
 import { withTenant } from "../../services/machines/idempotency/tenant.ts";
 import { Assembler } from "../../services/machines/restore.ts";
-import { Chunker } from "../../services/machines/snapshot.ts";
 import fixture from "../data/tenant_keys_1.json";
 import { grants, root } from "../edge/security/credentials/callers.ts";
 import { Cluster } from "../harness/cluster.ts";
@@ -50,7 +50,7 @@ test("organizations have their own keys, and no retry is applied twice after a r
   expect(entries.map((entry) => entry?.text())).toEqual(["11", "11", "21"]);
 });
 
-test("a restored table finds a retry that names no tenant, until its record is evicted", () => {
+test("a restored table finds a retry that names no tenant, until its record is evicted", async () => {
   const [table, restored] = [0, 1].map(() => new IdempotencyTable({ countMax: 2, ageMax: 10 }));
   const at = (major: number) => ({ ...start, major });
   for (const [index, letter] of ["a", "b"].entries()) {
@@ -60,7 +60,7 @@ test("a restored table finds a retry that names no tenant, until its record is e
       outcome: letter,
     });
   }
-  const bytes = new Chunker(table!.snapshot()).next(1_000)!;
+  const bytes = wholeRecords(await recordsOf(table!));
   expect(Buffer.from(bytes).toString("base64")).toBe(fixture.table);
   const loader = restored!.restore(at(2), new DataFiles());
   new Assembler(loader).add(bytes);

@@ -264,17 +264,17 @@ class Gathered<E extends Event, Args> {
 
 interface Addressed {
   readonly addressed: readonly GroupId[];
-  /** The reader handles `begun` after `"start"`. 0.2.0 would merge groups that begin at different positions, with gaps. */
-  readonly takesLaterStart?: boolean;
+  /** Without it, 0.5.0 refuses `"start"` if it has evicted messages. */
+  readonly takesLaterStart: true;
 }
 
 const messagesStream = peerStream(
   "messages",
   (context, request: GroupRequest & Addressed, signal) => {
-    const { group, addressed, after, takesLaterStart } = request;
+    const { group, addressed } = request;
     setRoom(signal, context.keySpace.streamRoom?.(signal));
     return served(
-      after === "start" && !takesLaterStart ? { ...request, after: formatPosition(start) } : request,
+      request,
       (options) =>
         openMessages(context as StreamContext, [group], addressed, { ...options, signal }, sendAway),
       (message) => (message as Arrived).byteLength,

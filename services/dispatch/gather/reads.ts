@@ -202,7 +202,6 @@ export async function linearizablePosition(
   if (untilKnown !== null) await untilKnown(what, options);
   const [group, other] = new Set(partsOf(context, ranges).map(({ group }) => group));
   if (group === undefined) return null;
-  if (!await context.upgraded.supports(3, options)) return null;
   if (other === undefined && candidate !== undefined) {
     const asked = { group, ranges, at: parseAfter(candidate) };
     if (!await context.peers.call(needsCheckCall, [group], asked, { what, options, avoidsLag: true })) {

@@ -62,7 +62,6 @@ export async function revert(
   const keys = parseReverted(range, context.limits);
   refuseNeighbours(what(), range, options);
   return await inSteps(options || {}, async (options) => {
-    await context.upgraded.check(what, limitsOf(options), 3);
     const target = { keys, isDry: Boolean(options.dryRun) };
     const progress: Progress = options.cursor === undefined
       ? {
@@ -174,8 +173,7 @@ async function step(
   options: RevertOptions,
 ): Promise<Reverted> {
   const { differences, rest } = await gather(context, { from: first, to: keys.to }, plan, limitsOf(options));
-  // A node of 0.2.0 would refuse a cursor with the mark.
-  const mark = isUntouched && !differences.some(isWrite) && context.upgraded.reached(4) ? "~" : "";
+  const mark = isUntouched && !differences.some(isWrite) ? "~" : "";
   const onConflict = (at: number): void => {
     if (isUntouched && rest === null) throw conflict(differences[at]!.key, plan);
     differences[at] = { ...differences[at]!, action: "skipped", reason: "written" };

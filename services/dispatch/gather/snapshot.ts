@@ -41,7 +41,6 @@ export async function takeSnapshot(
     throw needsTimestamps([...groups].map((id) => groupName(topology, id)));
   }
   checkStrict(context, options);
-  await context.upgraded.check(what, options, 3);
   const included = partsOf(context, optional).filter(({ group }) => groups.has(group))
     // The bounds of a share enclose the keys of other groups.
     .flatMap((share) => share.digest === undefined ? share : rangesIn(context, share.group, share).ranges)

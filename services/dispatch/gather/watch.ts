@@ -330,7 +330,6 @@ interface GroupWatch {
   /** The stream ends if some of these leave the group. */
   readonly owned: readonly Share[];
   readonly readsEntries?: boolean;
-  /** 0.2.0 ignores it. */
   readonly renewals?: boolean;
 }
 

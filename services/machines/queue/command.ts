@@ -194,7 +194,6 @@ export function encodeSettle(
   consumer: string,
   deadLetterLog: string,
   all: readonly Disposition[],
-  _op?: typeof opSettleV3,
 ): Uint8Array {
   const size = all.reduce((sum, disposition) => sum + 15 + extraBytes(disposition), 0);
   const writer = begin(opSettleV3, log, consumer, 3 + deadLetterLog.length + size);
