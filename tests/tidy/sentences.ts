@@ -41,7 +41,7 @@ export function sentenceReaders({ sources }: Tree): Violation[] {
     for (const { index } of places) {
       complain(
         lineAt(text, index),
-        "Cannot match or cut a sentence: use core/reasons.ts, or a file older_*.ts for older nodes",
+        "Cannot match or cut a sentence: use core/reasons.ts, or a folder legacy for stored messages",
       );
     }
   });
@@ -61,5 +61,5 @@ export function wholeMessages({ sources }: Tree): Violation[] {
 }
 
 function isChecked({ path }: Source): boolean {
-  return /^(core|services|edge)\//.test(path) && !/\/older_\w+\.ts$/.test(path) && path !== "core/reasons.ts";
+  return /^(core|services|edge)\//.test(path) && !path.includes("/legacy/") && path !== "core/reasons.ts";
 }

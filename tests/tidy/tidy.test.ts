@@ -108,7 +108,7 @@ describe("tidy finds", () => {
   ])("a sentence as an interface: %s", (code) => {
     const text = `/** A. */\nexport const a = ${code};\n`;
     expect(found({ "services/a.ts": text })).toHaveLength(1);
-    expect(found({ "services/older_a.ts": text })).toEqual([]);
+    expect(found({ "services/legacy/a.ts": text })).toEqual([]);
   });
 
   test("a request that a proxy may see", () => {

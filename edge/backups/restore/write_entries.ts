@@ -54,12 +54,11 @@ export async function writeEntries(
   for (let next = 0; next < entries.length; next += size) {
     const result = await retriesOn(platform)(async () => {
       const part = entries.slice(next, next + size);
-      const together = await writeTogether(carillon, bodyOf(part), options, clock).catch((error: unknown) => {
+      return await writeTogether(carillon, bodyOf(part), options, clock).catch((error: unknown) => {
         // A replica admits each forwarded entry by itself, and a busy one never has room for all.
         if (isShed(error) && size > singles) size = Math.ceil(size / 2);
         throw error;
       });
-      return together ?? await writeSingly(carillon, part, options, clock.unixMs);
     }).catch((error: unknown) => {
       if (written === 0 || !(error instanceof CarillonError)) throw error;
       throw extended(error, { remark: ` (an earlier request has written ${written} entries)` }, {
@@ -86,13 +85,12 @@ function isShed(error: unknown): boolean {
   return error instanceof CarillonError && error.code === "overloaded" && "written" in error.facts;
 }
 
-/** Returns null if the node lacks a replica of one of the groups. */
 async function writeTogether(
   carillon: Carillon,
   body: Uint8Array,
   { keep, timeoutMs = defaultTimeoutMs }: EntryOptions,
   clock: Timers,
-): Promise<Written | null> {
+): Promise<Written> {
   const stop = new AbortController();
   const { signal } = stop;
   const request = new Request("http://node/v1/kv", {
@@ -110,7 +108,6 @@ async function writeTogether(
     const response = await carillon.fetch(lendToken(request));
     const bytes = new Uint8Array(await response.arrayBuffer());
     if (response.status === 200) return JSON.parse(new TextDecoder().decode(bytes)) as Written;
-    if (response.status === 502) return null;
     throw failureOf({ status: response.status, header: (name) => response.headers.get(name) }, bytes, true);
   } catch (error) {
     if (!signal.aborted) throw error;

@@ -132,11 +132,9 @@ function ofReleases(reports: readonly Report[]): Finding[] {
   const byNode = new Map(
     reports.flatMap(({ refusals = [] }) => refusals.map((one) => [one.name, one.refusal])),
   );
-  // A refusal is one sentence with the cause, and then the steps.
-  return [...byNode.values()].map((refusal) => {
-    const [cause, ...steps] = refusal.split(". ");
-    return wrong("release", cause!, steps.join(". "));
-  });
+  return [...byNode].map(([name, refusal]) =>
+    wrong("release", `${name} is refused for its release`, refusal)
+  );
 }
 
 function ofBlocked(reports: readonly Report[]): Finding[] {

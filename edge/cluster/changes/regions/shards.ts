@@ -35,6 +35,7 @@ import {
 import { rolesOfNewShard, withRoles } from "./roles.ts";
 import { placedIn } from "../../regions/placed.ts";
 import { type Contents, planSpread } from "../../regions/spread.ts";
+import { attemptIn } from "./legacy/failed_moves.ts";
 
 export const shrinkDelayMs = 60_000;
 
@@ -108,10 +109,7 @@ export function emptyingProblem(document: ClusterDocument, policy: RegionPolicy)
   if (failure === undefined || isMoving(document, policy.emptying!)) return null;
   if (nextTarget(document, policy, []) !== undefined) return null;
   const { attempt, message } = failure;
-  // The failures that 0.3.0 has stored have only a message.
-  const reason = attempt
-    ? `${attempt.action}: ${attempt.cause}`
-    : /^Cannot (.*)\. The move was cancelled/s.exec(message)?.[1];
+  const reason = attempt ? `${attempt.action}: ${attempt.cause}` : attemptIn(message);
   return `shard ${groupName(document, policy.emptying!)} is not being emptied: it cannot ${
     reason ?? "move its data"
   }. ` +
