@@ -22,9 +22,8 @@ test("a log that has moved before is listed with the group that had it at the po
 
 test("a log that is created in a missing group during the backup, and then leaves it, is listed as missing", () =>
   inCluster(async (cluster) => {
-    // The first creation in a new cluster is slow.
-    await cluster.at(2).log("first").create({ group: "a" });
-    await cluster.at(2).log("first").delete();
+    // In a cluster's first moments, the creation would end after the position.
+    await cluster.sleep(1_000);
     // The position is 250 ms ahead.
     const [{ logs, missing }] = await Promise.all([
       backupWithoutN2(cluster, () => moveLog(cluster, "a")),

@@ -133,7 +133,7 @@ function ofReleases(reports: readonly Report[]): Finding[] {
     reports.flatMap(({ refusals = [] }) => refusals.map((one) => [one.name, one.refusal])),
   );
   return [...byNode].map(([name, refusal]) =>
-    wrong("release", `${name} is refused for its release`, refusal)
+    wrong("release", `node ${name} is refused for its release`, refusal)
   );
 }
 
