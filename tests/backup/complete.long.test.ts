@@ -216,3 +216,17 @@ test("records keep their time through two restores, an older backup and an impor
   await fifth.carillon(restore, await withoutTimes(await backupFrom(second)));
   expect(await timeIn(fifth)).toBeGreaterThan(time!);
 });
+
+test("the merge rr gets the records and consumers of a queue, and reports that it lacks the delays", async () => {
+  const backup = await backupOf(async ({ log }) => {
+    await log("jobs").create({ consumers: ["w"], retention: { records: 1 } });
+    await log("jobs").append("now");
+    await log("jobs").append("later", { delayMs: 3_600_000 });
+  });
+  await using target = await serve({ nodes: [{ name: "n1" }], merge: "rr" });
+  const { code, stderr } = await target.carillon(restore, backup);
+  expect([code > 0, stderr]).toEqual([true, expect.stringContaining("this cluster has the merge rr")]);
+  const log = target.services.log("jobs");
+  expect((await log.read()).records.map((record) => record.text())).toEqual(["now", "later"]);
+  expect(await log.consumers()).toMatchObject([{ name: "w" }]);
+});

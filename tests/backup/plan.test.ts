@@ -114,3 +114,24 @@ test("a node name that is now in another region gets no role", () => {
     'do: move all keys from "m" to group b',
   ]);
 });
+
+test("the ranges of a layout that 0.2.0 has saved may be in any order", () => {
+  const ranges = [{ to: "c" }, { from: "f", to: "h" }, { from: "m" }];
+  const groups = [{ name: "a", keys: ranges }, {
+    name: "b",
+    keys: [{ from: "c", to: "f" }, { from: "h", to: "m" }],
+  }];
+  const config = (founding: Founding) => ({
+    ...configOf(founded(...founding)),
+    pending: [],
+    pendingReasons: [],
+  });
+  const saved = savedLayout(config([{ fra: 1 }, { groups }]));
+  const reversed = { ...saved, groups: saved.groups.map((one) => ({ ...one, keys: one.keys.toReversed() })) };
+  const now = config([{ fra: 1 }, { groups: [{ name: "a", keys: [] }, { name: "b", keys: [{}] }] }]);
+  const scope = { ranges: undefined, logs: [], existingLogs: new Map(), isForced: false };
+  const [wanted, found] = [saved, reversed].map((layout) =>
+    planLayout(layout, now, scope, () => true).steps.map(({ text }) => text).toSorted()
+  );
+  expect([found, wanted!.length > 0]).toEqual([wanted!, true]);
+});

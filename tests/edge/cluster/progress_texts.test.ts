@@ -54,10 +54,17 @@ test("a region without a group has no cost of writes, and nothing that it surviv
 test("the emptying of a shard counts as stopped only once its failed move is cleaned up", () => {
   const failed: ClusterDocument = {
     ...withFields(sharded, { emptying: 2, attempt: { job: 1, ranges: 1, targets: [1] } }),
-    failedMoves: [{ kind: "keys", number: 1, job: 1, message: "" }],
+    failedMoves: [{
+      kind: "keys",
+      number: 1,
+      job: 1,
+      message: "Cannot move it: no room. The move was cancelled",
+    }],
   };
   const policy = failed.regions![0]!;
-  expect(emptyingProblem(failed, policy)).toStartWith("shard fra.2 is not being emptied");
+  expect(emptyingProblem(failed, policy)).toStartWith(
+    "shard fra.2 is not being emptied: it cannot move it: no room.",
+  );
   const openMoves = [{ ...keyMove, source: 2, target: 1, stage: "cancelled" } as const];
   expect(emptyingProblem({ ...failed, openMoves }, policy)).toBeNull();
 });
