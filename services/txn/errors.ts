@@ -45,6 +45,16 @@ export function inexact(action: string, key: string): CarillonError {
   }, { facts: { key: binaryText(key) } });
 }
 
+/** For the retry of a request that a release up to 0.1.1 has applied, and stored a rounded result for. */
+export function rounded(position: Version): CarillonError {
+  return new CarillonError(
+    "bad-request",
+    `Cannot return an exact number: ${exactRange}, and an earlier release may have rounded the result of this ` +
+      `transaction; ${applied}`,
+    { outcome: "applied", facts: { position } },
+  );
+}
+
 /** For an error that occurs after the transaction has been committed at `position`. */
 export function committed(cause: unknown, position: Version): CarillonError {
   const error = cause instanceof CarillonError

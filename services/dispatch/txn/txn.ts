@@ -33,10 +33,11 @@ import {
   needsTimestamps,
   noNumber,
   readsTooMuch,
+  rounded,
   unfit,
 } from "../../txn/errors.ts";
 import type { Done, TxnResult as Applied } from "../../machines/txn/machine.ts";
-import { numberText, parseExact } from "../../machines/txn/numbers.ts";
+import { isSafe, numberText, parseExact } from "../../machines/txn/numbers.ts";
 import { checkRanges } from "./unclear_ranges.ts";
 import { isSameType, needsLookup, placeEtcd, splitEtcd } from "./etcd.ts";
 import { headOf, type KnownHead, rules } from "../../machines/txn/updates.ts";
@@ -395,6 +396,7 @@ export class Transaction extends Steps {
     if (replies.some(({ result }) => result.kind === "done" && result.unread)) {
       throw readsTooMuch(context.limits.pageBytesMax, writes(steps) ? "applied" : "none", { position });
     }
+    if (done.some((one) => one.kind === "number" && !isSafe(one.value))) throw rounded(position);
     const results = this.#outcomes(steps, done, position);
     if (isDone && isOfFunction && !fit(results, steps)) throw forgotten();
     try {

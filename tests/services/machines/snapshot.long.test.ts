@@ -33,6 +33,7 @@ import { Chunker, type Snapshot } from "../../../services/machines/snapshot.ts";
 import { mutate } from "../../fuzz/mutate.ts";
 import { Random } from "../../fuzz/random.ts";
 import { DataFiles } from "../../../services/machines/store/data_files.ts";
+import { recordsOf, wholeRecords } from "../../harness/older_checkpoint.ts";
 import { drained, feed, Holder, joined, Shelf } from "./store/kit.ts";
 
 const at = (major: number): Position => ({ major, group: 1, minor: 0 });
@@ -186,9 +187,19 @@ function catalog(): Subject {
 }
 
 function idempotency(): Subject {
-  const table = new IdempotencyTable({ countMax: 30, ageMax: 60 });
+  const holder = new Holder(
+    0,
+    (files) =>
+      Object.assign(new IdempotencyTable({ countMax: 30, ageMax: 60 }, 0, files), {
+        apply: () => null,
+        digest: () => "",
+      }),
+    shelf,
+  );
+  const table = holder.machine;
   return {
-    ...plain(table),
+    snapshot: (position) => holder.snapshot(position),
+    restore: (...args) => holder.restore(...args),
     digest() {
       const hash = new Hash();
       table.addTo(hash);
@@ -202,6 +213,7 @@ function idempotency(): Subject {
         position,
         outcome: "\xff".repeat(random.below(20)),
       });
+      holder.files.settle();
     },
   };
 }
@@ -304,8 +316,8 @@ test.each(Object.entries(kinds))("one-byte chunks produce the same state (%s)", 
 
 /** The version, the data file list with its section head, and the sizes of the last file and its first item. */
 const firstItemAt = 1 + 3 + 18 + 4 + 4;
-/** The section of the machine, and the end. */
-const machineBytes = 3 + 24 + 1;
+/** The sections of the machine and of its history, and the end. */
+const machineBytes = 3 + 24 + 89 + 1;
 
 test("no chunk is larger than requested, and a partly streamed value keeps its old content", () => {
   const holder = kvHolder(8 << 20);
@@ -450,7 +462,7 @@ test.each(Object.entries(kinds))(
   20_000,
 );
 
-test("impossible positions and counts are reported as corrupt", () => {
+test("impossible positions and counts are reported as corrupt", async () => {
   const refused = (subject: Pick<Subject, "restore">, position: number, bytes: Uint8Array) => {
     expect(() => subject.restore(at(position), bytes, () => 1_000)).toThrow("Cannot restore a checkpoint: ");
   };
@@ -470,7 +482,8 @@ test("impossible positions and counts are reported as corrupt", () => {
   for (let n = 1; n <= 20; n++) {
     many!.keep(`${n}`, { fingerprint: "0123456789abcdef", position: at(n), outcome: "" });
   }
-  refused(plain(few!), 20, drained(new Chunker(many!.snapshot()), 1 << 20));
+  refused(plain(few!), 20, wholeRecords(await recordsOf(many!)));
+  refused(plain(many!), 19, wholeRecords(await recordsOf(many!)));
   const again = new RepeatedPositions(100);
   for (let n = 1; n <= 20; n++) again.add(at(n));
   refused(plain(new RepeatedPositions(10)), 20, drained(new Chunker(again.snapshot()), 1 << 20));
@@ -478,6 +491,7 @@ test("impossible positions and counts are reported as corrupt", () => {
   for (const [major, key] of [[1, "a"], [2, "b"]] as const) {
     holder.apply(at(major), encodePut(key, "", new Uint8Array(3), "always"));
   }
+  Object.assign(holder.machine, { snapshotHistory: undefined });
   const twice = drained(holder.snapshot(at(2)), 1_000);
   kvHolder().restore(at(2), twice, () => 9);
   twice[twice.lastIndexOf("b".charCodeAt(0))] = "a".charCodeAt(0);

@@ -4,6 +4,7 @@ import { noTimes } from "../../../core/timekeeper.ts";
 import { forgottenMax, forgottenOf } from "../../../services/machines/queue/forgotten.ts";
 import { queueOf } from "../../../services/queue/backup.ts";
 import { failure } from "../../harness/failure.ts";
+import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { moveLog, startQueue } from "./job_kit.ts";
 
@@ -67,6 +68,7 @@ test("the log remembers forgotten names through a restart and a move, and only a
   await cluster.stop("us1");
   await cluster.open("us1");
   await cluster.settled();
+  await until("eu1 reaches us1", () => log.info().then(() => true, () => false));
 
   await log.append("finished");
   expect(await failure(take())).toMatchObject(refusal);
