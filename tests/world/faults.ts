@@ -276,7 +276,9 @@ export class Faults {
       case "black-out":
         this.dataLoss.losingPower([...machines.values()]);
         for (const each of machines.values()) this.#world.crash(each, "power");
-        [...machines.values()].forEach((each, index) => this.startLater(each, fault.downMs[index]!));
+        [...machines.values()].forEach((each, index) =>
+          this.startLater(each, fault.downMs[index % fault.downMs.length]!)
+        );
         return;
       case "pause":
         if (machine.paused) return;

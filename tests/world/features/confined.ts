@@ -10,7 +10,14 @@ export const confined: Feature = {
   traits: ["peers"],
   leastMs: 3_000,
   excludes: {
-    "they strike all nodes": ["black-out", "clocks-back", "write-loss", "bad-network", "host-outages"],
+    "they strike all nodes": [
+      "black-out",
+      "legacy-commit",
+      "clocks-back",
+      "write-loss",
+      "bad-network",
+      "host-outages",
+    ],
     "a step chooses their victim": ["at-step", "repairs"],
   },
   apply(plan, prng) {

@@ -105,7 +105,11 @@ export const settings: readonly Feature[] = [
     needs: ["transfers"],
     favours: ["counts", "messages", "hasty"],
     excludes: {
-      "these move data by themselves, and nothing moves before the restart": ["placements", "shards"],
+      "these move data by themselves, and nothing moves before the restart": [
+        "placements",
+        "shards",
+        "edited-files",
+      ],
       "the restart must keep the journals": ["async", "diskless"],
     },
     apply(plan, prng) {
@@ -245,6 +249,7 @@ export const settings: readonly Feature[] = [
     chance: 0.3,
     excludes: {
       "unmarked-retries": [
+        "legacy-commit",
         "bank",
         "catalog",
         "independence",
