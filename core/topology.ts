@@ -53,7 +53,7 @@ export interface GroupSpec extends Quorums {
   readonly next?: NextLearners;
   /**
    * The nodes that should hold a read lease; the group's log names those that do. Each is among `learners` or
-   * `next.learners`, and can hold one only once it is among `learners`. Absent if there are none. Needs command level 3.
+   * `next.learners`, and can hold one only once it is among `learners`. Absent if there are none.
    */
   readonly leaseHolders?: readonly NodeId[];
   /** The group has yet to begin, so it gets no data and may be replaced. */

@@ -153,7 +153,6 @@ export class Forced {
   /** Call before the heartbeat's probe of this group. */
   onProbe(from: NodeId, heartbeat: Heartbeat): void {
     const { id, spec, history, context } = this.#group;
-    // 0.3.0 announces its epoch only with probes.
     if (this.#read("forced", heartbeat) === undefined) this.forget(from);
     const own = this.#epoch?.number;
     if (own === undefined || !spec.members.includes(from)) return;

@@ -203,9 +203,10 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
       await control(options).recovery.finishRecovery(lost, options?.giveUp, options?.restoring),
     abandonRecovery: async (options) => await control(options).recovery.abandonRecovery(),
     check: async (options) => await control(options).check(),
-    announceRestore: async (options) => ({
-      announced: await control(options).announceRestore(options?.replaces),
-    }),
+    async announceRestore(options) {
+      await control(options).announceRestore(options?.replaces);
+      return { announced: true };
+    },
     beginRestore: async (backup, options) => await control(options).beginRestore(backup, options?.groups),
     finishRestore: async (options) => await control(options).finishRestore(options?.groups),
     finishUpgrade: async (options) => ({

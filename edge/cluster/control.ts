@@ -55,7 +55,7 @@ export interface ControlOptions extends RecoveryOptions {
   readonly eraser?: Eraser | undefined;
   readonly erasures?: Erasing;
   readonly restores: RestoreSteps;
-  readonly announceRestore?: (options: CallOptions, replaces: boolean) => Promise<boolean>;
+  readonly announceRestore?: (options: CallOptions, replaces: boolean) => Promise<void>;
   /** Releases below it cannot read an invitation. */
   readonly commandLevel?: () => number;
   readonly finishUpgrade?: (lost: readonly string[], options: CallOptions) => Promise<number>;
@@ -299,9 +299,9 @@ export class ClusterControl {
     return await finishUpgrade?.(lost, carrying({ ...signal && { signal } }, effects)) ?? currentLevel;
   }
 
-  async announceRestore(replaces = false): Promise<boolean> {
+  async announceRestore(replaces = false): Promise<void> {
     const { announceRestore, effects, signal } = this.#options;
-    return await announceRestore?.(carrying({ ...signal && { signal } }, effects), replaces) ?? false;
+    await announceRestore?.(carrying({ ...signal && { signal } }, effects), replaces);
   }
 
   async beginRestore(backup: string, names?: readonly string[]): Promise<ClusterConfig> {

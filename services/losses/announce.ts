@@ -30,10 +30,10 @@ export async function announceRestore(
   context: Context,
   options?: CallOptions,
   replaces = false,
-): Promise<true> {
+): Promise<void> {
   const { groups, order } = context.orderer.topology;
   // Under `rr`, there are no times, and every history has the same positions.
-  if (order.merge !== "ts") return true;
+  if (order.merge !== "ts") return;
   const ids = groups.filter(({ spans }) => spans.length === 0).map(({ id }) => id);
   const calling = { what: () => "announce the restore", options, avoidsLag: true };
   const firsts = replaces ? [] : await Promise.all(
@@ -43,7 +43,6 @@ export async function announceRestore(
   const until = first === undefined ? start : { major: first.major - 1, group: 0xffff, minor: 0xff };
   const loss = { cause: "restore", epoch: 0, since: start, until, revision: 0 } as const;
   await Promise.all(ids.map((group) => announce(context, group, loss, options)));
-  return true;
 }
 
 async function announce(context: Context, group: GroupId, loss: Loss, options?: CallOptions): Promise<void> {

@@ -3,10 +3,7 @@ import { currentLevel } from "../../../services/call/levels/command_levels.ts";
 import { matchesIn } from "../../runtime/subprocess.ts";
 import { isThere, joinPath } from "../../runtime/system.ts";
 import { version } from "../../version.ts";
-import type { Call } from "../command.ts";
 import { imageIn, kustomizedImage } from "./kept_image.ts";
-
-const shardsLevel = 4;
 
 export interface Release {
   /** The path of the executable, or the image. */
@@ -32,21 +29,6 @@ export async function releaseIn(directory: string, ask: AskImage): Promise<Relea
     Number(text.at(-1)) || 1
   );
   return levels.length === 0 ? null : { name: path, level: Math.max(...levels), version: versionIn(banner) };
-}
-
-/** The name of what the deployment installs, if that is known to refuse shards. */
-export async function releaseWithoutShards(call: Call, directory: string): Promise<string | null> {
-  const [image, ask] = [call.text("image"), (): Promise<null> => Promise.resolve(null)];
-  const release = await (image === undefined ? releaseIn(directory, ask) : releaseOfImage(image, ask));
-  if (release === null || release.level >= shardsLevel) return null;
-  // An image's tag may follow the operator's own numbering, so --shards has the last word.
-  if (call.text("shards") !== undefined) return null;
-  if (call.text("nodes-per-machine") !== undefined) {
-    call.fail(
-      `--nodes-per-machine needs shards, and ${release.name} is of a release without them; upgrade it first`,
-    );
-  }
-  return release.name;
 }
 
 async function releaseOfImage(image: string, ask: AskImage): Promise<Release | null> {

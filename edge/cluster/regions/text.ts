@@ -32,7 +32,7 @@ export function survivesText({ survives, survival }: Placed): string | null {
   return survivalText({ nodes, regions: region ? 1 : 0, ...survival?.quorumHost && { hosts: 0 } });
 }
 
-/** Nodes before 0.4.0 report only what is survived with all nodes up. */
+/** The result of a dry run has only what is survived with all nodes up. */
 export function survivesNowText(placed: Placed): string | null {
   return placed.survival === undefined ? survivesText(placed) : survivalText(placed.survival);
 }

@@ -8,8 +8,6 @@ import type { Heartbeat } from "../../../core/message.ts";
 import { metaId } from "../../../core/topology.ts";
 import { baseLevel } from "../../../services/call/levels/command_levels.ts";
 
-// TRANSITION
-export const clusterIdLevel = 5;
 /** A peer that has been silent for this long has stopped. */
 const silentMs: Millis = 3_000;
 

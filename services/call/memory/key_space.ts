@@ -73,7 +73,7 @@ export const stateTexts: Readonly<Record<StateKind, { readonly name: string; rea
   values: { name: "the in-memory data", remedy: "delete keys or trim logs" },
   idempotency: {
     name: "the idempotency table",
-    remedy: "finish the upgrade (carillon upgrade finish), after which it cannot be rolled back",
+    remedy: "wait until its records expire",
   },
 };
 

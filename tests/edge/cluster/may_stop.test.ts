@@ -1,6 +1,5 @@
 /** Whether nodes may stop, and the drain and removal of whole hosts. */
-import { expect, spyOn, test } from "bun:test";
-import { CarillonError } from "../../../core/errors.ts";
+import { expect, test } from "bun:test";
 import { allGroups, parseTopology } from "../../../core/topology.ts";
 import { obstacleTo } from "../../../edge/cli/rollout/quorum.ts";
 import type { Survey } from "../../../edge/cli/rollout/survey.ts";
@@ -10,7 +9,6 @@ import { nodesCalled, selectedNodes } from "../../../edge/cluster/document/selec
 import { answerTo } from "../../../edge/cluster/stop/answer.ts";
 import type { Fitness, GroupFitness } from "../../../edge/cluster/stop/report.ts";
 import { open } from "../../../mod.ts";
-import { Peers } from "../../../services/call/peers/peers.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { fake } from "../../harness/fakes.ts";
 import { slow } from "../../harness/slow.ts";
@@ -196,21 +194,6 @@ slow.test("an operator and a rollout service hosts in turn, and remove one", asy
   await cluster.open("a1", "a2");
   expect((await waiting).code).toBe(0);
 
-  {
-    const { call } = Peers.prototype;
-    using _olderPeers = spyOn(Peers.prototype, "call").mockImplementation(
-      function (this: Peers, ...given: Parameters<typeof call>) {
-        return given[0].name === "stop.fitness"
-          ? Promise.reject(new CarillonError("joining", "Cannot ask"))
-          : call.apply(this, given);
-      } as typeof call,
-    );
-    expect(await cluster.node("c1").admin.mayStop("b")).toEqual({
-      answer: "yes",
-      nodes: ["b1"],
-      reasons: [],
-    });
-  }
   cluster.machine("a1").disk.full = true;
   await until("the full disk counts", async () => {
     await cluster.node("c1").kv.put("key", "x".repeat(500_000));
