@@ -413,7 +413,7 @@ export const excuses = {
     covers:
       "Workloads that repeat a call without marking it as a resend do not run with few idempotency keys.",
     page: "reference/http.md",
-    sentence: "Without this header, or until an upgrade to 0.5.0 is finished, such a retry is applied again.",
+    sentence: "Without this header, such a retry is applied again.",
   },
 } as const satisfies Record<string, Excuse>;
 

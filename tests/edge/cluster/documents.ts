@@ -63,6 +63,7 @@ export function viewOf(
 ): NodeView {
   return fake({
     incarnation: 1,
+    subscriptions: [],
     groups: allGroups(document).map(({ id, acceptors, epoch }) => ({
       group: id,
       acceptors,

@@ -96,7 +96,11 @@ test("the coordinator spreads the votes of an existing cluster, once a node has 
     configStore,
     self: 1,
     facts: () => ({}),
-    view: () => ({ groups: [{ ...meta(), group: metaId, coordinates: 1 }], peers: [peer] }),
+    view: () => ({
+      groups: [{ ...meta(), group: metaId, coordinates: 1 }],
+      peers: [peer],
+      subscriptions: [],
+    }),
     services: { replicas: [] },
     after: (_: number, callback: () => void) => timers.push(callback),
   } as unknown as ReconcilerOptions).wake();

@@ -25,6 +25,7 @@ test("a group is removed only when this node's commands for it are answered, and
     view: () => ({
       groups: [side, { group: founded.meta.id, coordinator: 1, pendingCommands: 0 }],
       peers: [],
+      subscriptions: [],
     }),
     services: {
       replicas: [],

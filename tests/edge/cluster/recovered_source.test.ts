@@ -25,7 +25,6 @@ import {
   startLagging,
   stopCopies,
   stored,
-  syd,
 } from "./lagging.ts";
 
 /** Begins the write between the two steps of the recovery. */
@@ -115,25 +114,22 @@ slow.test("no read sees the entries that the source has handed over again", asyn
   });
 });
 
-// No recovery reaches a lost target whose nodes return.
-slow.test.each([["fra", true], ["syd", true], ["fra", false]] as const)(
-  "a watch cannot follow a repeated hand-over that an old mover trusts (to %s, which the recovery reaches: %p)",
-  async (target, isReached) => {
+slow.test(
+  "a watch cannot follow a repeated hand-over that a mover of 0.3.0 has recorded as the original",
+  async () => {
     await using cluster = await startLagging();
     const { kv, admin } = cluster.node("fra");
     await kv.put("sin/t/a", "", { ttlMs: 20_000 });
     const own = before(cluster, kvService, keys.opOwn);
     await stopCopies(cluster);
-    await admin.moveKeys(target, { prefix: "sin/t/" });
+    await admin.moveKeys("fra", { prefix: "sin/t/" });
     (await own)("lost");
     await loseSin(cluster);
-    const { upgraded, replicas } = cluster.at("iad").context;
-    if (isReached) upgraded.reached = (level) => level <= 4;
+    const { replicas } = cluster.at("iad").context;
     // The mover of 0.3.0 asks only whether the source has handed over.
     const { moves } = replicas.kv(sin).machine;
     moves.sourceOf = (move) => moves.hasHandedOver(move) ? sin : null;
     await cluster.node("iad").admin.forceRecovery(["sin"]);
-    Reflect.deleteProperty(upgraded, "reached");
     const { position: after } = await until("the group serves", () => kv.read("sin/stays").catch(() => null));
     // The source deletes it without a change in its history.
     expect(stored(cluster, sin)).toContain("sin/t/a");
@@ -141,11 +137,8 @@ slow.test.each([["fra", true], ["syd", true], ["fra", false]] as const)(
     await admin.finishRecovery(["sin"]);
     await movesEnded(cluster);
     expect(await kv.get("sin/t/a")).toBeNull();
-    // Old replicas of the source rely on the target's record.
-    const { history } = cluster.at(target === "fra" ? "fra" : "iad").context.replicas
-      .kv(target === "fra" ? fra : syd).machine;
-    expect(history.arrivals.after(start, [{ from: "sin/t/", to: "sin/t0" }]).at(-1)!.source)
-      .toBe(isReached ? null : sin);
+    const { history } = cluster.at("fra").context.replicas.kv(fra).machine;
+    expect(history.arrivals.after(start, [{ from: "sin/t/", to: "sin/t0" }]).at(-1)!.source).toBe(sin);
     const watch = kv.watch({ prefix: "sin/t/" }, { after })[Symbol.asyncIterator]();
     expect(await watch.next().then(({ value }) => value.kind, ({ code }) => code)).toBe("compacted");
   },

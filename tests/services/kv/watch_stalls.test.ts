@@ -1,10 +1,8 @@
 /** A stream that waits for an unavailable group tells its reader which group, and for which key. */
-import { expect, test } from "bun:test";
-import { open } from "../../../mod.ts";
+import { expect } from "bun:test";
 import type { Carillon, Stall, WatchRange } from "../../../services/api.ts";
 import type { Cluster } from "../../harness/cluster.ts";
 import { Started } from "../../harness/program.ts";
-import { startServer } from "../../harness/server.ts";
 import { slow } from "../../harness/slow.ts";
 import { startThreeRegions } from "../../harness/three_regions.ts";
 import { until } from "../../harness/until.ts";
@@ -116,20 +114,6 @@ slow.test("over HTTP only a request with `stalls` gets the event, and the CLI pr
     expect([text.includes("caught-up"), text.includes("stalled")]).toEqual([true, false]);
   }
   expect(program.printed.stderr).toContain('waiting for group c to decide a write of "a/w/k" (2.0 s so far)');
-});
-
-test("the client watches without `stalls` at a node that refuses the parameter", async () => {
-  await using cluster = await startThreeRegions("a");
-  await using older = await startServer((request) => {
-    const { pathname, search } = new URL(request.url);
-    const { headers, signal } = request;
-    // An unknown parameter is refused by its name.
-    if (!search.includes("stalls")) return fetch(cluster.url("a") + pathname + search, { headers, signal });
-    return fetch(`${cluster.url("a")}/v1/kv?stalls=1`);
-  });
-  await using client = await open(older.url);
-  const { keys } = follow(client, { prefix: "a/" });
-  await until("the entry arrives", () => keys.includes("a/0"));
 });
 
 slow.test("a listener names the group for which a message waits", async () => {
