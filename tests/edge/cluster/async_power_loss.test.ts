@@ -293,6 +293,26 @@ slow.test("a transaction across groups survives a power failure in one of them",
   expect(await read("m")).toBe(await read("b"));
 });
 
+slow.test("no record is appended to a log whose creation is lost", async () => {
+  await using cluster = await start(together);
+  const log = cluster.node(1).log("new");
+  const rejoin = cluster.partition([3]);
+  stall(cluster, 2);
+  await log.create({ timeoutMs: 1_000 }).catch(() => {});
+  cluster.cutPower(2);
+  cluster.machine(2).disk.slowMs = 0;
+  rejoin();
+  const reconnect = cluster.partition([1]);
+  const appending = log.append("hidden", { timeoutMs: 20_000 }).catch(() => {});
+  await cluster.open(2);
+  await until("the others continue", () => cluster.node(3).kv.put("b", "").catch(() => null), 30_000);
+  reconnect();
+  await appending;
+  await cluster.sleep(1_000);
+  const stored = cluster.at(3).context.replicas.log(1).machine.extent("new").next;
+  expect(stored).toBe(await cluster.node(3).log("new").info().then(({ next }) => next, () => 0));
+});
+
 slow.test("an election waits for the disks of a quorum", async () => {
   await using cluster = await start(together);
   const coordinator = () => cluster.at(2).context.orderer.coordinatorOf(1);
