@@ -123,16 +123,6 @@ export interface Topology {
   readonly restoredFrom?: string;
   /** Like that of a group, for all groups, including those that are added later. */
   readonly restoring?: string;
-  /**
-   * Keys that an edit of the configuration file gives to other groups. No group owns them until the edit is accepted.
-   * `isAwaited`: the node may yet refuse it, and is not ready. `isUnknown`: it has yet to find out whether there is an edit.
-   * Never stored.
-   */
-  readonly edit?: {
-    readonly ranges: readonly KeyRange[];
-    readonly isAwaited: boolean;
-    readonly isUnknown?: true;
-  };
   /** Whether acceptors may change while the cluster runs (default: no). */
   readonly changes?: boolean;
   /**
@@ -385,7 +375,7 @@ export function groupsOf(topology: Topology, node: NodeId): GroupSpec[] {
  */
 export function replaceTopology(topology: Topology, next: Topology): void {
   // These may come from the configuration file, which `next` overrides.
-  for (const field of ["restoredFrom", "restoring", "edit"]) {
+  for (const field of ["restoredFrom", "restoring"]) {
     if (!(field in next)) Reflect.deleteProperty(topology, field);
   }
   Object.assign(topology, next);

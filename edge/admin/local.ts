@@ -105,7 +105,7 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
     revokeCredential: (name, options) => revokeCredential(sources, name, options),
     ...quotaAdmin(sources),
 
-    config: () => new Promise((resolve) => resolve(control().config())),
+    config: async () => await control().currentConfig(),
     async inviteNode(name, options = {}) {
       const { region, link, http } = options;
       const { config, invitation } = await control(options).invite(

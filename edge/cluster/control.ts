@@ -19,7 +19,6 @@ import { removeGroup } from "./changes/removal.ts";
 import { formatInvitation } from "./document/invitation.ts";
 import { checkNotPlaced, groupNamed, isInvited, quote, refuse } from "./document/refusals.ts";
 import { addGroups, type NamedGroup } from "./changes/spanning.ts";
-import { awaitedPolicies } from "./status/pending.ts";
 import type { Eraser } from "./erase/eraser.ts";
 import type { PrefixPlacer } from "./controllers/prefix_placer.ts";
 import { prefixRange } from "./document/prefixes.ts";
@@ -92,8 +91,14 @@ export class ClusterControl {
       ...configOf(initialDocument(topology, keys())),
       moves: [],
       logMoves: [],
-      ...pendingLists(awaitedPolicies(topology)),
+      ...pendingLists([]),
     }, survivalsNow(topology, this.#options.view()));
+  }
+
+  /** Like `config`, but a node that has just started first learns of the changes that it has missed or lost. */
+  async currentConfig(): Promise<ClusterConfig> {
+    await this.#options.configStore?.untilCurrent();
+    return this.config();
   }
 
   /** Undefined if the cluster has no configuration group. */

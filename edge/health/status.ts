@@ -49,6 +49,8 @@ export interface NotReadySources extends ReadinessSources {
   readonly withheld?: readonly string[];
   /** The node has lost its disk, and cannot verify stored tokens yet. */
   readonly lacksCredentials?: boolean;
+  /** Why calls wait until the node knows its cluster. */
+  readonly whyClosed?: string | null;
 }
 
 export function clusterStatus(sources: StatusSources): ClusterStatus {
@@ -122,6 +124,7 @@ export function notReady(sources: NotReadySources): NotReadyReason[] {
     topology.groups.some((group) =>
       group.name === replica.split("+")[0] && !awaitedGroups(sources).includes(group)
     );
+  const [leaderless, whyClosed] = [withoutCoordinator(sources), sources.whyClosed ?? null];
   return [
     ...(isRemoved
       ? [
@@ -133,7 +136,7 @@ export function notReady(sources: NotReadySources): NotReadyReason[] {
       ]
       : []),
     ...otherClusters(sources),
-    ...withoutCoordinator(sources),
+    ...leaderless,
     ...farBehind(sources),
     ...withoutVote(sources),
     ...lostPromises(sources),
@@ -148,14 +151,9 @@ export function notReady(sources: NotReadySources): NotReadyReason[] {
         },
       ]
       : []),
-    ...(topology.edit?.isAwaited
-      ? [
-        {
-          kind: "edited-file" as const,
-          text:
-            "the configuration file gives keys to other groups, and this node is checking that none would be hidden",
-        },
-      ]
+    // A group without a coordinator explains that too.
+    ...(whyClosed !== null && leaderless.length === 0
+      ? [{ kind: "no-configuration" as const, text: whyClosed }]
       : []),
     ...withheld.map((text) => ({ kind: "withheld" as const, text })),
     ...(sources.lacksCredentials

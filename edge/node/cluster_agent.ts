@@ -1,8 +1,9 @@
 /** Keeps a node in step with the cluster's stored configuration, and lets operators change that configuration. */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import { metaId, replaceTopology } from "../../core/topology.ts";
-import type { ReadOptions } from "../../services/api.ts";
+import type { CallOptions, ReadOptions } from "../../services/api.ts";
 import { counterKey } from "../../services/machines/kv/etcd_layout.ts";
 import { closedSuccessor } from "../../services/call/restore/restoring.ts";
 import { untilStored } from "../../services/call/levels/stored_level.ts";
@@ -17,6 +18,7 @@ import { ConfigFile } from "../cluster/store/config_file.ts";
 import { ConfigStore } from "../cluster/store/config_store.ts";
 import { ClusterControl } from "../cluster/control.ts";
 import { type ClusterDocument, initialDocument, publicKeysOf } from "../cluster/document/document.ts";
+import { differenceNotice, needsRestart } from "./membership/differences.ts";
 import { withFormerRoles } from "../cluster/document/former_roles.ts";
 import { ForceSteps } from "../cluster/controllers/force_steps.ts";
 import { advanceJobs } from "../cluster/changes/move_jobs.ts";
@@ -39,8 +41,9 @@ import type { Checkpoints } from "../storage/checkpoints/checkpoints.ts";
 import { sleep } from "../util/timer.ts";
 import { Balancing, type BalancingOptions } from "./services/balancing.ts";
 import { DiskRegistry } from "./membership/disk_registry.ts";
+import { FirstConfiguration } from "./membership/first_configuration.ts";
+import { dialMovedPeers } from "./membership/moved_peers.ts";
 import type { OwnIdentity } from "./membership/identity.ts";
-import type { EditedFile } from "./key_ranges/edited_file.ts";
 import { Erasures } from "./services/erasures.ts";
 import { LeftReplicas } from "./services/left_replicas.ts";
 import { watchNewLogs } from "../cluster/controllers/new_logs.ts";
@@ -72,8 +75,8 @@ export interface ClusterAgentOptions {
   readonly reporter: Reporter;
   readonly log: (message: string) => void;
   readonly onRepair: (repair: Repair) => void;
-  /** The cluster has removed this node, which must stop. */
-  readonly onRemoved: (reason: Error) => void;
+  /** The cluster has removed this node, or has a configuration that it cannot adopt while it runs. It must stop. */
+  readonly onMustStop: (reason: Error) => void;
 }
 
 export class ClusterAgent {
@@ -82,10 +85,10 @@ export class ClusterAgent {
   readonly unmet: Unmet;
   readonly health: MemberHealth;
   readonly reports: PeerReports;
-  /** Null until the replicas are restored, and if the node has started with a stored configuration. */
-  editedFile: EditedFile | null = null;
   readonly #options: ClusterAgentOptions;
   readonly #configStore: ConfigStore | null;
+  readonly #closing = new AbortController();
+  readonly #first: FirstConfiguration | null;
   readonly #reconciler: Reconciler | null;
   readonly #lossChecker: LossChecker | null;
   readonly #placer: PrefixPlacer | undefined;
@@ -96,6 +99,7 @@ export class ClusterAgent {
   #keys: PublicKeys;
   /** The last error of saving a document that was in effect already. */
   #saveError: unknown;
+  #hasCompared = false;
   /** Every request for `/readyz` needs it. */
   #fingerprint: { readonly inputs: readonly unknown[]; readonly digest: string } | undefined;
 
@@ -149,8 +153,8 @@ export class ClusterAgent {
       view,
       // The etcd ports may be on other nodes.
       usesEtcd: async (call) => options.servesEtcd || await services.kv.get(counterKey, call) !== null,
-      startedEmpty: services.context.orderer.startedEmpty,
-      checkFile: async (call) => await this.editedFile?.checkMayStore(call),
+      isNew: () => services.context.orderer.startedEmpty && node.standing !== "wiped",
+      found: (call) => this.#first!.found(call),
       complete: (next, before = next) => {
         const lost = next.moveJobs?.length ? lostIn(view()) : [];
         const completed = advanceJobs(withLeaseHolders(withNewGroups(before, next)), lost);
@@ -160,12 +164,22 @@ export class ClusterAgent {
       after,
       log,
     });
+    this.#first = kv && new FirstConfiguration({
+      context: services.context,
+      kv,
+      configStore: this.#configStore!,
+      node,
+      file: options.resolved.file,
+      catchUp: (consistency, call) => this.#catchUp(consistency, call),
+      log,
+    });
     this.#diskRegistry = kv === null ? null : new DiskRegistry({
       kv,
       topology,
       self,
       node,
       configStore: this.#configStore!,
+      knowsCluster: () => this.whyClosed === null,
       after,
       log,
     });
@@ -222,7 +236,6 @@ export class ClusterAgent {
       document: async (signal) => await this.#configStore?.current(signal) ?? initialDocument(topology, {}),
       homesOf,
       report: (query) => checkpoints.erasureReport(query),
-      leftovers: () => this.editedFile?.dropped.leftovers ?? { isPending: false, files: [] },
     });
     const check = new ClusterCheck({ services, configStore: this.#configStore, topology, view, log });
     this.#lossChecker = this.#configStore &&
@@ -298,7 +311,10 @@ export class ClusterAgent {
     watchNewLogs(services.context, (name, home) => void this.#placer?.checkNewLog(name, home));
     services.context.adopters.add(() => this.#catchUp());
     this.health.start();
+    if (this.whyClosed === null) this.#compareFile();
     this.#configStore?.start();
+    this.#first?.start();
+    void dialMovedPeers({ ...resolved, node, after: services.context.after, signal: this.#closing.signal });
     this.#lossChecker?.wake();
     this.#diskRegistry?.start();
     this.#reconciler?.wake();
@@ -311,6 +327,8 @@ export class ClusterAgent {
   }
 
   async close(): Promise<void> {
+    this.#closing.abort();
+    this.#first?.close();
     this.health.close();
     this.unmet.close();
     this.#leftReplicas.close();
@@ -323,6 +341,18 @@ export class ClusterAgent {
     this.#diskRegistry?.close();
     await this.#configStore?.close();
     await this.#file?.idle();
+  }
+
+  /** Why the node's calls wait at the gate, or null. */
+  get whyClosed(): string | null {
+    return this.#first?.whyClosed ?? null;
+  }
+
+  /** Stores the configuration now if that is possible. Otherwise it is stored later. */
+  async found(): Promise<void> {
+    await this.#first?.found({}).catch((error: unknown) => {
+      if (!(error instanceof CarillonError) && error !== this.#saveError) throw error;
+    });
   }
 
   /** See `DiskRegistry`. */
@@ -401,26 +431,45 @@ export class ClusterAgent {
   }
 
   /** See `Context.adopters`. */
-  async #catchUp(): Promise<void> {
-    const isTaken = await this.#configStore?.catchUp(this.#options.resolved.self, "local").catch((error) => {
+  async #catchUp(consistency: "local" | "linearizable" = "local", options: CallOptions = {}): Promise<void> {
+    const { self } = this.#options.resolved;
+    const isTaken = await this.#configStore?.catchUp(self, consistency, options).catch((error) => {
       // A document that cannot be saved, as on a full disk, is in effect all the same.
       if (error !== this.#saveError) throw error;
     });
-    if (isTaken === false) throw new Error("it lacks this node, or all the peers that this node knows");
+    if (isTaken === false) {
+      throw new CarillonError("joining", "it lacks this node, or all the peers that this node knows", {
+        retryable: true,
+      });
+    }
+  }
+
+  /** Says once whether the node's file differs from what it runs with. */
+  #compareFile(): void {
+    const { resolved: { file, input, topology }, log } = this.#options;
+    const notice = this.#hasCompared ? null : differenceNotice(file, input, topology);
+    if (notice !== null) log(notice);
+    this.#hasCompared ||= notice !== null || this.#configStore?.document != null;
   }
 
   /** Applies a new cluster configuration to all components, and persists it for the next start. */
   async #adopt(stored: Stored): Promise<void> {
-    const { resolved: { topology, self }, identity, node, services, onRemoved } = this.#options;
+    const { resolved: { topology, self }, identity, node, services, checkpoints, onMustStop } = this.#options;
     const { document } = stored;
     const { disk } = node.checkpointing;
     const keep = async (): Promise<void> => await this.#file?.save({ ...stored, self });
     if (document.nodes.every(({ id }) => id !== self)) {
       await keep();
-      return onRemoved(removed(nameOf(topology.nodes)(self), disk?.root));
+      return onMustStop(removed(nameOf(topology.nodes)(self), disk?.root));
+    }
+    const isFirst = !("version" in topology);
+    if (isFirst && needsRestart(topology, document)) {
+      await keep();
+      return onMustStop(otherFounder(nameOf(topology.nodes)(self), disk !== null));
     }
     if (document.lostGroups !== undefined) await node.aside.keepLost(document, services.replicas);
     replaceTopology(topology, document);
+    this.#compareFile();
     this.#leftReplicas.adopt();
     node.configure();
     services.remap();
@@ -440,5 +489,18 @@ export class ClusterAgent {
     }
     this.#leftReplicas.linger();
     this.#diskRegistry?.start();
+    // An edit of the file may have taken replicas from this node.
+    if (isFirst && !node.recovery.fresh) void checkpoints.forgetOthers();
   }
+}
+
+function otherFounder(name: string, hasDisk: boolean): CarillonError {
+  return errorFrom("config", {
+    kind: "edited-file",
+    action: `run node "${name}" with its configuration file`,
+    text: "the cluster was founded with another merge, or with other names or spans of groups",
+    remark: hasDisk
+      ? ". Nothing was written with this file. Start the node again, and it follows the cluster's configuration"
+      : `. Nothing was written with this file. Start the node with the output of "carillon config export"`,
+  });
 }

@@ -220,9 +220,9 @@ export class LocalNode implements LocalCarillon, Extensions {
       balancing: { samples: this.#samples, memory: this.#memory, sharedDisk, tuning: resolved.balance },
       servesEtcd: options.etcd !== undefined,
       log: (message) => options.onNotice?.(message),
-      reporter: { status: () => this.#own.status(), api: this, token: () => this.#security.ownToken },
+      reporter: { status: () => this.#own.status() },
       onRepair: (repair) => this.tell({ kind: "replacing", ...repair }),
-      onRemoved: (reason) => this.crash(reason),
+      onMustStop: (reason) => this.crash(reason),
     });
     this.#own = new OwnStatus({
       resolved,

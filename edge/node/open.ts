@@ -1,7 +1,6 @@
 /** Starts a node in this process from its options: ordering, services and the HTTP API. */
 import { CarillonError } from "../../core/errors.ts";
 import type { NodeId } from "../../core/ids.ts";
-import { reasonOf } from "../../core/reasons.ts";
 import { replaceTopology, type Topology } from "../../core/topology.ts";
 import { checkDuration } from "../../services/call/arguments/duration.ts";
 import type { ServiceLimits } from "../../services/limits.ts";
@@ -21,9 +20,7 @@ import type { Checkpoints } from "../storage/checkpoints/checkpoints.ts";
 import { checkMembers } from "../storage/journal/members.ts";
 import { prepareBackups } from "./services/backups.ts";
 import type { ClusterAgent } from "./cluster_agent.ts";
-import { EditedFile } from "./key_ranges/edited_file.ts";
 import { loadEtcdPort } from "./ports/etcd_port.ts";
-import { FirstRoutes } from "./key_ranges/first_routes.ts";
 import { checkMayFound } from "./membership/founding.ts";
 import { OwnIdentity } from "./membership/identity.ts";
 import { LocalNode } from "./node.ts";
@@ -87,6 +84,13 @@ export async function openNode(
   const clusterId = options.clusterId === undefined || durability === "memory"
     ? undefined
     : read(clusterIdSchema, options.clusterId, "the option clusterId");
+  const log = (message: string): void => options.onNotice?.(message);
+  const membership = saved !== null || durability === "memory"
+    ? null
+    : await checkMembers({ disk: await runtime.openDisk(options.data!), crc32: runtime.crc32, log }, {
+      ...topology,
+    }, self);
+  if (membership !== null) replaceTopology(topology, membership.topology);
   const link = linkAddress(options, resolved);
   const own = link === null || more.identity
     ? null
@@ -95,20 +99,6 @@ export async function openNode(
   if ((link !== null || clusterId !== undefined) && saved === null && durability !== "memory") {
     const peerOptions = { runtime, topology, self, link, identity, links: linksOf(options, null) };
     await checkMayFound(peerOptions, await runtime.openDisk(options.data!), clusterId);
-  }
-  const log = (message: string): void => options.onNotice?.(message);
-  const membership = saved !== null || durability === "memory"
-    ? null
-    : await checkMembers({ disk: await runtime.openDisk(options.data!), crc32: runtime.crc32, log }, {
-      ...topology,
-    }, self);
-  const file = membership?.file ?? { ...topology };
-  replaceTopology(topology, membership?.edit?.meanwhile ?? file);
-  if (membership?.needsPeers) {
-    replaceTopology(topology, {
-      ...topology,
-      edit: { ranges: [], ...topology.edit, isAwaited: true, isUnknown: true },
-    });
   }
   const traces = identity === null ? null : await tracesOf(options, runtime, topology, self);
   if (options.etcd) await loadEtcdPort();
@@ -167,30 +157,10 @@ export async function openNode(
     node.cluster.reportTo((event) => local.tell(event));
     more.onAssembled?.(local);
     const { services, agent, access } = local.components;
-    const isUnconfirmed = node.standing === "trusted" && membership?.isUnconfirmed === true;
-    const mayBeWrong = node.standing !== "trusted" || membership?.needsPeers || isUnconfirmed;
-    if (mayBeWrong && topology.nodes.length > 1 && services.cluster !== null) {
-      new FirstRoutes(services.context, services.cluster, agent, node.wholeView, isUnconfirmed);
-    }
     await local.begin();
     if (crashed.error !== null) throw crashed.error;
     const commands = (): number => services.replicas.reduce((sum, { commands }) => sum + commands, 0);
     const untilReadyAlone = (): Promise<void> => readyAlone((ms) => local.ready(ms), commands, log);
-    let isOpen = false;
-    const onRefused = (error: Error): void => {
-      if (isOpen) return onFatal(error);
-      crashed.error = error;
-      void local.close();
-    };
-    const edited = saved === null
-      ? new EditedFile({ ...local.components, file, self, membership, clock: runtime.clock, log, onRefused })
-      : null;
-    agent.editedFile = edited;
-    edited?.start();
-    const lastRun = membership?.lastRun();
-    // A standalone node needs no peer for the check, so it refuses an edit before it listens.
-    if (lastRun || topology.edit !== undefined && topology.nodes.length === 1) await untilReadyAlone();
-    if (lastRun) await edited!.checkLastRun(lastRun);
     await local.listen();
     local.servePeers();
     local.watch();
@@ -209,6 +179,8 @@ export async function openNode(
     const { readyWithinMs = null } = options;
     if (readyWithinMs === null && topology.nodes.length === 1) await untilReadyAlone();
     else if (readyWithinMs !== null && readyWithinMs > 0) await local.ready(readyWithinMs);
+    // The next start must find the groups, even if the program exits at once.
+    if (topology.nodes.length === 1 && readyWithinMs !== 0) await agent.found();
     // A full journal is trimmed soon after the start. A program that exits at its first error would never get that far.
     const waits = readyWithinMs !== 0 && topology.nodes.length === 1;
     for (
@@ -218,13 +190,11 @@ export async function openNode(
     ) {
       await sleep(runtime.clock, 50);
     }
-    if (reasonOf(crashed.error)?.kind === "edited-file") throw crashed.error;
-    isOpen = true;
     return local;
   } catch (error) {
     // The inner node closes last, so that nothing is written to a directory whose lock has been released.
     await (crashed.node ?? node).close();
-    throw reasonOf(crashed.error)?.kind === "edited-file" ? crashed.error : error;
+    throw error;
   }
 }
 

@@ -71,7 +71,7 @@ export async function recoverNode(options: RecoverOptions, events: JournalEvents
     if (clusterId !== undefined && topology.nodes.length === 1 && recovery.records === 0) {
       throw withoutData(disk!.root, clusterId);
     }
-    await membership?.save((group) => journal.oldest(group) > 1);
+    await membership?.save();
     // Otherwise the release gate marks the directory, before the first peer can help to write a command.
     if (journal.level < baseLevel && writesAlone(options)) await journal.markLevel(currentLevel);
     if (distrustsEmpty(options) && await isUnconfirmed(disk, recovery)) core.distrust();

@@ -10,7 +10,7 @@ import type { NodeInfo } from "../cluster/changes/membership.ts";
 import type { Saved } from "../cluster/store/config_file.ts";
 import { type ClusterDocument, withMeta } from "../cluster/document/document.ts";
 import { domainsOf } from "../cluster/document/domains.ts";
-import { parseCluster } from "../cluster/regions/input.ts";
+import { type ClusterInput, parseCluster } from "../cluster/regions/input.ts";
 import { asOrigin } from "../config/origins.ts";
 import { type Address, address, isLoopback, read } from "../config/read.ts";
 import { domain } from "../config/settings.ts";
@@ -22,6 +22,10 @@ import type { NodeOptions } from "./options.ts";
 
 export interface ResolvedOptions {
   readonly topology: Topology;
+  /** The topology of the local configuration. */
+  readonly file: Topology;
+  /** That configuration as it is written. Undefined if a topology was given instead. */
+  readonly input: ClusterInput | undefined;
   /** The cluster configuration stored by the node's previous run, or null if the local configuration still applies. */
   readonly document: ClusterDocument | null;
   /** That configuration, and how it is stored. */
@@ -59,9 +63,10 @@ export function resolveOptions(
       `Cannot open a node: durability "${durability}" needs a data directory`,
     );
   }
-  const configured = given ??
-    parseCluster(options.topology ?? { nodes: [{ name: options.self ?? "local" }] });
-  const topology = document ?? given ?? withMeta(configured);
+  const input = options.topology ?? { nodes: [{ name: options.self ?? "local" }] };
+  const configured = given ?? parseCluster(input);
+  const file = given ?? withMeta(configured);
+  const topology = document ?? file;
   if (options.self === undefined && configured.nodes.length > 1) {
     throw new CarillonError(
       "config",
@@ -97,6 +102,8 @@ export function resolveOptions(
   return {
     durability,
     topology: { ...topology },
+    file,
+    input: given === undefined ? input : undefined,
     document,
     saved,
     self: own.id,
@@ -134,7 +141,10 @@ export function isRemoval(error: unknown): error is CarillonError {
 /** Returns the listen address for peers, or null for a standalone node that cannot be joined. */
 export function linkAddress(
   options: NodeOptions,
-  { topology, self, document }: Pick<ResolvedOptions, "topology" | "self" | "document">,
+  { topology, self, document, advertised }: Pick<
+    ResolvedOptions,
+    "topology" | "self" | "document" | "advertised"
+  >,
 ): Address | null {
   if (topology.nodes.length === 1) return options.link ?? null;
   const own = topology.nodes.find((node) => node.id === self)!;
@@ -142,7 +152,7 @@ export function linkAddress(
     throw new CarillonError("config", `Cannot open node "${own.name}": it has peers and no link address`);
   }
   if (options.link !== undefined) return options.link;
-  const { host, port } = read(address, own.link, `node "${own.name}", link`);
+  const { host, port } = read(address, advertised.link ?? own.link, `node "${own.name}", link`);
   // A host name may resolve to an address that is not local (NAT). Listening on all addresses is safe, because
   // peers authenticate by key.
   return document === null || isLiteral(host) ? { host, port } : { host: "::", port };

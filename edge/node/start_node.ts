@@ -46,8 +46,6 @@ const surveyPollMs: Millis = 10;
 /** A node that responds to heartbeats but does not echo them never gets a round-trip time. */
 const surveyMs: Millis = 2_500;
 const rejoinPollMs: Millis = 5;
-/** It can take a long time until the replacement of another node is started. */
-const replacedPollMs: Millis = 200;
 
 export interface StartNodeOptions extends RecoverOptions, PeerOptions {
   /**
@@ -111,7 +109,6 @@ export class RunningNode {
   readonly #idleCollector: IdleCollector;
   #link: OnDemandLink | null = null;
   #checkpoints: CheckpointEvents | null = null;
-  #membersNoted: Promise<void> | null = null;
   #rejoinNoted: Promise<void> | null = null;
   #diskConfirmed: Promise<void> | null = null;
   /** The peers that report this node as removed. */
@@ -243,6 +240,11 @@ export class RunningNode {
     this.#host.submit({ kind: "force", group, commands });
   }
 
+  /** Null without a disk, or with a stored configuration. */
+  get membership(): Membership | null {
+    return this.#parts.membership;
+  }
+
   get standing(): Standing {
     return this.#parts.core.standing;
   }
@@ -286,7 +288,7 @@ export class RunningNode {
 
   /** Connects to the peers, and starts to take part in the groups. */
   async begin(events: EarlyEvents): Promise<void> {
-    const { core, journal, membership, recovery } = this.#parts;
+    const { core, journal, recovery } = this.#parts;
     const host = this.#host;
     events.passTo(this.#journalEvents());
     await this.aside.remind();
@@ -297,7 +299,6 @@ export class RunningNode {
     const parts = { clock: this.#options.runtime.clock, core, host };
     const onFailure = (error: Error): void => host.crash(error);
     if (recovery.rejoining) this.#rejoinNoted = noteRejoined(parts, journal).catch(onFailure);
-    if (membership?.replaced) this.#membersNoted = noteMembers(parts, membership).catch(onFailure);
   }
 
   /**
@@ -360,7 +361,6 @@ export class RunningNode {
     this.requests.close();
     this.#host.stop();
     await this.#link?.close();
-    await this.#membersNoted;
     await this.#diskConfirmed;
     await this.aside.close();
     await this.#parts.journal.close();
@@ -549,12 +549,6 @@ async function durablyRejoined({ clock, core, host }: NodeParts): Promise<void> 
   let isSynced = false;
   host.sync(() => isSynced = true);
   await until(clock, host, rejoinPollMs, () => isSynced);
-}
-
-/** Allows the next replacement once the node that replaced another votes. */
-async function noteMembers({ clock, core, host }: NodeParts, membership: Membership): Promise<void> {
-  await until(clock, host, replacedPollMs, () => core.everybodyVotes);
-  if (!host.stopped) await membership.completeReplacement();
 }
 
 /** Also resolves when the host has stopped. */

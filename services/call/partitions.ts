@@ -4,7 +4,6 @@ import type { GroupId } from "../../core/ids.ts";
 import { differenceOf, firstIndex, withDifference } from "../../core/key_ranges.ts";
 import { errorFrom } from "../../core/reasons.ts";
 import type { KeyRange, Topology } from "../../core/topology.ts";
-import type { CallOptions } from "../api.ts";
 import { overlap } from "../machines/keys.ts";
 import { rangeFrom } from "../machines/sorted_ranges.ts";
 import { binaryText, textBinary } from "../memory/text.ts";
@@ -23,8 +22,6 @@ export interface MovingTopology extends Topology {
 }
 
 export class Partitions {
-  /** Null unless the node began empty, and has yet to learn whether these are the cluster's ranges. */
-  untilKnown: ((what: () => string, options: CallOptions | undefined) => Promise<void>) | null = null;
   readonly #topology: MovingTopology;
   /** The groups from which `#known` was built. The array is replaced when the topology changes. */
   #groups: Topology["groups"];
@@ -45,11 +42,6 @@ export class Partitions {
       this.#groups = groups;
     }
     return this.#known;
-  }
-
-  /** Begins a call that routes keys. */
-  whenKnown<T>(what: () => string, options: CallOptions | undefined, run: () => Promise<T>): Promise<T> {
-    return this.untilKnown === null ? run() : this.untilKnown(what, options).then(run);
   }
 
   /** Throws `no-partition`, naming the key. */
@@ -77,26 +69,10 @@ export class Partitions {
     return range !== undefined && range.from <= key ? range : undefined;
   }
 
-  /** Throws a redirect while keys of the range have no owner, because an edit of the file has yet to be accepted. */
-  checkAccepted(from: string, to: string | null): void {
-    const held = this.#topology.edit?.ranges.map((range) => partitionOf(range, 0)).find((keys) =>
-      overlap(keys, { from, to })
-    );
-    // The partitions of the configuration group have no gaps.
-    if (held === undefined || this.within(held.from, held.to, false).length > 0) return;
-    throw errorFrom("unreachable", {
-      kind: "edited-file",
-      action: "use these keys yet",
-      text:
-        "this node's configuration file gives them to another group, and that edit has yet to be accepted",
-      remark: ". Nothing was changed",
-      next: "carillon doctor",
-    }, { retryable: true, facts: { moving: true } });
-  }
+  checkAccepted(_from: string, _to: string): void {}
 
-  /** Like `checkAccepted`. Also throws `no-quorum` while keys have no owner because the source of their move was given up. */
+  /** Throws `no-quorum` while keys have no owner because the source of their move was given up. */
   checkSettled(from: string, to: string | null): void {
-    this.checkAccepted(from, to);
     for (const move of this.#topology.openMoves ?? []) {
       if (!move.isSourceLost || move.stage !== "committed") continue;
       const keys = { from: textBinary(move.from), to: move.to === null ? null : textBinary(move.to) };

@@ -5,12 +5,12 @@ import { latest, parsePosition, start } from "../../core/position.ts";
 import type { CallOptions, IdempotentOptions, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { asFirstAttempt, lacksBound } from "../call/idempotency/first_attempt.ts";
-import { type Partitions, partitionsOf } from "../call/partitions.ts";
+import { type Gate, gateOf } from "../call/gate.ts";
 import { followingRedirects, isRedirect } from "../call/peers/redirects.ts";
 import { checkStrict, passedByAll } from "../call/ordering/strict.ts";
 import { tightened } from "../call/arguments/strict_read.ts";
 import { type Invoker, type Operation, optionsIn, runOn } from "../operations/operation.ts";
-import { forward, routesKeys } from "./forward.ts";
+import { forward } from "./forward.ts";
 import { locate } from "./locate.ts";
 import { type Call, describe, localObject, type Subject } from "./subject.ts";
 
@@ -19,27 +19,29 @@ export class Dispatcher implements Invoker {
   readonly #context: Context;
   readonly #subject: Subject;
   readonly #here: object;
-  readonly #partitions: Partitions;
+  readonly #gate: Gate;
 
   constructor(context: Context, subject: Subject) {
     this.#context = context;
     this.#subject = subject;
     this.#here = localObject(context, subject);
-    this.#partitions = partitionsOf(context.orderer.topology);
+    this.#gate = gateOf(context);
   }
 
   invoke<Args extends unknown[], Result>(operation: Operation<Args, Result>, args: Args): Result {
     const options = optionsIn<IdempotentOptions>(operation, args);
     // One bound for the whole call, which may be forwarded, or follow its data to another group.
-    if (operation.effect !== "read" && lacksBound(this.#context, options)) {
-      const run = (options: IdempotentOptions): Promise<unknown> =>
-        this.invoke(operation, args.with(operation.parameters.length, options) as Args) as Promise<unknown>;
-      return asFirstAttempt(this.#context, options!, run) as Result;
+    if (this.#gate.isOpen && (operation.effect === "read" || !lacksBound(this.#context, options))) {
+      return this.#invoke(operation, args);
     }
-    if (this.#partitions.untilKnown === null || !routesKeys(operation)) return this.#invoke(operation, args);
-    const what = (): string => describe({ subject: this.#subject, operation, args });
-    return this.#partitions.untilKnown(what, options)
-      .then(() => this.#invoke(operation, args)) as Result;
+    const run = (options: IdempotentOptions | undefined): Promise<unknown> =>
+      this.invoke(operation, withOptions(operation, args, options)) as Promise<unknown>;
+    if (this.#gate.isOpen) return asFirstAttempt(this.#context, options!, run) as Result;
+    return this.#gate.pass(
+      () => describe({ subject: this.#subject, operation, args }),
+      options,
+      run,
+    ) as Result;
   }
 
   #invoke<Args extends unknown[], Result>(operation: Operation<Args, Result>, args: Args): Result {
@@ -105,4 +107,12 @@ export class Dispatcher implements Invoker {
       ? runOn(this.#here, call.operation, call.args) as Promise<unknown>
       : forward(this.#context, call, groups);
   }
+}
+
+function withOptions<Args extends unknown[]>(
+  { parameters }: Operation<Args, unknown>,
+  args: Args,
+  options: unknown,
+): Args {
+  return Object.assign([...args], { [parameters.length]: options }) as Args;
 }

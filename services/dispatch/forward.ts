@@ -4,6 +4,7 @@ import { errorFrom } from "../../core/reasons.ts";
 import type { CallOptions, IdempotentOptions, JobOptions, Value, WriteOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { tracked } from "../call/effects.ts";
+import { gateOf } from "../call/gate.ts";
 import { parseGroups } from "../call/group_names.ts";
 import { partitionsOf } from "../call/partitions.ts";
 import { type PeerCall, peerCall } from "../call/peers/operations.ts";
@@ -78,12 +79,6 @@ export function forward(context: Context, call: Call, groups: readonly GroupId[]
   }
 }
 
-/** A new log goes to the group that has the key of its name. */
-export function routesKeys(operation: Operation): boolean {
-  const { scope } = operation;
-  return scope === "key" || scope === "prefix" || scope === "steps" || operation === logOperations.create;
-}
-
 function returnsPage({ operation: { scope, options }, args }: Call): boolean {
   // The calls that can wait for records are those that return them.
   return scope === "steps"
@@ -122,14 +117,11 @@ const methodCall = peerCall(
   "method",
   (context, { subject, method, args }: { subject: Subject; method: string; args: unknown[] }, options) => {
     const operation = operationNamed(subject, method);
-    // The arguments have been decoded or built for this call alone.
-    Object.assign(args.at(-1)!, options);
-    const { untilKnown } = partitionsOf(context.orderer.topology);
-    if (untilKnown === null || !routesKeys(operation)) {
+    return gateOf(context).pass(() => describe({ subject, operation, args }), options, (options) => {
+      // The arguments have been decoded or built for this call alone.
+      Object.assign(args.at(-1)!, options);
       return runOn(localObject(context, subject), operation, args) as Promise<unknown>;
-    }
-    return untilKnown(() => describe({ subject, operation, args }), options)
-      .then(() => runOn(localObject(context, subject), operation, args));
+    });
   },
 );
 
@@ -161,14 +153,8 @@ const multicastCall = writeCall("multicast", sendMessage);
 
 const txnCall = writeCall(
   "txn",
-  (context, { steps, action }: { steps: readonly Step[]; action: string }, options) => {
-    const [partitions, what] = [partitionsOf(context.orderer.topology), (): string => action];
-    return partitions.whenKnown(
-      what,
-      options,
-      () => new Transaction(context, partitions, what).run(steps, options),
-    );
-  },
+  (context, { steps, action }: { steps: readonly Step[]; action: string }, options) =>
+    new Transaction(context, partitionsOf(context.orderer.topology), () => action).run(steps, options),
 );
 
 /** `passed`: the options besides the timeout and the signal, which every peer call has. */
@@ -179,6 +165,10 @@ function writeCall<Args>(
   return peerCall(
     name,
     (context, { args, passed }, options) =>
-      tracked({ ...options, ...passed }, (all) => run(context, args, all)),
+      gateOf(context).pass(
+        () => `run a forwarded ${name}`,
+        options,
+        (options) => tracked({ ...options, ...passed }, (all) => run(context, args, all)),
+      ),
   );
 }

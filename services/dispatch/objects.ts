@@ -6,6 +6,7 @@ import { formatPosition } from "../../core/position.ts";
 import type * as api from "../api.ts";
 import { clusterValueBytesMax } from "../limits.ts";
 import type { Context } from "../call/context.ts";
+import { Gate, gateOf } from "../call/gate.ts";
 import { Partitions, partitionsOf } from "../call/partitions.ts";
 import { passedByAll } from "../call/ordering/strict.ts";
 import { tightened } from "../call/arguments/strict_read.ts";
@@ -45,7 +46,12 @@ export function dispatched(
   & Pick<CarillonCalls, "commit"> {
   const dispatcher = dispatcherOf(context, "logs");
   return {
-    kv: new DispatchedKv(context, partitionsOf(context.orderer.topology), dispatcherOf(context, "kv")),
+    kv: new DispatchedKv(
+      context,
+      partitionsOf(context.orderer.topology),
+      dispatcherOf(context, "kv"),
+      gateOf(context),
+    ),
     txn: () => new InvokedTxn(dispatcher, context),
     commit: (...args) => dispatcher.invoke(carillonOperations.commit, args),
     log: (name) => new DispatchedLog(context, parseLogName(name)),
@@ -63,7 +69,13 @@ export function clusterKv(context: Context): api.Kv | null {
   const limits = { ...context.limits, valueBytesMax: clusterValueBytesMax };
   // A copy would call the context's getters before their values exist.
   const widened: Context = Object.create(context, { limits: { value: limits } });
-  return new DispatchedKv(context, partitions, new Runner(new IncrementingKv(widened, partitions)));
+  // The node learns its cluster from this store, so it has a gate that never closes.
+  return new DispatchedKv(
+    context,
+    partitions,
+    new Runner(new IncrementingKv(widened, partitions)),
+    new Gate(context),
+  );
 }
 
 function dispatcherOf(context: Context, subject: Subject): Invoker {
@@ -73,11 +85,13 @@ function dispatcherOf(context: Context, subject: Subject): Invoker {
 class DispatchedKv extends InvokedKv {
   readonly #context: Context;
   readonly #partitions: Partitions;
+  readonly #gate: Gate;
 
-  constructor(context: Context, partitions: Partitions, invoker: Invoker) {
+  constructor(context: Context, partitions: Partitions, invoker: Invoker, gate: Gate) {
     super(invoker);
     this.#context = context;
     this.#partitions = partitions;
+    this.#gate = gate;
   }
 
   override get(key: api.Key, options?: api.KvReadOptions): Promise<api.Entry | null> {
@@ -97,10 +111,10 @@ class DispatchedKv extends InvokedKv {
   override deleteRange(range: api.DeletedRange, options?: api.DeleteRangeOptions): Promise<api.RangeDeleted> {
     const gathered: Pick<api.Kv, "deleteRange"> = {
       deleteRange: (range, options) =>
-        this.#partitions.whenKnown(
+        this.#gate.pass(
           () => "delete these keys",
           options,
-          () => deleteRange(this.#context, this.#partitions, range, options),
+          (options) => deleteRange(this.#context, this.#partitions, range, options),
         ),
     };
     return runOn(gathered, kvOperations.deleteRange, [range, options]);
@@ -111,10 +125,10 @@ class DispatchedKv extends InvokedKv {
     const newTxn = (): api.Txn => new InvokedTxn(dispatcherOf(context, "logs"), context);
     const gathered: Pick<api.Kv, "revert"> = {
       revert: (...args) =>
-        this.#partitions.whenKnown(
+        this.#gate.pass(
           () => "revert these keys",
           args[2],
-          () => revert(context, this, newTxn, ...args),
+          (options) => revert(context, this, newTxn, args[0], args[1], options),
         ),
     };
     return runOn(gathered, kvOperations.revert, args);
@@ -123,7 +137,11 @@ class DispatchedKv extends InvokedKv {
   override purge(...args: Parameters<api.PurgingKv["purge"]>): Promise<api.Purged> {
     const gathered: Pick<api.PurgingKv, "purge"> = {
       purge: (...args) =>
-        this.#partitions.whenKnown(() => "purge these keys", args[1], () => purge(this.#context, ...args)),
+        this.#gate.pass(
+          () => "purge these keys",
+          args[1],
+          (options) => purge(this.#context, args[0], options),
+        ),
     };
     return runOn(gathered, kvOperations.purge, args);
   }
@@ -136,12 +154,15 @@ class DispatchedKv extends InvokedKv {
   override scan(options?: api.ScanOptions): Promise<api.Page> {
     // The configuration group's readers are internal, and need no snapshot.
     if (this.#partitions !== partitionsOf(this.#context.orderer.topology)) return this.#scan(options);
-    return listingPage(this.#context, options ?? {}, (options) => this.#scan(options));
+    return this.#gate.pass(
+      () => "scan",
+      options ?? {},
+      (options) => listingPage(this.#context, options, (options) => this.#scan(options)),
+    );
   }
 
   async #scan(options?: api.ScanOptions): Promise<api.Page> {
     const scan = parseScan(options, this.#context.limits);
-    if (this.#partitions.untilKnown) await this.#partitions.untilKnown(() => "scan", options);
     const { entries, cursor, position } = await gatherPage(
       this.#context,
       this.#partitions,
@@ -160,9 +181,12 @@ class DispatchedKv extends InvokedKv {
     return list(this, options);
   }
 
-  override async count(options?: api.CountOptions): Promise<api.Counted> {
+  override count(options?: api.CountOptions): Promise<api.Counted> {
+    return this.#gate.pass(() => "count keys", options, (options) => this.#count(options));
+  }
+
+  async #count(options?: api.CountOptions): Promise<api.Counted> {
     const range = parseBounds(options ?? {}, this.#context.limits);
-    if (this.#partitions.untilKnown) await this.#partitions.untilKnown(() => "count keys", options);
     const counted = await asOf(
       this.#context,
       options,
@@ -176,7 +200,7 @@ class DispatchedKv extends InvokedKv {
     if (options?.after !== undefined) {
       options = { ...options, after: positionAt(this.#context, options.after) };
     }
-    return watch(this.#context, this.#partitions, range, options);
+    return watch(this.#context, this.#partitions, this.#gate, range, options);
   }
 }
 

@@ -17,7 +17,6 @@ import type { Runtime } from "../../edge/runtime.ts";
 import { sleep } from "../../edge/util/timer.ts";
 import { type CarillonHandle, type CarillonWithAdmin, type NodeOptions, open } from "../../mod.ts";
 import { currentLevel } from "../../services/call/levels/command_levels.ts";
-import { partitionsOf } from "../../services/call/partitions.ts";
 import type { PeerTransport } from "../../services/call/peers/transport.ts";
 import type { Services } from "../../services/services.ts";
 import { type Machine, runningProcess } from "../world/machine.ts";
@@ -164,20 +163,12 @@ export class Cluster implements AsyncDisposable {
     await Promise.all((nodes.length > 0 ? nodes : this.ids).map((node) => this.node(node).ready(45_000)));
   }
 
-  /** Resolves when all nodes are ready, know that all have this command level, and have checked their key ranges. */
+  /** Resolves when all nodes are ready, and know that all have this command level. */
   async settled(level: number = currentLevel): Promise<void> {
     await this.ready();
     await until(
       `all nodes have command level ${level}`,
       () => this.ids.every((node) => this.at(node).commandLevel() === level),
-    );
-    // Otherwise a node's first call would ask its peers, and meet the faults that a test has set for the call itself.
-    await Promise.all(
-      this.ids.map((node) =>
-        partitionsOf(this.at(node).context.orderer.topology).untilKnown?.(() => "settle", {
-          timeoutMs: 45_000,
-        })
-      ),
     );
   }
 

@@ -1,13 +1,10 @@
 /**
- * An operator who edits the configuration files, so that a range belongs to another group. While the range has a key, some nodes
- * get the edit, and each must refuse it. Then the key is deleted, and all nodes get the edit one by one. One may be down
- * meanwhile, and return with its previous file.
+ * An operator who gives some nodes a file in which a range belongs to another group: at their first start, or at a later one. Only
+ * the cluster's stored configuration may count, so every node must find the one key that is written there.
  */
 import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
 import { ownerOf, withoutRange, withRange } from "../../core/key_ranges.ts";
-import { reasonOf } from "../../core/reasons.ts";
-import { allGroups, nextGroupOf, type Topology } from "../../core/topology.ts";
-import { withMeta } from "../../edge/cluster/document/document.ts";
+import { nextGroupOf, type Topology } from "../../core/topology.ts";
 import type { Kv } from "../../services/api.ts";
 import { demand } from "../sim/oracle/violation.ts";
 import { pollMs } from "./operator.ts";
@@ -15,32 +12,31 @@ import type { World } from "./world.ts";
 
 export interface Edit {
   readonly at: Millis;
-  /** The nodes that get it while it would hide the key. */
+  /** The nodes that get it. */
   readonly hasty: readonly NodeId[];
   readonly addsGroup: boolean;
-  /** The first of these that every group can do without misses the edit. */
-  readonly late: readonly NodeId[];
+  /** They have it from the start, so it may found the cluster. Only if it adds no group. */
+  readonly founds: boolean;
 }
 
 /** No other client writes here. */
 const range = { from: "~edited/", to: "~edited0" };
 const key = "~edited/key";
-/** How long a node runs with an outdated file, unless it refuses that. */
-const outdatedMs: Millis = 3_000;
 
 export class Editor {
-  /** From the first edit until all nodes have accepted the last. */
+  /** While it restarts nodes. */
   isEditing = false;
   isDone: boolean;
   readonly #world: World;
   readonly #files = new Map<NodeId, Topology>();
-  #isHarmful = false;
-  #off: NodeId | null = null;
-  #outdated: { readonly node: NodeId; readonly file: Topology } | null = null;
 
   constructor(world: World) {
+    const { edit, topology } = world.plan;
     this.#world = world;
-    this.isDone = world.plan.edit === undefined;
+    this.isDone = edit === undefined;
+    const file = edit?.founds ? edited(topology, false) : null;
+    if (file?.groups.length !== topology.groups.length) return;
+    for (const node of edit!.hasty) this.#files.set(node, file);
   }
 
   begin(): void {
@@ -52,96 +48,40 @@ export class Editor {
     return this.#files.get(node) ?? null;
   }
 
-  isOff(node: NodeId): boolean {
-    return node === this.#off;
+  isOff(_node: NodeId): boolean {
+    return false;
   }
 
-  /** Whether the error is the refusal of a file that would hide the key. The operator then replaces it. */
-  undoes(node: NodeId, error: Error): boolean {
-    if (reasonOf(error)?.kind !== "edited-file") return false;
-    if (node === this.#outdated?.node && !this.#files.has(node)) {
-      this.#files.set(node, this.#outdated.file);
-      return true;
-    }
-    if (!this.#isHarmful) return false;
-    this.#world.coverage.add("edits: refused");
-    return this.#files.delete(node);
+  undoes(_node: NodeId, _error: Error): boolean {
+    return false;
   }
 
-  async #run({ at, hasty, addsGroup, late: candidates }: Edit): Promise<void> {
+  async #run({ at, hasty, addsGroup }: Edit): Promise<void> {
     const { loop, operator, machines, coverage, plan: { topology } } = this.#world;
     const all = [...machines.keys()];
-    const late = candidates.find((node) => isDispensable(topology, node));
-    const present = all.filter((node) => node !== late);
-    const file = edited(topology, addsGroup, late);
-    await loop.sleep(at);
-    await operator.until("a key to hide", () => this.#call(all[0]!, (kv) => kv.put(key, "before")));
-    this.isEditing = this.#isHarmful = true;
-    for (const node of hasty) this.#restart(node, file);
-    await Promise.all(hasty.map(async (node) => {
-      for (; this.#files.has(node); await loop.sleep(pollMs)) {
-        const value = await this.#read(node).catch(() => false);
-        demand(value !== null, "edits", () => `n${node} denies a key that its edited file has hidden`);
-      }
-    }));
-    this.#isHarmful = false;
-    await operator.until("the deletion", () => this.#call(all[0]!, (kv) => kv.delete(key)));
-    if (late !== undefined) await this.#switchOff(late);
-    for (const node of present) {
-      this.#restart(node, file);
-      await loop.sleep(2 * pollMs);
-    }
-    await this.#untilAccepted(present);
-    await operator.until(
-      "a key in the new group",
-      () => this.#call(present[0]!, (kv) => kv.put(key, "after")),
+    const inserted = await Promise.all(
+      all.map((node) =>
+        operator.until("an insert", () => this.#call(node, (kv) => kv.insert(key, `n${node}`)))
+      ),
     );
-    if (late !== undefined) await this.#returnOutdated(late, file);
-    const value = await operator.until("that key", () => this.#read(all.at(-1)!));
-    demand(value === "after", "edits", () => `after an accepted edit, n${all.at(-1)} reads ${value}`);
+    const writers = all.filter((_, index) => inserted[index] && inserted[index].ok);
+    demand(writers.length <= 1, "edits", () => `the nodes ${writers} have each inserted the key`);
+    if (this.#files.size > 0) coverage.add("edits: founders differ");
+    await this.#untilRead(all);
+    await loop.sleep(at);
+    this.isEditing = true;
+    for (const node of hasty) this.#restart(node, edited(topology, addsGroup));
+    await this.#untilRead(hasty);
     await operator.until("the deletion", () => this.#call(all[0]!, (kv) => kv.delete(key)));
-    coverage.add("edits: accepted");
+    coverage.add("edits: ignored");
     this.isEditing = false;
   }
 
-  async #switchOff(node: NodeId): Promise<void> {
-    const { operator, machines } = this.#world;
-    // A new cluster records its level only once all nodes have been up.
-    await operator.until(
-      "the command level",
-      () => operator.at(node).components.services.commandLevel() >= 6,
-    );
-    this.#off = node;
-    if (machines.get(node)!.incarnation !== null) this.#world.crash(machines.get(node)!, "kill");
-  }
-
-  async #returnOutdated(node: NodeId, file: Topology): Promise<void> {
-    const { loop, machines, coverage } = this.#world;
-    [this.#off, this.#outdated] = [null, { node, file }];
-    this.#world.start(machines.get(node)!);
-    for (const end = loop.queue.now + outdatedMs; loop.queue.now < end; await loop.sleep(1)) {
-      if (!machines.get(node)!.incarnation?.up) continue;
-      const [value, inserted] = await Promise.all([
-        this.#read(node).catch(() => false),
-        this.#call(node, async (kv) => (await kv.insert(key, "outdated")).ok).catch(() => false),
-      ]);
-      demand(value !== null && !inserted, "edits", () => `n${node} has missed an edit, and denies a key`);
-      coverage.add("edits: missed");
-      await loop.sleep(pollMs);
-    }
-    this.#restart(node, file);
-    await this.#untilAccepted([node]);
-  }
-
-  async #untilAccepted(nodes: readonly NodeId[]): Promise<void> {
-    const { operator, machines } = this.#world;
-    await operator.until(
-      "the edit",
-      () =>
-        nodes.every((node) =>
-          machines.get(node)!.incarnation?.up && !operator.at(node).components.topology.edit
-        ),
-    );
+  async #untilRead(nodes: readonly NodeId[]): Promise<void> {
+    await Promise.all(nodes.map(async (node) => {
+      const value = await this.#world.operator.until("the key", () => this.#read(node));
+      demand(value !== null, "edits", () => `n${node} denies a key that another file has written`);
+    }));
   }
 
   #read(node: NodeId): Promise<string | null | false> {
@@ -169,21 +109,11 @@ export class Editor {
   }
 }
 
-function isDispensable(topology: Topology, node: NodeId): boolean {
-  return allGroups(withMeta(topology)).every(({ acceptors, learners, q1, q2 }) =>
-    acceptors.filter((id) => id !== node).length >= Math.max(q1, q2) && learners.some((id) => id !== node)
-  );
-}
-
-function edited(topology: Topology, addsGroup: boolean, late: NodeId | undefined): Topology {
+function edited(topology: Topology, addsGroup: boolean): Topology {
   const source = ownerOf(topology.groups, key)!;
   const other = topology.groups.find((group) => group !== source && group.spans.length === 0);
-  // A group begins only with all its acceptors.
-  const acceptors = source.acceptors.filter((id) => id !== late);
-  const majority = Math.floor(acceptors.length / 2) + 1;
-  const voters = acceptors.length < source.acceptors.length && { acceptors, q1: majority, q2: majority };
   const added = addsGroup || other === undefined
-    ? [{ ...source, ...voters, id: nextGroupOf(topology), name: "added", keys: [] }]
+    ? [{ ...source, id: nextGroupOf(topology), name: "added", keys: [] }]
     : [];
   const target: GroupId = (added[0] ?? other!).id;
   const groups = [...topology.groups, ...added].map((group) => ({

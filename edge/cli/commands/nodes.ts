@@ -43,7 +43,7 @@ export const nodeCommands: readonly Command[] = [
       "init --node.name fra-1 --node.data /var/lib/carillon",
       "init --node.name fra-1 --listen.link fra-1.internal:4101  # add >> carillon.toml to write the entry there",
       "init --token fra-2 --valid 2h  # prints two lines: one for fra-2, one for the configuration file",
-      "init --rotate  # then list both keys on every node, then only the new one, then run carillon init --drop",
+      "init --rotate  # once the node has announced the new key, run carillon init --drop",
     ],
     notes: [
       "The private key is stored in node.key in the data directory. Only its owner can read it, and it is never overwritten.\nA node accepts the peers whose keys its configuration file lists, and reloads that list within seconds, without a restart.",

@@ -15,7 +15,6 @@ const topics: Readonly<Record<string, string>> = {
   "tenant-cut": "tenants",
   "move-blocked": "keys",
   "move-failing": "keys",
-  "edit-pending": "keys",
   "keys-hidden": "keys",
   "unknown-peer": "cluster",
   "upgrade-held": "upgrade",

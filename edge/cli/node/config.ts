@@ -2,6 +2,7 @@
 import { Partitions } from "../../../services/call/partitions.ts";
 import { binaryText } from "../../../services/memory/text.ts";
 import { readSaved } from "../../cluster/store/config_file.ts";
+import { differenceNotice } from "../../node/membership/differences.ts";
 import { withMeta } from "../../cluster/document/document.ts";
 import { parseCluster } from "../../cluster/regions/input.ts";
 import { checkSafety, type Config, riskWarnings } from "../../config.ts";
@@ -17,7 +18,6 @@ import { isDirectory, isForbidden, isThere } from "../../runtime/system.ts";
 import { loadAuthorities } from "../../security/tls/load.ts";
 import { isPemText } from "../../security/tls/pem.ts";
 import { authoritiesProblem, chainProblem, factsIn } from "../../security/tls/validity.ts";
-import { rangeText } from "../../cluster/changes/keys.ts";
 import { checkMembers } from "../../storage/journal/members.ts";
 import { type Call, exits } from "../command.ts";
 import { checkFirstStart } from "./data_directory.ts";
@@ -156,31 +156,17 @@ async function memberWarnings(
   const parsed = parseCluster(topology);
   const warnings: string[] = [];
   const disk = await runtime.openDisk(data);
-  if (await readSaved(disk, runtime.crc32) !== null) {
-    return [
-      "this cluster has a stored configuration, whose nodes, keys and groups override the file: " +
-      'see them with "carillon config export"',
-    ];
-  }
+  const saved = await readSaved(disk, runtime.crc32);
   const tools = {
     disk,
     crc32: (bytes: Uint8Array, seed?: number) => runtime.crc32(bytes, seed),
     log: (sentence: string) => void warnings.push(sentence),
   };
-  const { edit } = await checkMembers(
-    tools,
-    withMeta(parsed),
-    parsed.nodes.find(({ name }) => name === self)!.id,
-  );
-  if (edit === null) return warnings;
-  const [first, ...others] = edit.meanwhile.edit!.ranges;
-  return [
-    ...warnings,
-    `this file changes the owner of ${rangeText(first!)}${
-      others.length > 0 ? " and others" : ""
-    }, and the node will refuse it if such keys exist: ` +
-    'move them with "carillon keys move" instead',
-  ];
+  const record = saved?.document ??
+    (await checkMembers(tools, withMeta(parsed), parsed.nodes.find(({ name }) => name === self)!.id))
+      .topology;
+  const notice = differenceNotice(parsed, topology, record);
+  return notice === null ? warnings : [...warnings, notice.replace("The", "the")];
 }
 
 /** The groups of the file, and those that follow from its regions. */

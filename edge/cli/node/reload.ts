@@ -1,6 +1,6 @@
 /**
  * Reloads the configuration of a running node. The file is polled every second and read when it has changed; SIGHUP
- * reads it immediately. Changed node keys and access tokens take effect immediately, other settings at the next
+ * reads it immediately. The node's own keys and access tokens take effect immediately, other settings at the next
  * start. A file that is invalid, or would weaken authentication, changes nothing. Each outcome is reported as an event.
  * Key and token files are polled even without a configuration file.
  */
@@ -8,6 +8,9 @@ import { CarillonError } from "../../../core/errors.ts";
 import { errorFrom } from "../../../core/reasons.ts";
 import { checkSafety, type Config, type ConfigSources, loadConfig } from "../../config.ts";
 import { changesNeedingRestart, checkStillExpiring, checkStillProtected } from "../../config/changes.ts";
+import { parseCluster } from "../../cluster/regions/input.ts";
+import { differenceNotice } from "../../node/membership/differences.ts";
+import { readIfThere } from "../../node/open.ts";
 import type { LocalCarillon } from "../../open.ts";
 import { fileMark, readTextIfThere, readTextNow } from "../../runtime/system.ts";
 import { isPemText } from "../../security/tls/pem.ts";
@@ -163,11 +166,13 @@ class Reloader {
       const ignored = (await this.#node.admin.config()).version > 0
         ? ["[groups]", "[regions]", "[global]"]
         : [];
-      const changed = changesNeedingRestart(this.#config, next).filter((name) => !ignored.includes(name));
+      const edited = changesNeedingRestart(this.#config, next);
+      const changed = edited.filter((name) => !ignored.includes(name));
       if (!changed.includes("tls.ca") && await this.#read(this.#caFiles) !== await this.#ca) {
         changed.push("tls.ca");
       }
       await this.#checkRevoked(next);
+      if (changed.length < edited.length) await this.#checkApplied(next);
       if (changed.length > 0) {
         this.#report(changed.join(), () => this.#node.tell({ kind: "config-waits", changed }));
       } else this.#reported = "";
@@ -177,18 +182,30 @@ class Reloader {
     }
   }
 
-  /** Throws if the file revokes a node that the cluster's stored configuration, which takes precedence, still admits. */
-  async #checkRevoked({ keys }: Config): Promise<void> {
-    const revoked = [...keys.keys()].filter((name) => keys.get(name)!.length === 0);
-    if (revoked.length === 0) return;
+  /** Throws if the file revokes a peer's key that the cluster's stored configuration, which takes precedence, still admits. */
+  async #checkRevoked({ keys, self }: Config): Promise<void> {
     const { nodes } = await this.#node.admin.config();
-    const node = nodes.find(({ name, keys }) => revoked.includes(name) && keys.length > 0);
+    const node = nodes.find(({ name, keys: stored }) => {
+      const listed = keys.get(name);
+      if (listed === undefined || stored.length === 0) return false;
+      const isEdited = name !== self && listed.join() !== this.#config.keys.get(name)?.join();
+      return listed.length === 0 || isEdited && !listed.some((key) => stored.includes(key));
+    });
     if (node === undefined) return;
     throw errorFrom("config", {
-      action: `revoke node "${node.name}" with keys = []`,
+      action: `revoke node "${node.name}" with ${
+        keys.get(node.name)!.length === 0 ? "keys = []" : "another key"
+      }`,
       text: "the cluster's stored configuration overrides [[nodes]]. Access tokens were reloaded",
       next: `carillon nodes remove ${node.name}`,
     });
+  }
+
+  /** Throws if the file has groups or policies that the cluster lacks. */
+  async #checkApplied({ topology, data, durability }: Config): Promise<void> {
+    const saved = await readIfThere({ data, durability }, this.#call.runtime);
+    const notice = saved && differenceNotice(parseCluster(topology), topology, saved.document);
+    if (notice !== null) throw new CarillonError("config", notice);
   }
 
   #report(what: string, tell: () => void): void {

@@ -84,7 +84,7 @@ function violationsOf(document: ClusterDocument, dispute: Dispute): Violation[] 
   const { owner, missed, strays } = dispute;
   const keys = keysText(dispute);
   const whose = owner === undefined ? "no group" : `group ${groupName(document, owner)}`;
-  // Only an edit of the configuration files can have caused that.
+  // Only an edit of the configuration files under 0.4.0 or earlier can have caused that.
   const cannotMove = owner === undefined || document.order.merge !== "ts";
   const unowned = strays.map((group): Violation => {
     const message = `Group ${groupName(document, group)} holds ${keys}, which ${whose} owns`;

@@ -1,10 +1,8 @@
-/** Which group a configuration file gives which keys, and what an edit changes of that (docs/design/placement.md#edited-files). */
+/** The groups, key ranges and replicas that a data directory has run with, until its cluster has stored a configuration. */
 import type { GroupId, NodeId } from "../../../core/ids.ts";
-import { withoutRange } from "../../../core/key_ranges.ts";
-import type { KeyRange, Topology } from "../../../core/topology.ts";
-import { Hash } from "../../../services/memory/hash.ts";
+import type { GroupSpec, KeyRange, Topology } from "../../../core/topology.ts";
+import { withMeta } from "./document.ts";
 import type { RegionalTopology } from "./policy.ts";
-import { allWithin } from "./ranges.ts";
 
 export interface Owner {
   readonly id: GroupId;
@@ -14,18 +12,11 @@ export interface Owner {
 
 /** The groups are in the file's order, and omit those that span others. */
 export interface Layout {
-  /** Absent if the groups are from the cluster, and not from a file of this node. */
-  readonly nodes?: readonly NodeId[];
+  readonly nodes: readonly NodeId[];
   readonly groups: readonly (Owner & { readonly learners: readonly NodeId[]; readonly isSpanned?: true })[];
 }
 
-/** Keys that an edit takes from `source`. Without a `target`, it gives them to no group. */
-export interface Reassigned extends KeyRange {
-  readonly source: GroupId;
-  readonly target?: GroupId;
-}
-
-export function layoutOf({ nodes, groups }: Topology): Required<Layout> {
+export function layoutOf({ nodes, groups }: Topology): Layout {
   const spanned = new Set(groups.flatMap(({ spans }) => spans));
   return {
     nodes: nodes.map(({ id }) => id),
@@ -40,34 +31,42 @@ export function layoutOf({ nodes, groups }: Topology): Required<Layout> {
   };
 }
 
-/** Omits the keys of removed groups, which cannot be asked. The file `members` judges those. */
-export function reassigned(before: readonly Owner[], after: readonly Owner[]): Reassigned[] {
-  return before.flatMap(({ id: source, keys }) => {
-    const now = after.find(({ id }) => id === source);
-    const lost = now === undefined ? [] : without(keys, now.keys);
-    if (lost.length === 0) return [];
-    const taken = after.flatMap(({ id: target, keys }) =>
-      lost.flatMap((range) => allWithin(keys, range).map((part) => ({ ...part, source, target })))
-    );
-    return [...taken, ...without(lost, taken).map((range) => ({ ...range, source }))];
+/**
+ * Undoes the edits of a file since `layout` was recorded. Null if the file lacks a node or a group that this needs.
+ * `isAdded`: whether a spanning group is new.
+ */
+export function withLayout(
+  file: RegionalTopology,
+  layout: Layout,
+  isAdded: (group: GroupSpec) => boolean,
+): RegionalTopology | null {
+  const recorded = new Map(layout.groups.map((group) => [group.id, group]));
+  const kept = file.groups.filter((group) =>
+    group.spans.length === 0
+      ? recorded.has(group.id)
+      : !isAdded(group) && group.spans.every((id) => recorded.has(id))
+  );
+  // A standalone node has founded no cluster yet, so a file may give it its first peers.
+  const grows = layout.nodes.length === 1 && kept.length === file.groups.length;
+  const nodes = file.nodes.filter(({ id }) => grows || layout.nodes.includes(id));
+  const isListed = (node: NodeId): boolean => nodes.some(({ id }) => id === node);
+  if (!layout.nodes.every(isListed) || !kept.every(({ acceptors }) => acceptors.every(isListed))) return null;
+  const groups = kept.map((group): GroupSpec => {
+    const { keys, learners: before } = recorded.get(group.id) ?? group;
+    const added = group.learners.filter((id) => !layout.nodes.includes(id));
+    const learners = [...new Set([...before, ...added])].filter(isListed);
+    const members = [...new Set([...group.members.filter(isListed), ...learners])];
+    return { ...group, keys, learners, proposers: group.proposers.filter(isListed), members };
   });
-}
-
-/** The keys that `owners` give to another group than `accepted` does. Their source may be a group that `owners` lack. */
-export function misrouted(accepted: readonly Owner[], owners: readonly Owner[]): Reassigned[] {
-  const lacking = accepted.filter(({ id }) => owners.every((owner) => owner.id !== id));
-  return reassigned(accepted, [...owners, ...lacking.map((owner) => ({ ...owner, keys: [] }))])
-    .filter(({ target }) => target !== undefined);
-}
-
-export function digestOf(groups: readonly Owner[]): string {
-  return new Hash().text(ownershipOf(groups)).digest();
-}
-
-/** Equal for files that give each key to the same group. */
-export function ownershipOf(groups: readonly Owner[]): string {
-  const owners = groups.filter(({ keys }) => keys.length > 0).sort((a, b) => a.id - b.id);
-  return JSON.stringify(owners.map(({ id, keys }) => [id, keys.map(({ from, to }) => [from, to])]));
+  const regions = file.regions?.filter(({ group }) => recorded.has(group));
+  const topology = withFirstGroup({ ...file, nodes, groups, ...regions && { regions } }, layout.groups);
+  const now = layoutOf(topology).groups;
+  const isSame = layout.groups.every(({ id, isSpanned }) =>
+    now.some((group) => group.id === id && group.isSpanned === isSpanned)
+  );
+  if (!isSame) return null;
+  const isWhole = nodes.length === file.nodes.length && kept.length === file.groups.length;
+  return isWhole || file.meta === undefined ? topology : withMeta(topology);
 }
 
 /** The first group has the catalog of logs, so it stays the first, wherever the file lists it. */
@@ -75,29 +74,4 @@ export function withFirstGroup<T extends Topology>(file: T, before: readonly Own
   const first = file.groups.find(({ id }) => id === before[0]?.id);
   if (first === undefined || first === file.groups.find(({ spans }) => spans.length === 0)) return file;
   return { ...file, groups: [first, ...file.groups.filter((group) => group !== first)] };
-}
-
-/**
- * What a node runs with until an edit is accepted. No group owns the `ranges`. The groups `postponed` do not exist yet, so that a
- * refused edit leaves no promises of them in the journal.
- */
-export function meanwhile(
-  file: RegionalTopology,
-  ranges: readonly KeyRange[],
-  postponed: readonly GroupId[],
-): RegionalTopology {
-  const held = [...ranges, ...file.groups.flatMap(({ id, keys }) => postponed.includes(id) ? keys : [])];
-  return {
-    ...file,
-    groups: file.groups.filter(({ id }) => !postponed.includes(id))
-      .map((group) => ({ ...group, keys: without(group.keys, held) })),
-    ...file.regions && { regions: file.regions.filter(({ group }) => !postponed.includes(group)) },
-    // The size of data files follows from it, and must be the same at every node.
-    firstGroups: file.groups.length,
-    edit: { ranges: held.map(({ from, to }) => ({ from, to })), isAwaited: true },
-  };
-}
-
-export function without(ranges: readonly KeyRange[], others: readonly KeyRange[]): readonly KeyRange[] {
-  return others.reduce((left, other) => withoutRange(left, other), ranges);
 }

@@ -1,8 +1,6 @@
 /**
  * Places the acceptors of the configuration group automatically, based on the nodes and their failure domains. Votes
  * move only for a strict improvement, or when an acceptor leaves or has failed, so placement does not oscillate.
- *
- * A cluster that has no stored configuration is not rebalanced, because that would override its files unasked.
  */
 import type { NodeId } from "../../../core/ids.ts";
 import type { NodeView } from "../../../core/view.ts";
@@ -52,7 +50,9 @@ export function betterVoters(
   const isBetter = isStuck
     ? compare(best, nodesOf(document, present)) >= 0
     : compare(best, nodesOf(document, acceptors)) > 0;
-  if (!isBetter || best.length === 0) return null;
+  // A cluster that was founded with one acceptor and one learner must not come to need both.
+  const isPair = acceptors.length === 1 && best.length === 2 && !isStuck;
+  if (!isBetter || best.length === 0 || isPair) return null;
   const voters = inOrder(document, best);
   return isSafe(document, isStuck ? present : acceptors, voters, down) ? voters : null;
 }

@@ -1,7 +1,7 @@
 /** The fields of a policy that concern shards and repair, as users write them: in a file, or in a call. */
 import { durationMsMax, formatDuration, parseDuration } from "../../../services/call/arguments/duration.ts";
 import { quoted } from "../document/refusals.ts";
-import { type RegionalTopology, type RegionPolicy } from "../document/policy.ts";
+import type { RegionPolicy } from "../document/policy.ts";
 
 export const shardsMax = 256;
 export const sparesMax = 256;
@@ -64,17 +64,6 @@ export function withSharding<Policy extends Sharding>(known: Policy, input: Shar
 export function shardingFlags(policy: Sharding, before: Sharding = {}): string[] {
   const old = flagsOf(before);
   return flagsOf(policy).filter((flag, index) => flag !== old[index]);
-}
-
-/**
- * The policies of a configuration file that take effect only once it is stored. A standalone node waits for its first
- * invitation, since the stored configuration fixes its name.
- */
-export function awaitingStore({ nodes, regions = [] }: RegionalTopology): readonly RegionPolicy[] {
-  if (nodes.length === 1) return [];
-  return regions.filter(({ shards, replaceAfterMs = "never" }) =>
-    shards !== undefined || replaceAfterMs !== "never"
-  );
 }
 
 function flagsOf({ shards, spares = 0, together = [], replaceAfterMs, balance }: Sharding): string[] {

@@ -6,7 +6,6 @@ import { lostIn } from "../../../core/view.ts";
 import type { ClusterDocument } from "../document/document.ts";
 import { assertSurvival, assertWithinPolicy } from "./automatic.ts";
 import { checkRoom } from "./document_size.ts";
-import { checkEditAccepted } from "./edits.ts";
 import { checkMoveLimits } from "./move_limits.ts";
 import {
   checkClosedSource,
@@ -24,7 +23,6 @@ const asked: readonly Actor[] = ["operator", "place", "reconciler", "recovery", 
 
 /** Where the reconciler is exempt, the move that it continues has passed the rule, and must be able to end. */
 export const rules: Readonly<Record<string, Rule>> = {
-  "edited-file": { check: checkEditAccepted, exempt: [] },
   "unfinished-recovery": { check: checkNoRecovery, exempt: asked },
   "last-copy": { check: checkLastCopy, exempt: ["recovery"] },
   "local-reads": { check: checkLocalReads, exempt: [] },

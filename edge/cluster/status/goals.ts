@@ -7,10 +7,9 @@ import { silentIn } from "../document/placement.ts";
 import { isInvited } from "../document/refusals.ts";
 import type { UnmetReason } from "../document/unmet.ts";
 import { changeGoals, movesIn } from "./move_status.ts";
-import { awaitedPolicies, withOutlook } from "./pending.ts";
 import { concentratedVotes, sickMembers } from "./survivals.ts";
 
-/** `document` is null until the first change. */
+/** `document` is null until the node has a stored configuration. */
 export function derivedGoals(
   topology: Topology,
   document: ClusterDocument | null,
@@ -21,9 +20,7 @@ export function derivedGoals(
     ...missingReplicas(topology, document, view, now),
     ...sickMembers(document ?? topology, view),
     ...document === null ? [] : concentratedVotes(document),
-    ...document === null
-      ? awaitedPolicies(topology).map(withOutlook)
-      : changeGoals(document, view, movesIn(document, view)),
+    ...document === null ? [] : changeGoals(document, view, movesIn(document, view)),
   ];
 }
 

@@ -2,7 +2,7 @@
 import type { NodeId } from "../../../core/ids.ts";
 import type { PendingKind } from "../../../core/reason_kinds.ts";
 import type { PendingReason, Reason } from "../../../core/reasons.ts";
-import { allGroups, groupName, metaId, newcomersOf, type Topology } from "../../../core/topology.ts";
+import { allGroups, groupName, metaId, newcomersOf } from "../../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../../core/view.ts";
 import type { ClusterDocument } from "../document/document.ts";
 import { pendingLosses } from "../recovery/give_up.ts";
@@ -14,7 +14,6 @@ import { unacknowledgedBy } from "../changes/removal.ts";
 import { quoted } from "../document/refusals.ts";
 import { hasSettled } from "../document/voters.ts";
 import type { UnmetReason } from "../document/unmet.ts";
-import { awaitingStore } from "../regions/sharding.ts";
 import { unfitFor } from "../document/sickness.ts";
 import { unfitSpares } from "../changes/regions/repair.ts";
 
@@ -45,13 +44,6 @@ export function withOutlook(reason: PendingReason & { readonly key?: string }): 
   // A subject can have several of these, and their sentences do not change while they last.
   const isRepeated = reason.kind === "handing-over" || reason.kind === "region-adapting";
   return { ...reason, ...outlooks[reason.kind], ...isRepeated && { key: reason.text } };
-}
-
-/** What is pending before the first change. */
-export function awaitedPolicies(topology: Topology): PendingReason[] {
-  return awaitingStore(topology).map((policy) =>
-    adapting(policy, "to its policy as soon as all nodes are online")
-  );
 }
 
 export function pendingChanges(document: ClusterDocument, view: NodeView): PendingReason[] {

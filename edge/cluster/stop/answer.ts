@@ -13,7 +13,6 @@ import { canVote, namesOf } from "../document/refusals.ts";
 import { symptoms } from "../document/sickness.ts";
 import { survivalOf } from "../document/survival.ts";
 import { quorumsOf } from "../document/voters.ts";
-import { awaitingStore } from "../regions/sharding.ts";
 import type { Fitness, GroupFitness, StopAnswer } from "./report.ts";
 
 export interface Question {
@@ -282,7 +281,7 @@ class Remainder {
 /** The roles that the group gets without an operator, once all nodes are up. */
 function eventual(document: ClusterDocument, group: GroupSpec): GroupSpec {
   // No controller runs before the configuration is stored.
-  if (document.version === 0 && awaitingStore(document).length === 0) return group;
+  if (document.version === 0) return group;
   if (group.id === metaId) return setMetaVoters(document, betterVoters(document, []) ?? group.acceptors).meta;
   const policy = policyOf(document, group.id);
   const copied = ({ next, ...rest }: GroupSpec): GroupSpec => ({

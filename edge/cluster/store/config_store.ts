@@ -1,7 +1,4 @@
-/**
- * Reads, watches and updates the cluster configuration in the configuration group. The configuration files apply
- * until the first change.
- */
+/** Reads, watches and updates the cluster configuration in the configuration group. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { NodeId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
@@ -17,13 +14,13 @@ import { ChangeQueue } from "./change_queue.ts";
 import type { Change } from "../document/change.ts";
 import { type Base, ConfigEntries, type Written } from "./config_entries.ts";
 import { type ClusterDocument, documentKey, initialDocument, type PublicKeys } from "../document/document.ts";
+import type { FormerRoles } from "../document/former_roles.ts";
 import type { Actor, Facts } from "../rules/rule.ts";
 import { judge } from "../rules/table.ts";
 import { assertAllButKeys, assertChange, assertKeys } from "../rules/invariants.ts";
 import { silentIn } from "../document/placement.ts";
 import { outlineOf, type Stored } from "../document/range_layers.ts";
 import { forcedGroups, withAcceptorsRestored } from "../recovery/recovery.ts";
-import { awaitingStore } from "../regions/sharding.ts";
 import { Turns } from "./turns.ts";
 import { isInvited } from "../document/refusals.ts";
 
@@ -31,7 +28,8 @@ const retryMs = 500;
 /** How long the first change waits to hear from all nodes, since it would plan without those that are just starting. */
 const greetingMs = 2_000;
 const greetingPollMs = 50;
-/** How long a new cluster waits for its remaining machines before it stores its configuration by itself. */
+const currentMs = 1_000;
+/** How long a new cluster waits for its remaining machines before it places its groups without them. */
 const installationMs = 600_000;
 
 /** The others try again by themselves. */
@@ -60,9 +58,10 @@ export interface ConfigStoreOptions {
   readonly view: () => NodeView;
   /** Whether the cluster has etcd clients. Asked only if an operator would split their keys. Default false. */
   readonly usesEtcd?: (options: CallOptions) => Promise<boolean>;
-  readonly startedEmpty?: boolean;
-  /** Throws if the first change must not store this node's file. */
-  readonly checkFile?: (options: CallOptions) => Promise<void>;
+  /** Whether this node began empty, and has not lost a disk. Default false. */
+  readonly isNew?: () => boolean;
+  /** Called before a change that finds no document. It may store one, or throw. Otherwise the change starts from the topology. */
+  readonly found?: (options: CallOptions) => Promise<void>;
   /** Adds what follows from the rest of a document. Returns the same one if nothing is missing. */
   readonly complete?: (document: ClusterDocument, before?: ClusterDocument) => ClusterDocument;
   /** The node's limit for values. See `checkRoom`. */
@@ -85,14 +84,20 @@ export class ConfigStore {
   /** The last version that was adopted completely. Adoption can fail, for example on a full disk, and is retried. */
   #adopted: number;
   #adopting: Promise<void> | null = null;
-  /** This node's last write. The watch may deliver it late, for example during a back-off. */
+  /** This node's last write or read. The watch may deliver it late, for example during a back-off. */
   #written: Stored | null = null;
   #hasGreeted = false;
+  #isCurrent = false;
+  #hasTriedCurrent = false;
+  /** The nodes of the file, until they have had time to start. Empty if the node has started with a document. */
+  #founders: readonly NodeId[];
+  #cancelWait: (() => void) | null = null;
 
   constructor(options: ConfigStoreOptions) {
     this.#options = options;
     this.#stored = options.saved;
     this.#adopted = options.saved?.document.version ?? 0;
+    this.#founders = options.saved === null ? options.topology.nodes.map(({ id }) => id) : [];
     const { kv, layers } = options;
     this.#entries = new ConfigEntries({
       kv,
@@ -114,7 +119,7 @@ export class ConfigStore {
     });
   }
 
-  /** The document in effect on this node; null until the first change. */
+  /** The document in effect on this node; null until it has adopted one. */
   get document(): ClusterDocument | null {
     return this.#stored?.document ?? null;
   }
@@ -150,8 +155,16 @@ export class ConfigStore {
    * Adopts the document that a read finds, if any. Returns false if that lacks this node, or all its peers. Unlike the
    * watch, a local read needs no quorum, whose members an empty node may know only from the document.
    */
-  async catchUp(self: NodeId, consistency: "local" | "linearizable"): Promise<boolean> {
-    const entry = await this.#options.kv.get(documentKey, { consistency, signal: this.#closing.signal });
+  async catchUp(
+    self: NodeId,
+    consistency: "local" | "linearizable",
+    options: CallOptions = {},
+  ): Promise<boolean> {
+    const entry = await this.#options.kv.get(documentKey, {
+      signal: this.#closing.signal,
+      ...options,
+      consistency,
+    });
     if (entry === null) return true;
     const document = outlineOf(entry.json());
     if (!document?.nodes.some(({ id }) => id === self)) return false;
@@ -162,15 +175,56 @@ export class ConfigStore {
     return true;
   }
 
+  /**
+   * A node can be killed before it has saved a change that it has acknowledged. So this reads the document with a quorum, once
+   * after each start. Without a coordinator, as in a region that is cut off, it returns at once.
+   */
+  async untilCurrent(): Promise<void> {
+    const { kv, view } = this.#options;
+    if (this.#isCurrent) return;
+    // The groups of a restarted cluster elect their coordinators at about the same time.
+    const isElecting = !this.#hasTriedCurrent && view().groups.some(({ coordinator }) => coordinator !== 0);
+    if (!this.#meta?.coordinator && !isElecting) return;
+    try {
+      const entry = await kv.get(documentKey, { timeoutMs: currentMs, signal: this.#closing.signal });
+      if (entry !== null) this.#remember(await this.#load(entry, { timeoutMs: currentMs }));
+      this.#isCurrent = true;
+    } catch (error) {
+      if (!(error instanceof CarillonError)) throw error;
+    }
+    this.#hasTriedCurrent = true;
+  }
+
   start(): void {
     void this.#follow();
-    void this.#storeEarly();
+    if (this.#founders.length > 1) {
+      this.#cancelWait = this.#options.after(installationMs, () => this.#founders = []);
+    }
   }
 
   /** Waits for an adoption in progress, which writes to the data directory. */
   async close(): Promise<void> {
     this.#closing.abort();
+    this.#cancelWait?.();
     await Promise.allSettled([this.#adopting]);
+  }
+
+  /** Stores the first document, unless another node has done so. `formerRoles`: the replicas that the nodes may still have on disk. */
+  async found(topology: Topology, formerRoles: FormerRoles, options: CallOptions): Promise<void> {
+    const { keys, complete } = this.#options;
+    // A node stays a member of the groups that it has left, as after a runtime change, so that it erases their records.
+    const groups = topology.groups.map((group) => {
+      const left = topology.nodes.map(({ id }) => id).filter((node) => formerRoles[node]?.includes(group.id));
+      return { ...group, members: [...new Set([...group.members, ...left])] };
+    });
+    const initial = { ...initialDocument({ ...topology, groups }, keys()), formerRoles };
+    const next = { ...initial, version: 1 };
+    await this.#write(complete?.(next, initial) ?? next, { document: initial, version: null }, options);
+  }
+
+  /** Whether nodes of a new cluster have yet to start. Its groups must not be placed without them. */
+  get awaitsFounders(): boolean {
+    return this.#isForming && this.#options.isNew?.() === true;
   }
 
   /**
@@ -212,29 +266,32 @@ export class ConfigStore {
       return next;
     };
     // Each change reads for itself, so that without a quorum it fails within its own timeout.
-    const entry = await this.#read(signal);
+    let entry = await this.#read(signal);
     // A recovery continues with whatever has survived.
-    if (entry === null && actor !== "recovery") await this.#options.checkFile?.(signal ? { signal } : {});
+    if (entry === null && actor !== "recovery" && this.#options.found !== undefined) {
+      await this.#options.found(signal ? { signal } : {});
+      entry = await this.#read(signal);
+    }
     if (callers.includes(actor)) await this.#untilInformed(signal ?? this.#closing.signal);
     if (dryRun) return apply((await this.#load(entry, signal ? { signal } : {})).document);
     return await this.#queue.submit({ apply, entry, effects, signal });
   }
 
-  /** A node serves calls before it knows all its peers. It waits for them only once. */
+  /** A node serves calls before it has heard from all its peers. It waits for them only once. */
   async #untilInformed(signal: AbortSignal): Promise<void> {
-    const { after } = this.#options;
     for (let ms = 0; this.#isForming && !this.#hasGreeted && !signal.aborted; ms += greetingPollMs) {
-      await sleep(after, greetingPollMs, signal);
+      await sleep(this.#options.after, greetingPollMs, signal);
       this.#hasGreeted ||= ms >= greetingMs;
     }
   }
 
   /** Whether some node of the file may have yet to start. */
   get #isForming(): boolean {
-    return this.newest === null && Boolean(this.#meta?.unseen?.length);
+    return this.#founders.length > 1 &&
+      this.#meta?.unseen?.some((node) => this.#founders.includes(node)) === true;
   }
 
-  /** Reads the stored document with a quorum. Before the first change, it is that of the configuration files. */
+  /** Reads the stored document with a quorum. Until there is one, it is that of the topology. */
   async read(options: CallOptions): Promise<Base> {
     return await this.#load(await this.#options.kv.get(documentKey, options), options);
   }
@@ -246,13 +303,15 @@ export class ConfigStore {
 
   async #write(document: ClusterDocument, base: Base, options: CallOptions): Promise<Written> {
     const written = await this.#entries.write(document, base, options).catch((error) => this.#explain(error));
-    if (!("current" in written) && document.version > (this.#written?.document.version ?? 0)) {
-      this.#written = written;
-    }
+    if (!("current" in written)) this.#remember(written);
     return written;
   }
 
-  /** The stored document, by a linearizable read. Before the first change, that of the configuration files. */
+  #remember(stored: Stored): void {
+    if (stored.document.version > (this.#written?.document.version ?? 0)) this.#written = stored;
+  }
+
+  /** The stored document, by a linearizable read. Until there is one, that of the topology. */
   async current(signal?: AbortSignal): Promise<ClusterDocument> {
     return (await this.#load(await this.#read(signal), signal ? { signal } : {})).document;
   }
@@ -338,24 +397,6 @@ export class ConfigStore {
       await this.catchUp(self, "local").catch((error) => {
         if (!(error instanceof CarillonError)) throw error;
       });
-    }
-  }
-
-  /** Shards and repair work only with a stored configuration. */
-  async #storeEarly(): Promise<void> {
-    const { topology, startedEmpty, after, log } = this.#options;
-    const { signal } = this.#closing;
-    if (awaitingStore(topology).length === 0) return;
-    const onFailure = failureLog(log, "Cannot store the cluster's configuration");
-    for (let ms = 0;; ms += retryMs) {
-      await sleep(after, retryMs, signal);
-      if (signal.aborted || this.newest !== null) return;
-      if (startedEmpty && this.#isForming && ms < installationMs) continue;
-      await this.change((document) => document.version === 0 ? { ...document } : document, {
-        actor: "reconciler",
-        signal,
-      })
-        .catch((error) => signal.aborted || onFailure(error));
     }
   }
 

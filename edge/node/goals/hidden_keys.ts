@@ -1,4 +1,4 @@
-/** Finds keys that this node's replicas store outside their groups' ranges, where no call finds them (docs/design/placement.md#edited-files). */
+/** Finds keys that this node's replicas store outside their groups' ranges, where no call finds them (docs/design/placement.md#one-source-of-configuration). */
 import type { GroupId } from "../../../core/ids.ts";
 import type { KeyRange } from "../../../core/topology.ts";
 import type { NodeView } from "../../../core/view.ts";
@@ -6,15 +6,11 @@ import type { Context } from "../../../services/call/context.ts";
 import { rangeText } from "../../cluster/changes/keys.ts";
 import { repairCommand } from "../../cluster/check/report.ts";
 import { type ClusterDocument, isMoving } from "../../cluster/document/document.ts";
-import { type Owner, type Reassigned, reassigned } from "../../cluster/document/layout.ts";
 import { binaryRange } from "../../cluster/document/ranges.ts";
 import type { UnmetReason } from "../../cluster/document/unmet.ts";
 import { ownerOf } from "../../../core/key_ranges.ts";
 import { binaryText } from "../../../services/memory/text.ts";
-import type { LastRun } from "../../storage/journal/members.ts";
 import { currentGroups } from "./partitions.ts";
-
-const pageKeys = 1_024;
 
 export class HiddenKeys {
   readonly #context: Context;
@@ -28,7 +24,6 @@ export class HiddenKeys {
   /** Visits at most one key between each two ranges of a group. */
   goals(document: ClusterDocument | null, view: NodeView): UnmetReason[] {
     const { orderer: { topology }, replicas } = this.#context;
-    if (topology.edit !== undefined) return [];
     const current = currentGroups(this.#context, view);
     return topology.groups.flatMap(({ id, name, keys }): UnmetReason[] => {
       const machine = replicas.kvs.get(id)?.machine;
@@ -58,27 +53,6 @@ export class HiddenKeys {
       }];
     });
   }
-}
-
-/** The ranges that groups have lost since `lastRun`: those in which they store a key that was written in it. */
-export function hiddenSince(lastRun: LastRun, owners: readonly Owner[], context: Context): Reassigned[] {
-  const { replicas, orderer: { topology: { order } } } = context;
-  return owners.flatMap(({ id, name, keys }) => {
-    const [span, machine] = [lastRun[id], replicas.kvs.get(id)?.machine];
-    if (span === undefined || machine === undefined) return [];
-    return reassigned([{ id, name, keys: gapsOf(keys) }], owners).filter((range) => {
-      for (let { from, to } = binaryRange(range);;) {
-        const page = machine.sizes({ from, to }, pageKeys);
-        for (const [key] of page) {
-          const { major, minor } = machine.versionOf(key)!;
-          const at = order.merge === "ts" ? major : major * order.turn + minor;
-          if (span[0] <= at && at < span[1]) return true;
-        }
-        if (page.length < pageKeys) return false;
-        from = `${page.at(-1)![0]}\0`;
-      }
-    });
-  });
 }
 
 function gapsOf(keys: readonly KeyRange[]): KeyRange[] {

@@ -30,6 +30,8 @@ export interface DiskRegistryOptions {
     "recovery" | "standing" | "confirmDisk" | "noteWiped" | "wholeView" | "cluster" | "orderer"
   >;
   readonly configStore: Pick<ConfigStore, "catchUp">;
+  /** No group may begin with the acceptors of a file that the cluster has not stored. */
+  readonly knowsCluster: () => boolean;
   readonly after: (ms: number, callback: () => void) => () => void;
   readonly log: (sentence: string) => void;
 }
@@ -87,14 +89,14 @@ export class DiskRegistry {
 
   /** Returns false if it has to be repeated. */
   async #register(journal: string): Promise<boolean> {
-    const { kv, self, node, configStore } = this.#options;
+    const { kv, self, node, configStore, knowsCluster } = this.#options;
     const { signal } = this.#closing;
     const key = `journals/${self}`;
     // The entry never changes, so a wiped node can learn of its loss without a quorum.
     const first = await kv.get(key, { consistency: "local", signal });
     // After that read, so that the configuration is at least as new as the entry.
     const knowsRoles = node.standing === "trusted" ||
-      this.#meta.toReplay === 0 && await configStore.catchUp(self, "local");
+      knowsCluster() && this.#meta.toReplay === 0 && await configStore.catchUp(self, "local");
     if (first === null) {
       if (this.#meta.coordinator === 0) return false;
       if (node.standing === "trusted") await this.#registerFounders();
@@ -130,13 +132,15 @@ export class DiskRegistry {
 
   /** A node without a disk is expected to restart empty, but not with roles that the cluster has changed. */
   async #learnRoles(): Promise<boolean> {
-    const { self, node, configStore } = this.#options;
+    const { self, node, configStore, knowsCluster } = this.#options;
     if (node.standing === "trusted") return true;
     const { coordinator, emptied, toReplay } = this.#meta;
     if (toReplay > 0 || !await configStore.catchUp(self, "local")) return false;
     // After too many restarts, the configuration group never has a quorum again, so its log is final.
     const isFinal = emptied !== undefined;
-    if (!isFinal && (coordinator === 0 || !await configStore.catchUp(self, "linearizable"))) return false;
+    if (
+      !isFinal && (coordinator === 0 || !knowsCluster() || !await configStore.catchUp(self, "linearizable"))
+    ) return false;
     node.confirmDisk();
     return true;
   }

@@ -4,18 +4,13 @@ import type { Millis, NodeId } from "../../../core/ids.ts";
 import type { ClusterStatus } from "../../../services/api.ts";
 import type { Context } from "../../../services/call/context.ts";
 import { handledCall } from "../../../services/call/peers/operations.ts";
-import { relayedStatus, reportOf } from "../../admin/node_reports.ts";
-import type { Owner } from "../../cluster/document/layout.ts";
+import { reportOf } from "../../admin/node_reports.ts";
 import type { NodeReport } from "../../cluster/recovery/evidence.ts";
 import type { ReportSource } from "../../cluster/recovery/inquiry.ts";
-import { nameOf } from "../../health/status.ts";
 import type { RunningNode } from "../start_node.ts";
 
 export interface Reporter {
   readonly status: () => ClusterStatus;
-  /** This node's HTTP API, and a token that it accepts. */
-  readonly api: { readonly fetch: (request: Request) => Response | Promise<Response> };
-  readonly token: () => string | undefined;
 }
 
 const timeoutMs: Millis = 1_000;
@@ -63,15 +58,6 @@ export class PeerReports implements ReportSource {
       isIndirect && now < this.#dialled.get(node)!.since + connectMs
     );
     return { ...this.own(), isTentative };
-  }
-
-  /** The key ranges that a peer of any release runs with. Null if it does not tell. */
-  async ownersAt(node: NodeId): Promise<Owner[] | null> {
-    const { api, token } = this.#reporter;
-    const name = nameOf(this.#context.orderer.topology.nodes)(node);
-    const status = await relayedStatus(api.fetch, name, timeoutMs, token(), "all");
-    return status?.groups.filter(({ spans }) => spans.length === 0)
-      .map(({ id, name, keys }) => ({ id, name, keys })) ?? null;
   }
 
   async of(node: NodeId, missing: readonly NodeId[]): Promise<NodeReport | null> {

@@ -71,6 +71,7 @@ export class OwnStatus {
       withheld: withheldReplicas(node, services),
       lacksCredentials: !security.tokens.none && node.standing === "wiped" &&
         !agent.isFilled,
+      whyClosed: agent.whyClosed,
       wasReady: this.#wasReady,
     };
   }

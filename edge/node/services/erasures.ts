@@ -33,12 +33,11 @@ import { isGlobal } from "../../cluster/document/policy.ts";
 import { binaryRange } from "../../cluster/document/ranges.ts";
 import { isInvited } from "../../cluster/document/refusals.ts";
 import { Receipts } from "../../cluster/erase/receipts.ts";
-import { readLayout } from "../../cluster/store/shared_layout.ts";
+import { readLayout } from "../../cluster/store/legacy/file_layout.ts";
 import { checkErasure } from "../../library/erasure.ts";
 import type { Disk } from "../../runtime.ts";
 import type { ErasureQuery, ErasureReport } from "../../storage/checkpoints/erasure/report.ts";
 import { isSetAside } from "../../storage/journal/quarantine.ts";
-import type { Leftovers } from "../key_ranges/dropped_replicas.ts";
 import { erasureOutlooks } from "../goals/unmet.ts";
 
 export interface ErasuresOptions {
@@ -49,7 +48,6 @@ export interface ErasuresOptions {
   /** The groups that have some of these logs. */
   readonly homesOf: (selection: LogSelection, options: CallOptions) => Promise<readonly GroupId[]>;
   readonly report: (query: ErasureQuery) => ErasureReport;
-  readonly leftovers: () => Leftovers;
 }
 
 interface NodeReport extends ErasureReport {
@@ -267,17 +265,16 @@ export class Erasures implements Erasing {
   }
 
   async #ownReport(query: ErasureQuery, options: CallOptions): Promise<NodeReport> {
-    const { context, context: { replicas }, disk, report, leftovers } = this.#options;
+    const { context, context: { replicas }, disk, report } = this.#options;
     // A move has no position, so the replicas must catch up with all that their groups have ordered.
     const moved = replicas.all.filter(({ home }) =>
       query.groups.some(([group, major]) => group === home && major === 0)
     );
     const waits = await Promise.allSettled(moved.map((replica) => ready(context, replica, options, what)));
     const own = report(query);
-    const { isPending, files } = leftovers();
-    const copies = (await disk?.list() ?? []).filter((name) => isSetAside(name) || files.includes(name))
+    const copies = (await disk?.list() ?? []).filter(isSetAside)
       .sort();
-    const isBehind = isPending || waits.some(({ status }) => status === "rejected");
+    const isBehind = waits.some(({ status }) => status === "rejected");
     return { ...own, copies, ...isBehind && { state: "behind" } };
   }
 }

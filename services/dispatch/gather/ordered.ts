@@ -9,6 +9,7 @@ import { comparePositions, formatPosition, latest, start } from "../../../core/p
 import { groupName, groupsReaching } from "../../../core/topology.ts";
 import type { DeliveryEvent, Stall, Version } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
+import { gateOf } from "../../call/gate.ts";
 import { parseGroups } from "../../call/group_names.ts";
 import { parseAfter } from "../../call/arguments/parse.ts";
 import { peerStream, type Served } from "../../call/peers/operations.ts";
@@ -16,6 +17,7 @@ import { trailOf } from "../../call/peers/trail.ts";
 import { type Arrived, type Message, openMessages } from "../../multicast/deliveries.ts";
 import { type CommandEvent, type CommandOptions, openCommands, Periods } from "../../stream/commands.ts";
 import { Feed } from "../../stream/feed.ts";
+import { gated } from "../../stream/gated.ts";
 import { type Handover, type MergedFeed, type MergedOptions, startPointOf } from "../../stream/merged.ts";
 import { Merger } from "../../stream/merger.ts";
 import { setRoom } from "../../call/memory/stream_room.ts";
@@ -39,6 +41,8 @@ export function deliveries(
   names: readonly string[],
   options: MergedOptions = {},
 ): Feed<DeliveryEvent> {
+  const gate = gateOf(context);
+  if (!gate.isOpen) return gated(context, gate, options.signal, () => deliveries(context, names, options));
   const wanted = parseGroups(context, names).map(({ id }) => id);
   const groups = [...new Set(wanted.flatMap((id) => groupsReaching(context.orderer.topology, id)))];
   const gathering: Gathering<Message, Addressed> = {
@@ -62,6 +66,8 @@ export function commands(
   names: readonly string[],
   options: CommandOptions = {},
 ): Feed<CommandEvent> {
+  const gate = gateOf(context);
+  if (!gate.isOpen) return gated(context, gate, options.signal, () => commands(context, names, options));
   const { peers, orderer: { topology } } = context;
   const own = topology.groups.filter(({ id }) => peers.has(id));
   const named = names.length > 0 ? parseGroups(context, names) : own.length > 0 ? own : topology.groups;

@@ -9,6 +9,7 @@ import { metaId } from "../../../core/topology.ts";
 import type { CallOptions, KvReadOptions, ReadOptions, ScanOptions, Version } from "../../api.ts";
 import { scanBytesOf } from "../../limits.ts";
 import type { Context } from "../../call/context.ts";
+import { gateOf } from "../../call/gate.ts";
 import { isRelaxed } from "../../call/reads/freshness.ts";
 import { parseAfter } from "../../call/arguments/parse.ts";
 import { type Partitions, partitionsOf } from "../../call/partitions.ts";
@@ -198,8 +199,14 @@ export async function linearizablePosition(
   { candidate, ...options }: CallOptions & { readonly candidate?: Version } = {},
 ): Promise<Version | null> {
   const what = (): string => "read these keys";
-  const { untilKnown } = partitionsOf(context.orderer.topology);
-  if (untilKnown !== null) await untilKnown(what, options);
+  const gate = gateOf(context);
+  if (!gate.isOpen) {
+    return await gate.pass(
+      what,
+      options,
+      (rest) => linearizablePosition(context, ranges, { ...rest, ...candidate && { candidate } }),
+    );
+  }
   const [group, other] = new Set(partsOf(context, ranges).map(({ group }) => group));
   if (group === undefined) return null;
   if (other === undefined && candidate !== undefined) {

@@ -3,8 +3,8 @@ import { CarillonError } from "../../../core/errors.ts";
 import { groupName } from "../../../core/topology.ts";
 import type { CallOptions, Version } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
+import { gateOf } from "../../call/gate.ts";
 import { parseAfter } from "../../call/arguments/parse.ts";
-import { partitionsOf } from "../../call/partitions.ts";
 import { checkStrict, passedByAll } from "../../call/ordering/strict.ts";
 import { rangesIn } from "../../kv/shares.ts";
 import type { KeyRange } from "../../machines/keys.ts";
@@ -34,8 +34,10 @@ export async function takeSnapshot(
   options: CallOptions = {},
 ): Promise<TakenSnapshot> {
   const { topology } = context.orderer;
-  const { untilKnown } = partitionsOf(topology);
-  if (untilKnown !== null) await untilKnown(what, options);
+  const gate = gateOf(context);
+  if (!gate.isOpen) {
+    return await gate.pass(what, options, (rest) => takeSnapshot(context, { ranges, optional }, rest));
+  }
   const groups = new Set(partsOf(context, ranges).map(({ group }) => group));
   if (groups.size > 1 && topology.order.merge !== "ts") {
     throw needsTimestamps([...groups].map((id) => groupName(topology, id)));

@@ -12,6 +12,7 @@ import type { GroupId } from "../../../core/ids.ts";
 import { hasGroup, metaId } from "../../../core/topology.ts";
 import type { RenewalWatchOptions, Version, Watch, WatchOptions, WatchRange } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
+import type { Gate } from "../../call/gate.ts";
 import { PauseRequest } from "../../move/steps/move_pause.ts";
 import { parseAfter } from "../../call/arguments/parse.ts";
 import type { Partitions } from "../../call/partitions.ts";
@@ -28,6 +29,7 @@ import { type Horizon, Withholding } from "../../kv/withholding.ts";
 import { type KeyRange, parseRange } from "../../machines/keys.ts";
 import type { Stored } from "../../machines/kv/outcome.ts";
 import { Feed } from "../../stream/feed.ts";
+import { gated } from "../../stream/gated.ts";
 import { readWithin, setRoom } from "../../call/memory/stream_room.ts";
 import { StallRelay } from "../../stream/stalls.ts";
 import { byPosition, ChangeList } from "./change_list.ts";
@@ -60,23 +62,34 @@ interface ContinuedOptions extends RenewalWatchOptions {
 export function watch(
   context: Context,
   partitions: Partitions,
+  gate: Gate,
   range: WatchRange,
   options: WatchOptions | undefined,
 ): Watch {
   if (context.requests.closed) throw new CarillonError("closed", "Cannot watch: this node is closed");
   const keys = parseRange(range, context.limits);
   const after = options?.after === undefined ? null : parseAfter(options.after);
-  if (range.key !== undefined) partitions.groupOf(keys.from);
-  const parts = coveringShares(context, partitions, keys);
-  if (parts.length === 0) {
-    throw new CarillonError("no-partition", "Cannot watch these keys: no group owns any of them");
-  }
-  for (const { group } of parts) if (isReadHere(context, group)) context.replicas.kv(group);
-  const watcher = new Watcher(context, partitions, keys, parts, options);
-  if (after === null) watcher.beginNow();
-  else watcher.resume(after);
+  let watcher: Watcher | null = null;
+  let wantsProgress = false;
+  const feed = gated(context, gate, options?.signal, () => {
+    if (range.key !== undefined) partitions.groupOf(keys.from);
+    const parts = coveringShares(context, partitions, keys);
+    if (parts.length === 0) {
+      throw new CarillonError("no-partition", "Cannot watch these keys: no group owns any of them");
+    }
+    for (const { group } of parts) if (isReadHere(context, group)) context.replicas.kv(group);
+    watcher = new Watcher(context, partitions, keys, parts, options);
+    if (after === null) watcher.beginNow();
+    else watcher.follow(after, false);
+    if (wantsProgress) watcher.requestProgress();
+    return watcher.feed;
+  });
+  const requestProgress = (): void => {
+    wantsProgress = true;
+    watcher?.requestProgress();
+  };
   // Only the overload of `Kv.watch` with `renewals` gets these.
-  return Object.assign(watcher.feed, { requestProgress: () => watcher.requestProgress() }) as Watch;
+  return Object.assign(feed, { requestProgress }) as Watch;
 }
 
 class Watcher {
@@ -142,15 +155,6 @@ class Watcher {
     trail.opening = opening;
   }
 
-  resume(position: Position): void {
-    if (this.#partitions.untilKnown === null) return this.follow(position, false);
-    this.#untilRouted().then(() => {
-      this.#parts = this.#currentParts();
-      this.follow(position, false);
-      this.feed.wake();
-    }).catch(this.#fail);
-  }
-
   follow(position: Position, isCurrent: boolean, former: FormerOwners | null = null): void {
     const [context, keys, reader] = [this.#context, this.#keys, this.feed];
     const owned: ReadonlyMap<GroupId, readonly Share[]> = former === null
@@ -214,14 +218,7 @@ class Watcher {
     return this.#isOfOneGroup ? began : boundary(this.#context, began);
   }
 
-  async #untilRouted(): Promise<void> {
-    const { signal } = this.#stop;
-    const wait = async (): Promise<void> => await this.#partitions.untilKnown?.(what, { signal });
-    await persistently(this.#context, signal, wait, ({ code }) => code === "timeout");
-  }
-
   async #begin(): Promise<void> {
-    if (this.#partitions.untilKnown !== null) await this.#untilRouted();
     const context = this.#context;
     const { signal } = this.#stop;
     const confirm = (): Promise<Position> => {

@@ -5,7 +5,7 @@ import { partitionsOf } from "../../call/partitions.ts";
 import { attemptsIn } from "../../kv/added.ts";
 import { isOnLog } from "../../machines/txn/kinds.ts";
 import { partsOf } from "../../txn/ranges.ts";
-import { isCheck, rangeOf, refuseUnclearRanges, type Step, what } from "../../txn/steps.ts";
+import { isCheck, rangeOf, refuseUnclearRanges, type Step } from "../../txn/steps.ts";
 
 /**
  * Returns undefined if all ranges are clear. The stored result of an earlier attempt takes precedence over the refusal,
@@ -20,7 +20,7 @@ export function checkRanges(
     refuseUnclearRanges(steps);
   } catch (refusal) {
     const partitions = partitionsOf(context.orderer.topology);
-    return partitions.whenKnown(what, options, async () => {
+    return Promise.try(async () => {
       // Only the group of a failed check stores that failure.
       const parts = steps.filter((step) => step.kind === "erase" || isCheck(step) && !isOnLog(step))
         .flatMap((step) => partsOf(partitions, rangeOf(step)));

@@ -58,15 +58,14 @@ async function eventsOfReload(file: string, text: string, how: "poll" | "SIGHUP"
 const keyOf = (text: string, name: string): string =>
   new RegExp(`name = "${name}"\\nkey = "(\\S+)"`).exec(text)![1]!;
 
-test("a peer's new key is reloaded by polling, and its removal on SIGHUP", async () => {
-  const old = keyOf(original, "n2");
-  const { publicKey } = newNodeKey();
-  const both = original.replace(`key = "${old}"`, `keys = ["${old}", "${publicKey}"]`);
-  expect(await eventsOfReload(node.config, both, "poll")).toEqual([
-    `keys-changed: updated the keys of node n2: ${publicKey} added`,
+test("another key for a peer is refused, since the cluster has stored the peer's own", async () => {
+  const other = original.replace(keyOf(original, "n2"), newNodeKey().publicKey);
+  expect(await eventsOfReload(node.config, other, "poll")).toEqual([
+    expect.stringMatching(
+      /^config-refused: .*Cannot revoke node "n2" with another key.*carillon nodes remove n2/,
+    ),
   ]);
-  const back = await eventsOfReload(node.config, original, "SIGHUP");
-  expect(back).toEqual([`keys-changed: updated the keys of node n2: ${publicKey} removed`]);
+  writeFileSync(node.config, original);
 });
 
 test("a key added to the node's own key file is accepted", async () => {
@@ -86,13 +85,6 @@ test("an invalid file is reported once, and not even its valid parts are applied
   const [told] = await eventsOfReload(node.config, broken, "SIGHUP");
   expect(told).toStartWith(
     `config-refused: keeps its current configuration: Cannot use ${node.config}, line`,
-  );
-  // This node's own key is not in the list any more: it is a mistake, and taking it
-  // over would end every link.
-  const strange = original.replace(keyOf(original, "n1"), publicKey);
-  const [refused] = await eventsOfReload(node.config, strange, "SIGHUP");
-  expect(refused).toStartWith(
-    `config-refused: keeps its current configuration: Cannot be node "n1": ${node.keyFile} holds`,
   );
   const keyless = original.replace(/name = "n2"\nkey = .*\n/, 'name = "n2"\n');
   const [missing] = await eventsOfReload(node.config, keyless, "SIGHUP");

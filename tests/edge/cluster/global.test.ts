@@ -341,10 +341,10 @@ describe("a running cluster", () => {
     expect((await admin.config()).groups).toEqual(groups);
   });
 
-  test("a file's leases need no stored configuration, and two regions get a warning", async () => {
+  test("a file's leases are in the first configuration, and two regions get a warning", async () => {
     await using started = await start({ fra: 1, iad: 1 }, { regions: regions.slice(0, 2), global: {} });
     const { version, groups } = await started.cluster.node("iad-1").admin.config();
-    expect([version, groups.at(-1)!.leaseHolders]).toEqual([0, ["fra-1", "iad-1"]]);
+    expect([version, groups.at(-1)!.leaseHolders]).toEqual([1, ["fra-1", "iad-1"]]);
     expect(await started.run("global ls")).toContain(
       "global data would not survive the loss of every region",
     );

@@ -73,12 +73,6 @@ async function loseQuorum(cluster: Cluster, admin: Admin): Promise<void> {
 const closeSin = (_: Cluster, admin: Admin) => admin.beginRestore("monday", { groups: ["sin"] });
 
 const cases: Readonly<Record<string, Case>> = {
-  "edited-file": {
-    // A real edit needs a cluster without a stored configuration: see edited_ranges.test.ts.
-    arrange: (cluster) =>
-      cluster.control(1).change((now) => ({ ...now, edit: { ranges: [], isAwaited: false } }), false),
-    ...moving("t/", "sin"),
-  },
   "unfinished-recovery": {
     async arrange(cluster, admin) {
       await loseQuorum(cluster, admin);

@@ -23,6 +23,7 @@ async function start(entries: Record<string, string>, coordinator: number) {
     self: 2,
     node,
     configStore: { catchUp: () => true },
+    knowsCluster: () => true,
     after: (_: number, callback: () => void) => (wake = callback, () => {}),
   } as never);
   registry.start();

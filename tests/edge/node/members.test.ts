@@ -4,13 +4,13 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { runtime } from "#runtime";
-import type { Entry } from "../../../core/entry.ts";
 import { parseTopology, type Topology, type TopologyInput } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { checkMembers } from "../../../edge/storage/journal/members.ts";
 import { freePorts } from "../../harness/ports.ts";
 import { type RunningNode, startNode } from "../../../edge/node/start_node.ts";
 import { testIdentity } from "../../harness/identity.ts";
+import { checkedText, readCheckedText } from "../../../edge/formats/checked_text.ts";
 import { FaultyDisk } from "../../harness/faulty_disk.ts";
 import { Running, runProgram } from "../../harness/program.ts";
 import { until } from "../../harness/until.ts";
@@ -21,6 +21,7 @@ onVirtualTime();
 
 const named = (...names: readonly string[]): { readonly name: string }[] => names.map((name) => ({ name }));
 const main = { name: "main", keys: [{ from: "" }] };
+const undo = 'restore the previous file, start the node, and then run "carillon config apply FILE"';
 const three: TopologyInput = { nodes: named("a", "b", "c") };
 
 async function used(
@@ -44,7 +45,7 @@ async function refusal(before: TopologyInput, after: TopologyInput, self = 1): P
   );
 }
 
-test("an edit of the file may not hand the configuration group to a majority of other nodes", async () => {
+test("an edit of the file may not change the acceptors of the configuration group", async () => {
   const names = [..."abcdefghi"];
   const cluster = (regions: string): TopologyInput => ({
     nodes: names.map((name, index) => ({ name, region: regions[index]! })),
@@ -53,10 +54,9 @@ test("an edit of the file may not hand the configuration group to a majority of 
       { name: "two", acceptors: names.slice(4), keys: [{ from: "m" }] },
     ],
   });
-  expect(await refusal(cluster("xxxxxxxxx"), cluster("xxxyyyzzz"))).toBeNull();
   expect(await refusal(cluster("xxxxxxxxx"), cluster("xxxxxvwyz"))).toBe(
     "the acceptors of the configuration group are derived from the file: they are a, b, c, d and e, and would become " +
-      'a, f, g, h and i; restore the file, and make the change in smaller steps, or with "carillon nodes" and "carillon groups"',
+      `a, f, g, h and i; ${undo}`,
   );
 });
 
@@ -66,15 +66,10 @@ test("a configuration that conflicts with the directory is rejected with the dif
     "it belongs to a group of a, b and c, and this configuration has dev alone; start the node with the configuration file of its cluster, or use another directory",
   );
   expect(await refusal(five, { nodes: five.nodes, groups: [{ ...main, acceptors: ["a", "b", "c"] }] })).toBe(
-    'the acceptors of group "main" are a, b, c, d and e, and this configuration has a, b and c; they are fixed: ' +
-      "restore them; a replacement machine must keep the id of the one it replaces",
+    `the acceptors of group "main" are a, b, c, d and e, and this configuration has a, b and c; ${undo}`,
   );
   expect(await refusal(three, { nodes: named("a", "b", "c", "d") })).toBe(
-    'the acceptors of group "main" are a, b and c, and this configuration has a, b, c and d; they are fixed: ' +
-      'set acceptors = ["a","b","c"] and keys = { from = "" } in [groups.main] to make the other nodes learners, or start over with empty directories',
-  );
-  expect(await refusal(three, { nodes: named("a", "d", "e") })).toBe(
-    "b became d and c became e at the same time, and each needs all the others to start; replace one, wait until all nodes are ready, then replace the next",
+    `the acceptors of group "main" are a, b and c, and this configuration has a, b, c and d; ${undo}`,
   );
   expect(await refusal(three, { ...three, groups: [{ ...main, q2: 3 }] })).toBe(
     'group "main" decides with 2 of its acceptors, and with 3 in this configuration; that is fixed: set q2 = 2',
@@ -88,7 +83,7 @@ test("a configuration that conflicts with the directory is rejected with the dif
   );
   const two = [{ ...main, name: "eu" }, { name: "us" }];
   expect(await refusal({ ...three, groups: two }, { ...three, groups: [two[0]!] })).toBe(
-    'it holds group "us", and this configuration has this node in no group with id 2; restore the group',
+    `it holds group "us", and this configuration has this node in no group with id 2; ${undo}`,
   );
   // Without the first group in the list, the others move up.
   expect(await refusal({ ...three, groups: two }, { ...three, groups: [{ ...main, name: "us" }] })).toBe(
@@ -119,19 +114,6 @@ test("changes that keep the acceptor sets are accepted", async () => {
   await expect(used(disk, { ...three, groups: [main, { name: "more" }] })).rejects.toThrow(
     'the acceptors of group "more" are a and b',
   );
-});
-
-test("a second node is replaced only once the first one votes", async () => {
-  const disk = new FaultyDisk();
-  expect((await used(disk, three)).replaced).toBe(false);
-  const first = await used(disk, { nodes: named("a", "b", "d") });
-  expect(first.replaced).toBe(true);
-  const both: TopologyInput = { nodes: named("a", "e", "d") };
-  await expect(used(disk, both)).rejects.toThrow("b became e and c became d at the same time");
-  // Reverting a replacement does not count as another one.
-  expect((await used(disk, three)).replaced).toBe(false);
-  await first.completeReplacement();
-  expect((await used(disk, both)).replaced).toBe(true);
 });
 
 test("a full disk does not prevent a start", async () => {
@@ -218,10 +200,9 @@ test(
       const next = of("a", "b", "d");
       const nodes = await Promise.all([1, 2].map((self) => start(next, self, join(root, `${self}`))));
       const record = async (): Promise<string> => await Bun.file(join(root, "1", "members")).text();
-      expect(await record()).toContain('"c"');
+      expect(await record()).toContain('"d"');
       nodes.push(await start(next, 3, join(root, "new")));
-      await until("the replacement is recorded", async () => (await record()).includes('"d"'));
-      expect(nodes[2]!.view().groups[0]!.voting).toBe(true);
+      await until("the replacement votes", () => nodes[2]!.view().groups[0]!.voting);
       await Promise.all(nodes.map((node) => node.close()));
     } finally {
       await rm(root, { recursive: true });
@@ -257,7 +238,9 @@ test("config check reports the same conflict while the node runs, and changes no
     const split = await runProgram(["config", "check", "--config", config, ...settings]);
     expect([split.code, split.stderr]).toEqual([
       0,
-      expect.stringContaining('changes the owner of all keys from "m"'),
+      expect.stringMatching(
+        /group "main" differs in keys; the cluster has no group "other".*carillon config apply FILE/,
+      ),
     ]);
     expect(await Bun.file(join(data, "members")).text()).toBe(record);
   } finally {
@@ -276,18 +259,56 @@ test("a record with the key ranges and dropped replicas of 0.5.0 is read", async
     learners: ["a", "b"],
     keys: [{ from: "m" }],
   }];
-  const { edit, formerRoles } = await used(disk, { ...three, groups });
-  expect([edit?.meanwhile.edit?.ranges, formerRoles]).toEqual([[{ from: "m", to: "x" }], { 3: [2] }]);
+  const { topology, formerRoles } = await used(disk, { ...three, groups });
+  expect([topology.groups.map(({ keys }) => keys), formerRoles]).toEqual([
+    [[{ from: "", to: "x" }], [{ from: "x", to: null }]],
+    { 3: [2] },
+  ]);
 });
 
-test("all learners of a group may be exchanged only while its log is whole", async () => {
+/** A directory of a cluster that has run from this file. */
+async function confirmed(input: TopologyInput): Promise<FaultyDisk> {
   const disk = new FaultyDisk();
-  const learning = (node: string): TopologyInput => ({ ...three, groups: [{ ...main, learners: [node] }] });
-  await used(disk, learning("a"));
-  const tools = { disk, crc32: runtime.crc32, log: () => {} };
-  const membership = await checkMembers(tools, withMeta(parseTopology(learning("b"))), 1);
-  const entry = { batches: [{ bytes: new Uint8Array(16) }] } as unknown as Entry;
-  membership.note({ kind: "accept", group: 1, ballot: 1, entry });
-  await expect(membership.save(() => true)).rejects.toThrow("none of its replicas");
-  await membership.save(() => false);
+  await used(disk, input);
+  const { isUnconfirmed: _, ...members } = readCheckedText(disk.bytes("members"), runtime.crc32)!;
+  await disk.replace("members", checkedText(members, runtime.crc32));
+  return disk;
+}
+
+const abc = ["a", "b", "c"];
+const pair = [{ name: "main", id: 1, acceptors: abc, keys: [{ to: "m" }] }, {
+  name: "second",
+  id: 2,
+  acceptors: abc,
+  keys: [{ from: "m" }],
+}];
+
+test.each<[string, TopologyInput]>([
+  ["other learners", { ...three, groups: pair.map((group) => ({ ...group, learners: ["b"] })) }],
+  ["another node", { nodes: named("a", "b", "c", "d"), groups: pair }],
+  ["another first group", { ...three, groups: pair.toReversed() }],
+  ["a spanning group", { ...three, groups: [...pair, { name: "both", spans: ["main", "second"] }] }],
+  ["keys for a new group", {
+    ...three,
+    groups: [pair[0]!, { ...pair[1]!, keys: [] }, { name: "third", keys: [{ from: "m" }] }],
+  }],
+])("an edit since the directory's last run is undone: %s", async (_, edited) => {
+  const before = { ...three, groups: pair };
+  const disk = await confirmed(before);
+  const { topology } = await used(disk, edited);
+  const sorted = topology.groups.map((group) => ({ ...group, members: group.members.toSorted() }));
+  expect<Topology>({ ...topology, groups: sorted }).toEqual(withMeta(parseTopology(before)));
+});
+
+test("an edit that cannot be undone is refused", async () => {
+  const disk = await confirmed({ nodes: named("a", "b", "c", "d"), groups: pair });
+  await expect(used(disk, { ...three, groups: pair })).rejects.toThrow(
+    `it was used with other nodes or groups than this configuration has; ${undo}`,
+  );
+});
+
+test("a file may give a standalone node its first peers", async () => {
+  const disk = await confirmed({ nodes: named("a") });
+  const grown = { ...three, groups: [{ ...main, acceptors: ["a"] }] };
+  expect((await used(disk, grown)).topology).toEqual(withMeta(parseTopology(grown)));
 });

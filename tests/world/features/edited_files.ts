@@ -1,4 +1,4 @@
-/** The operator edits the files instead of using commands: see editor.ts. */
+/** Some nodes have an edited file, which must change nothing: see editor.ts. */
 import { changes, losses } from "./changes.ts";
 import type { Feature } from "./feature.ts";
 import { recoveries } from "./recoveries.ts";
@@ -9,9 +9,9 @@ export const editedFiles: Feature = {
   chance: 0.03,
   traits: ["manual roles", "lasting nodes"],
   excludes: {
-    "a stored configuration overrides the files": [...changes, ...shards, ...recoveries].map(({ name }) =>
-      name
-    )
+    "the edited file is made from the first topology": [...changes, ...shards, ...recoveries].map((
+      { name },
+    ) => name)
       .concat("shuttles", "placements"),
     "the edit must find the key, and reach every node": [...losses, "dead-node", "permanent-fault"],
     "it strikes all nodes": ["confined"],
@@ -22,7 +22,6 @@ export const editedFiles: Feature = {
       prng.chance(0.7) ? 1 : prng.between(1, nodes.length),
     );
     const [at, addsGroup] = [prng.range(0, 0.5) * safetyMs, prng.chance(0.5)];
-    const late = prng.chance(0.7) ? prng.sample(nodes.map(({ id }) => id), nodes.length) : [];
-    return { edit: { at, hasty, addsGroup, late } };
+    return { edit: { at, hasty, addsGroup, founds: prng.chance(0.5) } };
   },
 };

@@ -133,7 +133,7 @@ test(
     await first.node.changeKeys(listed);
     await second.node.changeKeys(listed);
     expect([await isConnected(first), await isConnected(second)]).toEqual([true, true]);
-    expect((await linkOf(first)).learnedKey).toBe(null);
+    await until("the key is announced", async () => (await linkOf(first)).learnedKey === null);
     await second.node.kv.put("k", "w");
   },
   60_000,

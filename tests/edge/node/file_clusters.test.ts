@@ -1,0 +1,226 @@
+/** The upgrade of a cluster that an earlier release has run from its files. */
+import { expect, test } from "bun:test";
+import { layoutKey, objectionTo, readLayout } from "../../../edge/cluster/store/legacy/file_layout.ts";
+import { parseCluster } from "../../../edge/cluster/regions/input.ts";
+import { orderAt } from "../../../services/call/ordering/order_at.ts";
+import { kvService } from "../../../services/machines/command.ts";
+import { encodeStep, Moves, opFence } from "../../../services/machines/kv/moves.ts";
+import { wipe } from "../../harness/cluster.ts";
+import { slow } from "../../harness/slow.ts";
+import { until } from "../../harness/until.ts";
+import { hurried, kindsWith } from "../storage/checkpoints/erasure_kit.ts";
+import {
+  type File,
+  fixture,
+  key,
+  rewriteMembers,
+  rightAnswers,
+  Site,
+  splitAt,
+  whole,
+  withoutFounding,
+} from "./edit_kit.ts";
+
+/** Leaves what 0.4.0 records. */
+function asOlder(directory: string): void {
+  rewriteMembers(directory, { layout: undefined });
+}
+
+async function record({ cluster }: Site, layout: string): Promise<void> {
+  await cluster.at("n1").cluster!.put(layoutKey, layout);
+}
+
+/** Edits the files of some nodes as if 0.5.0 had accepted that. */
+async function accept(site: Site, file: File, nodes?: string[]): Promise<void> {
+  using _ = withoutFounding();
+  await site.edit(file, nodes, asOlder);
+  await site.cluster.ready(...nodes ?? []);
+}
+
+async function fence({ cluster }: Site, group: number, number: number): Promise<void> {
+  const bytes = encodeStep(opFence, { from: "m", to: "x", number, attempt: 0 });
+  await orderAt(cluster.at("n1").context, { service: kvService, group, bytes, what: "fence" }, true);
+}
+
+test.each<[string, File]>([
+  ["its file", splitAt("x")],
+  ["an edited file", splitAt("m", {}, { learners: ["n1"] })],
+])("the first upgraded node stores what the cluster has run with: %s", async (_, file) => {
+  await using site = await Site.startFromFiles(3, splitAt("x"));
+  await record(site, fixture("file_layout_1"));
+  await site.cluster.node("n1").kv.put(key, "Ada");
+  const { groups } = site.cluster.control("n1").config();
+  await site.edit(file, ["n3"]);
+  expect(await site.answersAt("n3")).toEqual(rightAnswers);
+  await site.untilStored(...site.cluster.names);
+  expect(site.cluster.control("n1").config().groups).toMatchObject(groups);
+});
+
+slow.test("a node that has missed an edit neither stores nor serves its outdated file", async () => {
+  await using site = await Site.startFromFiles(3, splitAt("x"));
+  const { cluster } = site;
+  await fence(site, 1, 3);
+  cluster.kill("n3");
+  await accept(site, splitAt("m"), ["n1", "n2"]);
+  await record(site, fixture("file_layout_1_fences"));
+  await cluster.node("n1").kv.put(key, "Ada");
+  await site.edit(splitAt("x"), ["n3"]);
+  expect(await site.answersAt("n3")).toEqual([]);
+  const change = await cluster.carillon("n3", ["groups", "add", "third", "--acceptors", "n1"]);
+  expect(change.stderr).toContain('the cluster has last run with other key ranges of group "second"');
+  await expect(cluster.node("n3").ready(0)).rejects.toThrow("Give this node the file of the other nodes");
+  expect(site.versionAt("n1")).toBe(0);
+
+  await site.edit(splitAt("m"), ["n3"]);
+  await site.untilStored(...cluster.names);
+  expect(await site.answersAt("n3")).toEqual(rightAnswers);
+});
+
+slow.test("a file that lacks a group with logs is not stored", async () => {
+  await using site = await Site.startFromFiles(3, splitAt("x"));
+  const { cluster } = site;
+  await record(site, fixture("file_layout_1"));
+  const own = { acceptors: ["n1"], learners: ["n1"], proposers: ["n1", "n2"] };
+  const grown = { groups: [...splitAt("x").groups!, { name: "third", ...own }] };
+  await accept(site, grown, ["n1", "n2"]);
+  await cluster.node("n1").log("orders").create({ group: "third" });
+  await site.edit(splitAt("x"), ["n3"]);
+  await until(
+    "n3 objects",
+    () => cluster.notices.some((notice) => notice.includes("logs in a group with id 3")),
+  );
+  await site.edit(grown, ["n1"]);
+  await site.untilStored(...cluster.names);
+  expect(await cluster.node("n3").log("orders").info()).toMatchObject({ group: "third" });
+});
+
+slow.test("an empty node with a wrong file waits until a node with data has stored the configuration", async () => {
+  await using site = await Site.startFromFiles(3, splitAt("x"));
+  await record(site, fixture("file_layout_1"));
+  await site.cluster.node("n1").kv.put(key, "Ada");
+  await site.edit(splitAt("m"), ["n3"], wipe);
+  expect(await site.answersAt("n3")).toEqual([]);
+  await site.edit(splitAt("x"), ["n1"]);
+  await site.cluster.ready("n3");
+  expect(await site.answersAt("n3")).toEqual(rightAnswers);
+});
+
+slow.test("a fenced range can move back, and its emptied group can be removed", async () => {
+  await using site = await Site.startFromFiles(3, splitAt("m"));
+  const { cluster } = site;
+  await fence(site, 1, 3);
+  await record(site, fixture("file_layout_1_fences"));
+  await cluster.node("n1").kv.put(key, "Ada");
+  await Promise.all(cluster.names.map((node) => cluster.node(node).components.checkpoints.makeAll()));
+  await site.edit(splitAt("m"));
+  await cluster.ready();
+  expect(cluster.at("n1").movingMachines.kvs.get(1)!.machine.moves.hasLeft(key)).toBe(true);
+  for (const command of ["keys move main --from m", "groups remove second"]) {
+    expect(await cluster.carillon("n1", command.split(" "))).toMatchObject({ code: 0 });
+  }
+  await cluster.node("n1").kv.delete(key);
+  await fence(site, 1, 4);
+  await cluster.node("n1").kv.put(key, "Ada");
+  expect(await site.answersAt("n3")).toEqual(rightAnswers);
+  expect((await cluster.node("n1").admin.check()).findings).toEqual([]);
+});
+
+slow.test("pending fences are logged before the configuration is stored", async () => {
+  await using site = await Site.startFromFiles(3, splitAt("m"));
+  await fence(site, 2, 1);
+  await record(site, fixture("file_layout_1_fences").replaceAll('"isPending":false', '"isPending":true'));
+  await site.edit(splitAt("m"), ["n1"]);
+  await site.untilStored("n1");
+  await site.cluster.node("n1").kv.put(key, "Ada");
+  expect(site.cluster.at("n1").movingMachines.kvs.get(1)!.machine.moves.hasLeft(key)).toBe(true);
+});
+
+slow.test("a pending fence for a range that hides keys holds up neither the upgrade nor a wiped node", async () => {
+  await using site = await Site.startFromFiles(3, splitAt("x"));
+  const { cluster } = site;
+  await cluster.node("n1").kv.put(key, "Ada");
+  await accept(site, splitAt("m"));
+  await record(site, fixture("file_layout_1_fences").replaceAll('"isPending":false', '"isPending":true'));
+  await site.edit(splitAt("m"), ["n1"]);
+  await site.edit(splitAt("m"), ["n3"], wipe);
+  await cluster.ready();
+  await cluster.node("n3").kv.put("user/bob", "Bob");
+  expect(cluster.at("n1").movingMachines.kvs.get(1)!.machine.moves.hasLeft(key)).toBe(false);
+  expect(await site.goals("n3")).toContain("keys-hidden");
+  expect(await cluster.carillon("n1", ["recover", "--repair"])).toMatchObject({ code: 0 });
+  expect([await site.read("n3", key), await site.read("n3", "user/bob")]).toEqual(["Ada", "Bob"]);
+});
+
+test("a group stores the number of its last fence, and ignores earlier ones", () => {
+  const [moves, restored] = [new Moves(), new Moves()];
+  const edit = { from: "m", to: "x", number: 2, attempt: 0 };
+  moves.setFence(edit, true);
+  expect(new TextDecoder().decode(moves.write())).toBe(fixture("moves_fenced"));
+  restored.restore(moves.write());
+  expect([1, 2].map((number) => restored.isEditOver({ ...edit, number }))).toEqual([true, false]);
+});
+
+test("inferred ranges count only against the file for which they were inferred, and dropped replicas against any", () => {
+  const objection = (file: File, layout: object): string | null =>
+    objectionTo(parseCluster({ nodes: [{ name: "n1" }, { name: "n2" }], ...file }), 1, {
+      ...JSON.parse(fixture("file_layout_1_inferred")),
+      ...layout,
+    });
+  expect([splitAt("m"), splitAt("x"), whole].map((file) => objection(file, {})).filter(Boolean)).toEqual([
+    'other key ranges of group "main"',
+  ]);
+  expect(objection(splitAt("c", {}, { learners: ["n2"] }), { formerRoles: { 2: [2] } })).toBe(
+    'other replicas of group "second"',
+  );
+});
+
+test("a newer format of the recorded ranges is refused", async () => {
+  await using site = await Site.start(1, whole);
+  await record(site, fixture("file_layout_1").replace('"format":1', '"format":2'));
+  await expect(readLayout(site.cluster.at("n1").cluster!, {})).rejects.toThrow("upgrade this node");
+});
+
+slow.test("a directory of 0.4.0 that hides keys opens, and raises an alert until it is repaired", async () => {
+  await using site = await Site.startFromFiles(1, splitAt("x"));
+  await site.cluster.node("n1").kv.put(key, "Ada");
+  expect(await site.edit(splitAt("m"), undefined, asOlder)).toBeUndefined();
+  await site.cluster.sleep(6_000);
+  expect(await (await site.cluster.client("n1")).admin.metrics()).toContain(
+    'carillon_unmet_goals{kind="keys-hidden"} 1',
+  );
+  expect((await site.cluster.carillon("n1", ["doctor"])).stdout).toContain(
+    "group main stores keys that no call finds",
+  );
+  expect(await site.cluster.carillon("n1", ["recover", "--repair"])).toMatchObject({ code: 0 });
+  expect([await site.read("n1", key), await site.goals("n1")]).toEqual(["Ada", []]);
+});
+
+slow.test.each([["a proposer", { isStored: true }], ["no member", { proposers: ["n1", "n2"] }]])(
+  "an erasure waits for a replica that an edit has dropped, which has become %s",
+  async (_, more) => {
+    const secret = "the value of a tenant who has left";
+    const second = (roles: object): File => splitAt("x", {}, { acceptors: ["n1"], ...roles });
+    await using site = await Site.startFromFiles(3, second({ learners: ["n1", "n3"] }), {
+      options: hurried(),
+    });
+    const { cluster } = site;
+    await cluster.node("n3").kv.put("zone/ada", secret);
+    await cluster.node("n3").components.checkpoints.makeAll();
+    cluster.kill("n3");
+    const edited = second({ learners: ["n1"], ...more });
+    await accept(site, edited, ["n1", "n2"]);
+    await record(site, fixture("file_layout_1").replace('"formerRoles":{}', '"formerRoles":{"3":[2]}'));
+    if ("isStored" in more) {
+      // The first change under 0.5.0 has left those roles out of the document.
+      using _ = withoutFounding();
+      await cluster.control("n1").change((document) => ({ ...document }), false);
+    } else await site.edit(edited, ["n1", "n2"]);
+    await site.untilStored("n1", "n2");
+    const { erasure } = await cluster.node("n1").kv.purge({ prefix: "zone/" });
+    const waiting = await cluster.node("n2").erasure(erasure!, { waitMs: 3_000, timeoutMs: 500 });
+    expect(waiting.remaining).toContainEqual(expect.objectContaining({ kind: "unreachable", node: "n3" }));
+    await site.edit(edited, ["n3"]);
+    expect(await cluster.node("n2").erasure(erasure!, { waitMs: 60_000 })).toMatchObject({ complete: true });
+    expect(kindsWith(cluster, secret, "n3")).toEqual([]);
+  },
+);
