@@ -9,7 +9,7 @@ import { what } from "./steps.ts";
 
 const applied = "its writes were applied, so do not repeat it";
 
-/** `outcome` is "applied" only during an upgrade, when the replicas cannot reject the transaction. */
+/** `outcome` is "applied" only for a transaction without a limit, as releases up to 0.1.1 ordered them. */
 export function readsTooMuch(limit: number, outcome: Outcome, facts: object = {}): CarillonError {
   const action = outcome === "none" ? "commit a transaction" : "return what a transaction has read";
   return errorFrom("too-large", {

@@ -13,7 +13,10 @@ import {
   opSettle,
   opTake,
 } from "../../services/machines/queue/command.ts";
-import { Writer } from "../../services/memory/bytes.ts";
+import { ttlBytes } from "../../services/machines/kv/command.ts";
+import { type Copy, encodeStep, type Move, opAdopt } from "../../services/machines/kv/moves.ts";
+import { positionBytes, Writer } from "../../services/memory/bytes.ts";
+import { typeBytes, writeType } from "../../services/memory/content.ts";
 
 /** A key move without stages, of which a cluster has at most one. */
 export function startOlderMove(from: string, to: string | null, target: string): Change {
@@ -63,6 +66,25 @@ export function encodeOlderSeek(
   const writer = new Writer(head.byteLength + 2 + 7 * unfinished.length).bytes(head).u16(unfinished.length);
   for (const offset of unfinished) writer.u53(offset);
   return withOp(opSeek, writer.out);
+}
+
+/** The command that copies one entry, or its deletion (`content` is null) at `version`. */
+export function encodeAdopt(
+  { number, attempt }: Move,
+  { key, version, content, deadline }: Copy,
+): Uint8Array {
+  const step = encodeStep(opAdopt, { from: key, to: null, number, attempt });
+  const more = positionBytes + 1 +
+    (content === null ? 0 : typeBytes(content.type) + content.bytes.byteLength) +
+    (deadline === null ? 0 : ttlBytes);
+  const writer = new Writer(step.byteLength + more);
+  writer.bytes(step).position(version).u8(content === null ? 0 : deadline === null ? 1 : 2);
+  if (content !== null) {
+    writeType(writer, content.type);
+    writer.bytes(content.bytes);
+  }
+  if (deadline !== null) writer.u53(deadline);
+  return writer.out;
 }
 
 export function withOp(op: number, command: Uint8Array): Uint8Array {

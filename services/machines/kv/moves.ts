@@ -34,6 +34,7 @@ import { type MovedRange, MovedRanges } from "./moved_ranges.ts";
 
 export const opBegin = 3;
 export const opClear = 4;
+/** In journals up to 0.2.0. After the step, whose `from` is the key: version · put u8 · (type · value) · (put 2: deadline u53) */
 export const opAdopt = 5;
 export const opYield = 6;
 export const opOwn = 7;
@@ -103,25 +104,6 @@ export function encodeConcurrentStep(op: number, move: Move, settled: number, so
   const step = encodeStep(op, move);
   const writer = new Writer(step.byteLength + (source === undefined ? 4 : 6)).bytes(step).u32(settled);
   return source === undefined ? writer.out : writer.u16(source).out;
-}
-
-/** The command that copies one entry, or its deletion (`content` is null) at `version`. */
-export function encodeAdopt(
-  { number, attempt }: Move,
-  { key, version, content, deadline }: Copy,
-): Uint8Array {
-  const step = encodeStep(opAdopt, { from: key, to: null, number, attempt });
-  const more = positionBytes + 1 +
-    (content === null ? 0 : typeBytes(content.type) + content.bytes.byteLength) +
-    (deadline === null ? 0 : ttlBytes);
-  const writer = new Writer(step.byteLength + more);
-  writer.bytes(step).position(version).u8(content === null ? 0 : deadline === null ? 1 : 2);
-  if (content !== null) {
-    writeType(writer, content.type);
-    writer.bytes(content.bytes);
-  }
-  if (deadline !== null) writer.u53(deadline);
-  return writer.out;
 }
 
 /**

@@ -6,7 +6,6 @@ import { KvMachine } from "../../../services/machines/kv/machine.ts";
 import type { KeyMove } from "../../../services/move/keys/mover.ts";
 import {
   clearedPerCommand,
-  encodeAdopt,
   encodeConcurrentStep,
   encodeStep,
   type Move,
@@ -25,6 +24,7 @@ import type { Services } from "../../../services/services.ts";
 import { settled } from "../../harness/sequencer.ts";
 import { closedAfterEach, type ServicesCluster } from "../../harness/services_cluster.ts";
 import { startThreeRegions } from "../../harness/three_regions.ts";
+import { encodeAdopt } from "../../harness/older_formats.ts";
 
 const cluster = closedAfterEach(afterEach);
 const [eu, us, asia] = [1, 2, 3];

@@ -8,14 +8,7 @@ import type { Txn, TxnResult } from "../../../services/api.ts";
 import type { Backup } from "../../../services/backup/backup.ts";
 import { encodePut } from "../../../services/machines/kv/command.ts";
 import { KvMachine } from "../../../services/machines/kv/machine.ts";
-import {
-  encodeAdopt,
-  encodeStep,
-  opBegin,
-  opClear,
-  opOwn,
-  opYield,
-} from "../../../services/machines/kv/moves.ts";
+import { encodeStep, opBegin, opClear, opOwn, opYield } from "../../../services/machines/kv/moves.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
 import { headerBytes } from "../../../services/machines/command.ts";
 import { pageBytesMax } from "../../../services/move/keys/copies.ts";
@@ -32,6 +25,7 @@ import {
 } from "../../harness/services_cluster.ts";
 import { slow } from "../../harness/slow.ts";
 import { elapse } from "../../harness/until.ts";
+import { encodeAdopt } from "../../harness/older_formats.ts";
 
 const cluster = closedAfterEach(afterEach);
 

@@ -11,7 +11,6 @@ import { Arrivals } from "../../../services/machines/kv/arrivals.ts";
 import { KvMachine } from "../../../services/machines/kv/machine.ts";
 import {
   clearedPerCommand,
-  encodeAdopt,
   encodeConcurrentStep,
   encodeStep,
   opOpen,
@@ -21,6 +20,7 @@ import { Reader } from "../../../services/memory/bytes.ts";
 import type { Services } from "../../../services/services.ts";
 import { failure } from "../../harness/failure.ts";
 import { closedAfterEach } from "../../harness/services_cluster.ts";
+import { encodeAdopt } from "../../harness/older_formats.ts";
 
 const cluster = closedAfterEach(afterEach);
 const [eu, us, asia] = [1, 2, 3];

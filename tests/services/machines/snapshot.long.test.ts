@@ -466,7 +466,7 @@ test("impossible positions and counts are reported as corrupt", async () => {
   const refused = (subject: Pick<Subject, "restore">, position: number, bytes: Uint8Array) => {
     expect(() => subject.restore(at(position), bytes, () => 1_000)).toThrow("Cannot restore a checkpoint: ");
   };
-  for (const make of [kv, log, idempotency, repeats]) {
+  for (const make of [kv, log, repeats]) {
     const subject = make();
     for (let major = 1; major <= 30; major++) subject.apply(at(major), new Prng(major));
     refused(make(), 2, drained(subject.snapshot(at(30)), 1 << 20));

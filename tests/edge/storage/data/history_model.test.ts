@@ -17,14 +17,7 @@ import {
 import { type KeyRange, overlap } from "../../../../services/machines/keys.ts";
 import type { Changed, Cursor } from "../../../../services/machines/kv/history.ts";
 import { leadingSegments } from "../../../../services/machines/kv/holders.ts";
-import {
-  encodeAdopt,
-  encodeStep,
-  opBegin,
-  opClear,
-  opOwn,
-  opYield,
-} from "../../../../services/machines/kv/moves.ts";
+import { encodeStep, opBegin, opClear, opOwn, opYield } from "../../../../services/machines/kv/moves.ts";
 import type { Stored } from "../../../../services/machines/kv/outcome.ts";
 import { keyClaim, rangeClaim } from "../../../../services/machines/parking/claims.ts";
 import { Reader } from "../../../../services/memory/bytes.ts";
@@ -32,6 +25,7 @@ import { sample } from "../../../harness/exhaustive.ts";
 import { slow } from "../../../harness/slow.ts";
 import { Prng } from "../../../sim/prng.ts";
 import { all, changesOf, checkpointOf, install, pause, storeOn, Written } from "./kit.ts";
+import { encodeAdopt } from "../../../harness/older_formats.ts";
 
 const at = (major: number): Position => ({ major, group: 1, minor: 0 });
 const keys = ["a", "a/1", "a/2", "b", "b/1", "c", "d", "long/".repeat(60), "m/1", "m/2"];
