@@ -245,18 +245,6 @@ export class CoreNode {
     );
   }
 
-  /**
-   * Whether all acceptors of this node's groups have reported to this incarnation that they vote.
-   */
-  get everybodyVotes(): boolean {
-    return [...this.#groups.values()].every((group) =>
-      group.shape.isFollower ||
-      group.spec.acceptors.every((node) =>
-        node === this.#context.self ? group.voting : group.beatOf(node)?.voting === true
-      )
-    );
-  }
-
   step(input: Input, now: Now): void {
     this.#context.now = now.mono;
     this.#context.wall = now.wall;

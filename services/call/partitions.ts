@@ -69,8 +69,6 @@ export class Partitions {
     return range !== undefined && range.from <= key ? range : undefined;
   }
 
-  checkAccepted(_from: string, _to: string): void {}
-
   /** Throws `no-quorum` while keys have no owner because the source of their move was given up. */
   checkSettled(from: string, to: string | null): void {
     for (const move of this.#topology.openMoves ?? []) {

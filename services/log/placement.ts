@@ -12,7 +12,6 @@ export function defaultGroup(context: Context, name: string): GroupId {
   const { topology } = context.orderer;
   if (!isPlacedLikeKey(name)) return nearest(context);
   const partitions = partitionsOf(topology);
-  partitions.checkAccepted(name, `${name}\0`);
   return partitions.around(name)?.group ?? nearest(context);
 }
 

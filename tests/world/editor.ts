@@ -48,14 +48,6 @@ export class Editor {
     return this.#files.get(node) ?? null;
   }
 
-  isOff(_node: NodeId): boolean {
-    return false;
-  }
-
-  undoes(_node: NodeId, _error: Error): boolean {
-    return false;
-  }
-
   async #run({ at, hasty, addsGroup }: Edit): Promise<void> {
     const { loop, operator, machines, coverage, plan: { topology } } = this.#world;
     const all = [...machines.keys()];

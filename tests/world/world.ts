@@ -383,7 +383,7 @@ export class World {
   }
 
   start(machine: Machine): void {
-    if (this.members.isAbsent(machine.id) || this.editor.isOff(machine.id)) return;
+    if (this.members.isAbsent(machine.id)) return;
     if (this.disaster?.isOff(machine.id) || this.wipes?.isGone(machine.id)) return;
     const incarnation = machine.begin();
     this.counts.starts++;
@@ -549,9 +549,7 @@ export class World {
     const refused = error instanceof CarillonError &&
       (error.code === "corrupt" || error.message.includes("is damaged; replace this")) &&
       this.faults.dataLoss.refused(machine);
-    const isCorrected = (): boolean =>
-      this.founder.corrects(machine.id, error) || this.editor.undoes(machine.id, error);
-    if (!refused && !explained(error) && !isCorrected()) {
+    if (!refused && !explained(error) && !this.founder.corrects(machine.id, error)) {
       return this.loop.fail(error instanceof CarillonError ? new Violation("fatal", error.message) : error);
     }
     // In a separate event, because the process is still running code.

@@ -167,13 +167,6 @@ export function alertsOf(job: string): readonly Alert[] {
       "Run carillon doctor, which says what the erasure waits for.",
     ),
     warning(
-      "EditPending",
-      unmet("edit-pending", 600),
-      "1m",
-      "A node does not serve the keys that its edited file gives to another group",
-      "Run carillon doctor. Give all nodes the same file.",
-    ),
-    warning(
       "UnknownPeer",
       unmet("unknown-peer", 60),
       "1m",

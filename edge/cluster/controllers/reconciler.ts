@@ -138,7 +138,9 @@ export class Reconciler {
     const { configStore, after } = this.#options;
     this.#cancelSample = after(sampleMs, () => {
       this.#cancelSample = null;
-      this.#begin("sample", () => this.#keeper.sample(configStore.document!));
+      if (!configStore.awaitsFounders) {
+        this.#begin("sample", () => this.#keeper.sample(configStore.document!));
+      }
       this.#sampleLater(configStore.document!);
     });
   }
@@ -207,8 +209,10 @@ export class Reconciler {
     }
     this.#tried.clear();
     this.#driveMoves(document);
-    this.#begin("spread", () => this.#spread(document));
-    this.#begin("regions", () => this.#keeper.poll(document));
+    if (!configStore.awaitsFounders) {
+      this.#begin("spread", () => this.#spread(document));
+      this.#begin("regions", () => this.#keeper.poll(document));
+    }
     const leads = groups.some(({ group, coordinates }) => group === metaId && coordinates !== 0);
     const gone = leads ? this.#unneeded(document) : [];
     if (gone.length > 0 || leads && configStore.isIncomplete) {

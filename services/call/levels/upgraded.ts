@@ -134,8 +134,7 @@ export class Upgraded {
   }
 
   /** Undefined if the upgrade is finished. Otherwise waits briefly for that, and throws `joining` with what is missing. */
-  check(what: () => string, options: CallOptions | undefined, old?: number): Promise<void> | undefined {
-    if (old !== undefined) return undefined; // TRANSITION
+  check(what: () => string, options: CallOptions | undefined): Promise<void> | undefined {
     if (this.isFinished) return undefined;
     return this.#until(() => this.isFinished || this.#isHeld, options).then(() => {
       if (!this.isFinished) throw this.#unfinished(what());
@@ -198,20 +197,6 @@ export class Upgraded {
     return has(nativeKey) ||
       !this.#hasRecord && [...this.#reported.keys()].every((id) => this.#empty.has(id));
   }
-
-  // TRANSITION BEGIN
-  reached(_level: number): boolean {
-    return true;
-  }
-
-  isRecorded(_level: number): Promise<boolean> {
-    return Promise.resolve(true);
-  }
-
-  supports(_level: number, _options?: CallOptions, _isStrict?: boolean): boolean | Promise<boolean> {
-    return true;
-  }
-  // TRANSITION END
 
   get #hasRecord(): boolean {
     return this.#options.has(currentKey) || this.#options.has(earlierKey);

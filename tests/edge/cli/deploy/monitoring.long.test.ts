@@ -54,7 +54,6 @@ const stories: Readonly<Record<string, Story>> = {
   TenantCut: unmet("tenant-cut", 3_600),
   UpgradeHeld: unmet("upgrade-held", day),
   ErasureOverdue: unmet("erasure-overdue", 1_800),
-  EditPending: unmet("edit-pending", 600),
   UnknownPeer: unmet("unknown-peer", 60),
   KeysHidden: unmet("keys-hidden", 60),
   PartitionStalled: unmet("partition-stalled", 60),
