@@ -17,7 +17,6 @@ import {
   readTextIfThere,
   replacePrivateText,
 } from "../../runtime/system.ts";
-import { identityFile } from "../../storage/journal/identity.ts";
 import { peek, superblockFile } from "../../storage/journal/superblock.ts";
 import type { Call } from "../command.ts";
 
@@ -96,7 +95,7 @@ export async function checkFirstStart(
 
 async function hasJournal(directory: string): Promise<boolean> {
   const names = await namesIn(directory).catch((): string[] => []);
-  return names.includes(superblockFile) || names.includes(identityFile);
+  return names.includes(superblockFile);
 }
 
 /** Nodes may share a file, and run in different directories. True if it cannot be determined. */

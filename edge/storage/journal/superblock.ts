@@ -11,7 +11,6 @@ import { baseLevel } from "../../../services/call/levels/command_levels.ts";
 import type { Disk, DiskFile } from "../../runtime.ts";
 import { shellWord } from "../../util/escape.ts";
 import { type Crc32, sectorBytes } from "./frame.ts";
-import { identityFile, readIdentity } from "./identity.ts";
 import {
   clusterBytesMax,
   decodeCopy,
@@ -25,7 +24,6 @@ import {
 
 export const superblockFile = "superblock";
 const copies = [0, 1, 2, 3] as const;
-const identityBytesMax = 65_536;
 
 export interface Wanted {
   readonly cluster: string;
@@ -168,10 +166,8 @@ export async function find(tools: Tools, names: readonly string[]): Promise<Supe
   if (names.includes(superblockFile)) {
     const found = await read(tools);
     await sync(tools.disk);
-    if (names.includes(identityFile)) await tools.disk.remove(identityFile);
     return found;
   }
-  if (names.includes(identityFile)) return await upgrade(tools);
   const left = names.find((name) => /^(journal|damaged|checkpoint)-/.test(name));
   if (left === undefined) return null;
   throw new CarillonError(
@@ -221,7 +217,7 @@ export async function read({ disk, crc32 }: Pick<Tools, "disk" | "crc32">): Prom
   if (newer !== null) {
     throw new CarillonError(
       "config",
-      `Cannot use "${disk.root}": its format is ${newer}, and this version reads formats 1 to ${newestFormat}`,
+      `Cannot use "${disk.root}": its format is ${newer}, and this version reads formats 2 to ${newestFormat}`,
     );
   }
   throw new CarillonError(
@@ -269,33 +265,11 @@ export async function peek(
 ): Promise<
   { readonly state: SuperblockState; readonly format: number; readonly damagedCopies: readonly number[] }
 > {
-  const { disk, crc32 } = tools;
-  if (names.includes(superblockFile)) {
-    const { state, damagedCopies, format } = await read(tools);
-    return { state, format, damagedCopies };
+  if (!names.includes(superblockFile)) {
+    throw new CarillonError("not-found", `Cannot find a journal in "${tools.disk.root}"`);
   }
-  if (!names.includes(identityFile)) {
-    throw new CarillonError("not-found", `Cannot find a journal in "${disk.root}"`);
-  }
-  const { cluster, node, seed } = readIdentity(
-    await disk.read(identityFile, 0, identityBytesMax),
-    disk.root,
-    crc32,
-  );
-  return { state: newState(cluster, node, seed, 0), format: 1, damagedCopies: [] };
-}
-
-/** Creates the superblock of a format 1 directory. Its segments are unchanged. */
-async function upgrade(tools: Tools): Promise<Superblock> {
-  const { disk, crc32, entropy } = tools;
-  const { cluster, node, seed } = readIdentity(
-    await disk.read(identityFile, 0, identityBytesMax),
-    disk.root,
-    crc32,
-  );
-  const superblock = await write(tools, newState(cluster, node, seed, entropy()), false);
-  await disk.remove(identityFile);
-  return superblock;
+  const { state, damagedCopies, format } = await read(tools);
+  return { state, format, damagedCopies };
 }
 
 async function create(
@@ -306,12 +280,9 @@ async function create(
   // A previous process may have exited while creating the superblock.
   const half = `${superblockFile}.tmp`;
   if (names.includes(half)) await tools.disk.remove(half);
-  const state = newState(cluster, node, tools.entropy(), tools.entropy());
-  return await write(tools, { ...state, level: baseLevel, rejoining: replicated }, true);
-}
-
-function newState(cluster: string, node: NodeId, seed: number, directory: number): SuperblockState {
-  return {
+  const [seed, directory] = [tools.entropy(), tools.entropy()];
+  return await write(tools, {
+    level: baseLevel,
     version: 1,
     cluster,
     node,
@@ -319,16 +290,16 @@ function newState(cluster: string, node: NodeId, seed: number, directory: number
     directory,
     place: "",
     incarnation: 1,
-    rejoining: false,
+    rejoining: replicated,
     base: 1,
     behind: { sequence: 0, crc: seed },
     reached: 0,
     retained: [],
     aside: null,
-  };
+  });
 }
 
-async function write(tools: Tools, state: SuperblockState, fresh: boolean): Promise<Superblock> {
+async function write(tools: Tools, state: SuperblockState): Promise<Superblock> {
   const { disk, crc32 } = tools;
   if (new TextEncoder().encode(state.cluster).byteLength > clusterBytesMax) {
     throw new CarillonError(
@@ -339,7 +310,7 @@ async function write(tools: Tools, state: SuperblockState, fresh: boolean): Prom
   const bytes = new Uint8Array(copies.length * sectorBytes);
   for (const copy of copies) bytes.set(encodeCopy(state, copy, crc32), copy * sectorBytes);
   await disk.replace(superblockFile, bytes);
-  return new Superblock(tools, state, [], fresh);
+  return new Superblock(tools, state, [], true);
 }
 
 function copied({ root }: Disk): CarillonError {

@@ -314,7 +314,7 @@ slow.test.each([false, true])(
     const open = follow(kv.watch({ prefix: "" }));
     await cluster.sleep(100);
     const own = isUsed ? await kv.put("z", "own").then(() => kv.read("z")) : null;
-    expect(await announceRestore(cluster.at("n1").context)).toBe(true);
+    await announceRestore(cluster.at("n1").context);
     await kv.put("a", "restored");
     await expectLost(kv, time);
     if (own !== null) expect(await kv.get("a", { at: own.position })).toBeNull();

@@ -161,7 +161,7 @@ slow.test("the command reports a hand-over that has failed, and still finishes t
   expect(cluster.control("copy").config().nodes.map(({ name }) => name)).not.toContain("u");
 });
 
-slow.test("a node that refuses its report is passed over only while it may run an earlier release", async () => {
+slow.test("a node that refuses its report is not passed over", async () => {
   await using cluster = await start();
   await lose(cluster);
   const { peers } = cluster.at("copy").context;

@@ -53,7 +53,7 @@ test.each(
     environment: {},
     system: ownSystem,
   });
-  const generated = newLayout(call, platform, true);
+  const generated = newLayout(call, platform);
   const { topology, sharding } = drawPlan(1, {
     only: layout === "deployed-hosts" ? [layout, "shards"] : [layout],
   });

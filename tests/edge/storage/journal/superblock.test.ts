@@ -138,35 +138,6 @@ test("copies that a failed sync has not stored are rewritten before the superblo
   expect((await openSuperblock(tools(lost), wanted, await lost.list())).state.incarnation).toBe(9);
 });
 
-test("a directory of format 1 is migrated, also across a crash", async () => {
-  const text = '{"format":1,"cluster":"test","node":1,"seed":99}';
-  const sum = runtime.crc32(new TextEncoder().encode(text)).toString(16).padStart(8, "0");
-  const identity = new TextEncoder().encode(`${text}\n${sum}\n`);
-  const disk = new FaultyDisk();
-  await disk.replace("identity", identity);
-  const first = await open(disk);
-  await append(first.journal, accept(1, 1));
-  await first.journal.close();
-  expect((await disk.list()).sort()).toEqual(["journal-00000001", "superblock"]);
-  // The superblock exists, and the identity file has not been deleted yet.
-  await disk.replace("identity", identity);
-  const second = await open(disk);
-  expect(second.records).toEqual([accept(1, 1)]);
-  expect(await disk.list()).not.toContain("identity");
-  await second.journal.close();
-
-  const damaged = new FaultyDisk();
-  await damaged.replace("identity", identity.map((byte, index) => index === 5 ? byte ^ 1 : byte));
-  await expect(open(damaged)).rejects.toThrow('Cannot use "/test": its "identity" file is damaged');
-  const other = text.replace('"format":1', '"format":10');
-  const newer = new FaultyDisk();
-  const newerSum = runtime.crc32(new TextEncoder().encode(other)).toString(16).padStart(8, "0");
-  await newer.replace("identity", new TextEncoder().encode(`${other}\n${newerSum}\n`));
-  await expect(open(newer)).rejects.toThrow(
-    'Cannot use "/test": its format is 10, and this version reads formats 1 to 9',
-  );
-});
-
 /** Sets the format number in all four copies. */
 function inFormat(disk: FaultyDisk, format: number): void {
   const bytes = disk.bytes("superblock");
@@ -182,7 +153,7 @@ test("a superblock of a newer format is refused as such", async () => {
   const disk = await made();
   inFormat(disk, 10);
   await expect(open(disk)).rejects.toThrow(
-    'Cannot use "/test": its format is 10, and this version reads formats 1 to 9',
+    'Cannot use "/test": its format is 10, and this version reads formats 2 to 9',
   );
 });
 
