@@ -8,16 +8,18 @@ import { until } from "../../harness/until.ts";
 import type { Client } from "./cluster.ts";
 import { type Json, patient } from "./http.ts";
 
+/** An archive is written with the library of its release. */
+export const library = { mirror, sqliteMachine, sqliteSink, stateMachine };
 export const partitions = ["fra/bank", "sin/bank"];
 
 /**
  * A durable replica of one balance, whose `store` is plain data. A transfer goes from fra to sin if it is covered. From
  * version 2 on, a deposit costs 1. A snapshot takes two records.
  */
-function account(partition: string, store: Json, rulesVersion?: number): Json {
+export function account(partition: string, store: Json, rulesVersion?: number): Json {
   let { balance = 0 } = store;
   return {
-    ...rulesVersion !== undefined && { rulesVersion, earlierVersions: [1] },
+    ...rulesVersion !== undefined && { rulesVersion, earlierVersions: rulesVersion > 1 ? [1] : [] },
     cursor: store.cursor ?? null,
     commit: (cursor: string) => void Object.assign(store, { cursor, balance }),
     async apply(command: Json, { exchange, version }: Json) {
@@ -42,7 +44,7 @@ function account(partition: string, store: Json, rulesVersion?: number): Json {
 
 /** Serves the bank from `stores`, which are empty for new replicas. Returns its balances, and the snapshots that it restored. */
 export async function readBank(client: Client, stores: Json, rulesVersion?: number): Promise<Json> {
-  const bank = stateMachine(client, { partitions });
+  const bank = library.stateMachine(client, { partitions });
   await using replicas = new AsyncDisposableStack();
   for (const name of partitions) delete (stores[name] ??= {}).restored;
   await Promise.all(
@@ -56,7 +58,7 @@ export async function readBank(client: Client, stores: Json, rulesVersion?: numb
 
 /** Repeats the transfer of 5 that was made under an idempotency key. */
 export async function transferAgain(client: Client): Promise<unknown[]> {
-  const bank = stateMachine(client, { partitions });
+  const bank = library.stateMachine(client, { partitions });
   return Object.values(
     await bank.call(partitions, { transfer: 5 }, { ...patient, idempotencyKey: "invoice" }) as object,
   );
@@ -70,7 +72,7 @@ export async function resumeMirror(client: Client, prefix: string, store: Json):
       if (kind === "delete") delete entries[key];
     }
   };
-  const copy = mirror(client, { prefix }, {
+  const copy = library.mirror(client, { prefix }, {
     cursor: () => store.cursor,
     apply(changes, cursor) {
       write(store.entries, changes);
@@ -91,11 +93,11 @@ export async function resumeMirror(client: Client, prefix: string, store: Json):
 /** Brings the mirror in `file` up to date. Returns how often it has loaded. */
 export async function expectUsers(client: Client, file: string): Promise<number> {
   using db = new Database(file);
-  const sink = sqliteSink(db);
+  const sink = library.sqliteSink(db);
   const beginLoad = sink.beginLoad.bind(sink);
   let loads = 0;
   sink.beginLoad = (...args) => (loads++, beginLoad(...args));
-  const copy = mirror(client, { prefix: "fra/users/" }, sink);
+  const copy = library.mirror(client, { prefix: "fra/users/" }, sink);
   await copy.sync(patient);
   await copy.close();
   expect(db.query("SELECT quote(key), quote(value), expires IS NOT NULL FROM entries ORDER BY key").values())
@@ -103,14 +105,13 @@ export async function expectUsers(client: Client, file: string): Promise<number>
   return loads;
 }
 
-/** Serves version 2 of the state machine in `file`, and votes for ada, who then has `count` votes. Returns how many votes it applied. */
-export async function expectVotes(client: Client, file: string, count: number): Promise<number> {
-  using db = new Database(file);
+/** Serves version 2 of the state machine in `db`, and casts the votes. Returns how many votes it applied. */
+export async function vote(client: Client, db: Database, names: readonly string[]): Promise<number> {
   let applied = 0;
-  const votes = stateMachine(client, { partitions: ["fra/votes"] });
+  const votes = library.stateMachine(client, { partitions: ["fra/votes"] });
   await using _replica = await votes.serve(
     "fra/votes",
-    sqliteMachine(db, {
+    library.sqliteMachine(db, {
       rulesVersion: 2,
       earlierVersions: [1],
       migrations: {
@@ -120,14 +121,21 @@ export async function expectVotes(client: Client, file: string, count: number): 
       apply(name: Json, { version }) {
         if (name === null) return version;
         applied++;
-        const vote =
+        const count =
           "INSERT INTO votes (name, count, seal, share, big) VALUES (?, 1, x'00ff', 0.1, 9007199254740993) ON CONFLICT DO UPDATE SET count = count + 1 RETURNING count";
-        return (db.prepare(vote).get(name) as Json).count;
+        return (db.prepare(count).get(name) as Json).count;
       },
     }),
   );
   await until("version 2 is in effect", async () => await votes.call("fra/votes", null, patient) === 2);
-  await votes.call("fra/votes", "ada", patient);
+  for (const name of names) await votes.call("fra/votes", name, patient);
+  return applied;
+}
+
+/** Votes for ada, who then has `count` votes. Returns how many votes the replica in `file` applied. */
+export async function expectVotes(client: Client, file: string, count: number): Promise<number> {
+  using db = new Database(file);
+  const applied = await vote(client, db, ["ada"]);
   expect(
     db.query("SELECT name, count, hex(seal), share, CAST(big AS TEXT), region FROM votes ORDER BY id")
       .values(),

@@ -3,13 +3,13 @@ import { expect } from "bun:test";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { type CarillonWithAdmin, open } from "../../../mod.ts";
-import type { Extensions, Jobs, Purging } from "../../../services/api.ts";
+import type { Extensions, Jobs, Purging, Queues } from "../../../services/api.ts";
 import { currentLevel } from "../../../services/call/levels/command_levels.ts";
-import { runProgram, Started } from "../../harness/program.ts";
+import { type RunOptions, runProgram, Started } from "../../harness/program.ts";
 import { elapse, until } from "../../harness/until.ts";
 import { call, etcdPortOffset, get, patient, rootToken } from "./http.ts";
 
-export type Client = Jobs & CarillonWithAdmin & Extensions & Purging;
+export type Client = Queues & Jobs & CarillonWithAdmin & Extensions & Purging;
 
 export interface Site {
   /** Its folder in the archive. */
@@ -36,9 +36,12 @@ export class Cluster implements AsyncDisposable {
   flags = "";
   readonly #folder: string;
   readonly #site: Site;
-  #nodes: Started[] = [];
+  readonly #program: RunOptions;
+  readonly #nodes: Started[] = [];
 
-  constructor(folder: string, site: Site) {
+  /** Default `executable`: the source, in the current simulation. */
+  constructor(folder: string, site: Site, executable?: string) {
+    this.#program = executable === undefined ? {} : { command: [executable] };
     this.#folder = folder;
     this.#site = site;
     this.home = join(folder, site.name);
@@ -56,34 +59,47 @@ export class Cluster implements AsyncDisposable {
     }
   }
 
-  /** Writes the keys and the file of a new cluster, with a region for each node. */
-  async bootstrap(): Promise<void> {
+  /** Writes the keys and the file of a new cluster, with a region for each node. `rest` ends the file. */
+  async bootstrap(
+    rest = this.#site.nodes.map((node) => `[regions.${node.slice(0, 3)}]\n`).join(""),
+  ): Promise<void> {
     let file = "";
     for (const [index, node] of this.#site.nodes.entries()) {
       const [region, port] = [node.slice(0, 3), this.#site.port + index];
       file += await this.run(
         `init --node.name ${node} --node.region ${region} --node.data @/${this.#site.name}/${node} ` +
           `--listen.link 127.0.0.1:${port + 3} --listen.http 127.0.0.1:${port}`,
-      ) + `\n[regions.${region}]\n`;
+      );
     }
-    writeFileSync(join(this.home, "carillon.toml"), file);
+    writeFileSync(join(this.home, "carillon.toml"), `${file}\n${rest}`);
   }
 
+  /** Starts the nodes that are not running. */
   async start(): Promise<void> {
     const { nodes, port, data, isRoundRobin, command = (node) => `start --node.name ${node}` } = this.#site;
-    this.#nodes = nodes.map((node, index) => {
+    for (const [index, node] of nodes.entries()) {
+      const { exitCode, signalCode } = this.#nodes[index]?.child ?? {};
+      if (exitCode === null && signalCode === null) continue;
       const flags =
         `--node.data ${data ?? node} --node.stateCheck ${stateCheckMs}ms --listen.token ${rootToken} ` +
         `--listen.http 127.0.0.1:${port + index}` +
         (isRoundRobin ? "" : ` --listen.etcd 127.0.0.1:${port + index + etcdPortOffset}`);
-      return new Started(`${command(node)} ${flags} ${this.flags}`.trim().split(" "), { cwd: this.home });
-    });
+      const args = `${command(node)} ${flags} ${this.flags}`.trim().split(" ");
+      this.#nodes[index] = new Started(args, { ...this.#program, cwd: this.home });
+    }
     for (const [index, { child, printed }] of this.#nodes.entries()) {
       await until(() => `${nodes[index]} is ready. Its log:\n${printed.stderr}`, () => {
         if (child.exitCode !== null) throw new Error(`Cannot start ${nodes[index]}: ${printed.stderr}`);
         return fetch(`${this.urls[index]}/readyz`).then(({ ok }) => ok, () => false);
       }, patient.timeoutMs);
     }
+  }
+
+  /** Without a checkpoint. Default: all nodes. */
+  async kill(name?: string): Promise<void> {
+    const nodes = this.#nodes.filter((_, index) => name === undefined || this.#site.nodes[index] === name);
+    for (const node of nodes) node[Symbol.dispose]();
+    await Promise.all(nodes.map(({ ended }) => ended));
   }
 
   async stop(): Promise<void> {
@@ -95,7 +111,7 @@ export class Cluster implements AsyncDisposable {
   async run(line: string): Promise<string> {
     const words = line.split(" ").map((word) => word.replace(/^@/, () => this.#folder));
     const env = { CARILLON_URL: this.url, CARILLON_TOKEN: rootToken };
-    const { code, stdout, stderr } = await runProgram(words, { env });
+    const { code, stdout, stderr } = await runProgram(words, { ...this.#program, env });
     expect(code, `${line}: ${stderr}`).toBe(0);
     return stdout;
   }
@@ -142,8 +158,7 @@ export class Cluster implements AsyncDisposable {
     }
   }
 
-  async [Symbol.asyncDispose](): Promise<void> {
-    for (const node of this.#nodes) node[Symbol.dispose]();
-    await Promise.all(this.#nodes.map(({ ended }) => ended));
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.kill();
   }
 }

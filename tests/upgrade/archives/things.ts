@@ -87,7 +87,7 @@ export async function messages(url: string, groups: string, after?: string): Pro
 /** The keys and leases that a client of etcd sees. */
 export async function etcdKeys(url: string): Promise<Things> {
   const things: Things = {};
-  for (const entry of (await etcd(url, "kv/range", { key: "AA==", range_end: "AA==" })).kvs) {
+  for (const entry of (await etcd(url, "kv/range", { key: "AA==", range_end: "AA==" })).kvs ?? []) {
     things[`etcd ${atob(entry.key)}`] = pick(entry, "value version create_revision mod_revision lease");
   }
   for (const { ID } of (await etcd(url, "lease/leases", {})).leases ?? []) {
