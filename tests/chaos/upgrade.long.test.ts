@@ -1,17 +1,16 @@
 /**
  * A cluster of an earlier release is upgraded node by node, and then grows into a second region. All the time it is under
- * load, and a client of the first release is among those who use it.
+ * load, and a client of that release is among those who use it.
  */
 import { expect } from "bun:test";
 import type { Carillon } from "../../mod.ts";
 import { allServe, clusterConfig, join, newMachine, succeed, voters } from "../harness/operator.ts";
-import { sample } from "../harness/exhaustive.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { builtCommand, RealCluster } from "../harness/real_cluster.ts";
-import { elapse } from "../harness/until.ts";
+import { elapse, until } from "../harness/until.ts";
 import { checkNotes } from "./check.ts";
 import { acknowledged, startLoad } from "./scenarios.ts";
-import { peerReleases, reachesLevel } from "../upgrade/kit.ts";
+import { patientMs, peerReleases, reachesLevel, testMs } from "../upgrade/kit.ts";
 
 /** Counts with compare-and-set, and appends each number once. Returns what has to be there in the end. */
 async function count(client: Carillon, isOver: () => boolean): Promise<number> {
@@ -31,13 +30,13 @@ async function count(client: Carillon, isOver: () => boolean): Promise<number> {
   return number;
 }
 
-for (const { commit, level } of sample(2, peerReleases)) {
-  needsRelease(commit, "d04397d")(
-    `a cluster of ${commit} is upgraded under load and grows to five nodes in two regions`,
+for (const { version, commit, level } of peerReleases) {
+  needsRelease(commit)(
+    `a cluster of ${version} is upgraded under load and grows to five nodes in two regions`,
     async () => {
       await using older = await OlderRelease.of(commit);
       const command = builtCommand();
-      await using cluster = await RealCluster.start({ command: older.command });
+      await using cluster = await RealCluster.start({ command: [older.executable()] });
       const [n1, n2, n3] = cluster.nodes as [
         typeof cluster.nodes[0],
         typeof cluster.nodes[0],
@@ -45,8 +44,7 @@ for (const { commit, level } of sample(2, peerReleases)) {
       ];
       for (const node of cluster.nodes) await reachesLevel(node, level);
       const load = await startLoad(cluster, 5);
-      await using first = await OlderRelease.of("d04397d");
-      const library = await first.library();
+      const library = await older.library();
       await using client = await library.open(cluster.nodes.map(({ url }) => url));
       await client.log("numbers").create();
       let isOver = false;
@@ -59,7 +57,7 @@ for (const { commit, level } of sample(2, peerReleases)) {
         expect(await node.exited()).toBe(0);
         node.start(command);
         await node.ready();
-        await acknowledged(cluster, load, 50, 20_000);
+        await acknowledged(cluster, load, 50, patientMs);
       }
 
       for (const name of ["n4", "n5"]) {
@@ -69,7 +67,7 @@ for (const { commit, level } of sample(2, peerReleases)) {
       }
       await succeed(n1, "groups set main --acceptors n1,n2,n3,n4,n5");
       load.move(cluster.nodes.map(({ url }) => url));
-      await acknowledged(cluster, load, 200, 20_000);
+      await acknowledged(cluster, load, 200, patientMs);
       expect(await voters(cluster)).toBe("n1,n2,n3,n4,n5");
       expect((await clusterConfig(n1)).nodes.map(({ region }) => region)).toEqual([
         "local",
@@ -79,6 +77,11 @@ for (const { commit, level } of sample(2, peerReleases)) {
         "second",
       ]);
 
+      await until(
+        "the client has counted",
+        async () => Number((await client.kv.get("counter"))?.text()) > 50,
+        patientMs,
+      );
       isOver = true;
       const numbers = await counted;
       expect(numbers).toBeGreaterThan(50);
@@ -91,6 +94,6 @@ for (const { commit, level } of sample(2, peerReleases)) {
       await checkNotes(cluster.nodes, load.notes);
       await allServe(cluster, "upgraded");
     },
-    180_000,
+    testMs,
   );
 }

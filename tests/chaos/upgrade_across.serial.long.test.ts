@@ -7,7 +7,6 @@ import { Regions, restart } from "../harness/regions.ts";
 import { rideOut, startPairs } from "../harness/outage/outage.ts";
 import { describeIncident } from "../harness/outage/timings.ts";
 import { peerReleases, reachesLevel, statusAt } from "../upgrade/kit.ts";
-import { sample } from "../harness/exhaustive.ts";
 
 type Upgrade = (nodes: readonly RealNode[], progress: () => Promise<unknown>) => Promise<void>;
 
@@ -32,11 +31,10 @@ const allAtOnce: Upgrade = async (nodes, progress) => {
 
 const upgrades = [
   ...peerReleases.map(({ commit, level }) => [commit, nodeByNode(level)] as const),
-  ["3731bca9", allAtOnce],
   ["c2bd5cb", allAtOnce],
 ] as const;
 
-for (const [commit, upgrade] of sample(2, upgrades)) {
+for (const [commit, upgrade] of upgrades) {
   needsRelease(commit)(
     `commands for two groups stay atomic through an upgrade from ${commit}, and then an outage stays local`,
     async () => {

@@ -43,6 +43,15 @@ export class OlderRelease implements AsyncDisposable {
     return [process.execPath, join(this.directory, "edge/main.ts")];
   }
 
+  /** The path of its executable, which is built now. For the previous release, TEST_OLDER_BINARY may name the published one. */
+  executable(): string {
+    const published = process.env["TEST_OLDER_BINARY"];
+    if (published !== undefined) return published;
+    const file = join(this.directory, "carillon");
+    this.compile(file);
+    return file;
+  }
+
   /** Builds its executable. */
   compile(file: string): void {
     const flags = ["--compile", "--bytecode", "--format=esm", "--outfile", file];

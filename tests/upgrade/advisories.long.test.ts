@@ -1,15 +1,18 @@
-/** Nodes of 0.2.0 and of this release understand each other's advisories. forwarding_upgrade.long.test.ts covers the ping. */
+/** Nodes of 0.5.0 and of this release understand each other's advisories. forwarding_upgrade.long.test.ts covers the ping. */
 import { expect, spyOn } from "bun:test";
 import { join } from "node:path";
 import { FullDisks } from "../../edge/node/disk/full_disks.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { RecordedCluster } from "../harness/recorded_cluster.ts";
 import { until } from "../harness/until.ts";
+import { peerReleases, testMs } from "./kit.ts";
 
-needsRelease("a419f3e2")("a full disk stops writes at a node of the other release", async () => {
-  await using older = await OlderRelease.of("a419f3e2");
+const [{ commit, level }] = peerReleases;
+
+needsRelease(commit)("a full disk stops writes at a node of the other release", async () => {
+  await using older = await OlderRelease.of(commit);
   const { open } = await older.library();
-  const { FullDisks: OlderDisks } = await import(join(older.directory, "edge/node/full_disks.ts"));
+  const { FullDisks: OlderDisks } = await import(join(older.directory, "edge/node/disk/full_disks.ts"));
   // Only to get hold of the two nodes' instances.
   using atOlder = spyOn(OlderDisks.prototype, "delivered");
   using atCurrent = spyOn(FullDisks.prototype, "delivered");
@@ -19,7 +22,10 @@ needsRelease("a419f3e2")("a full disk stops writes at a node of the other releas
   });
   const outcomeAt = (name: "n1" | "n2"): Promise<string> =>
     cluster.nodes.get(name)!.kv.put("key", "value").then(() => "written", ({ message }) => message);
-  await until("n2 has level 3", async () => (await cluster.nodes.get("n2")!.status()).commandLevel === 3);
+  await until(
+    "n2 has the level",
+    async () => (await cluster.nodes.get("n2")!.status()).commandLevel === level,
+  );
 
   for (const [full, spy, other] of [["n2", atCurrent, "n1"], ["n1", atOlder, "n2"]] as const) {
     spy.mockClear();
@@ -33,4 +39,4 @@ needsRelease("a419f3e2")("a full disk stops writes at a node of the other releas
     disks.setFull(false);
     await until(`${other} accepts`, async () => await outcomeAt(other) === "written");
   }
-}, 120_000);
+}, testMs);

@@ -18,12 +18,16 @@ needsRelease("c2bd5cb")(
     await using older = await OlderRelease.of("c2bd5cb");
     await using cluster = await RealCluster.start({ command: older!.command, groups });
     const [n1, n2, n3] = cluster.nodes as [RealNode, RealNode, RealNode];
+    {
+      await using earlier = await (await older.library()).open(n2.url);
+      const log = earlier.log("old");
+      await log.create({ group: "third" });
+      await log.delete({ idempotencyKey: "once" });
+      await log.create({ group: "second", retention: { records: 9 } });
+    }
+    await restart(cluster.nodes);
     await using client = await open(n2.url);
     const old = client.log("old");
-    await old.create({ group: "third" });
-    await old.delete({ idempotencyKey: "once" });
-    await old.create({ group: "second", retention: { records: 9 } });
-    await restart(cluster.nodes);
     // These are created while the catalog moves.
     for (const node of cluster.nodes) {
       await client.log(`at-${node.name}`).create({ group: "second" });

@@ -3,16 +3,18 @@ import { currentLevel } from "../../services/call/levels/command_levels.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { PairLoad } from "../harness/outage/pair_load.ts";
 import { Regions, restart } from "../harness/regions.ts";
-import { current, reachesLevel } from "./kit.ts";
+import { current, peerReleases, reachesLevel, testMs } from "./kit.ts";
 
-needsRelease("a419f3e2")(
+const [{ commit, level }] = peerReleases;
+
+needsRelease(commit)(
   "hot transfers, appends and messages between regions continue through an upgrade",
   async () => {
-    await using older = await OlderRelease.of("a419f3e2");
+    await using older = await OlderRelease.of(commit);
     const pair = ["fra", "iad"] as const;
     await using regions = await Regions.start(pair, { command: older.command, isSparse: true });
     const { nodes } = regions.cluster;
-    for (const node of nodes) await reachesLevel(node, 3);
+    for (const node of nodes) await reachesLevel(node, level);
     const load = await PairLoad.start(regions, pair);
     try {
       await load.progress(4);
@@ -31,31 +33,5 @@ needsRelease("a419f3e2")(
       load.abandon();
     }
   },
-  240_000,
-);
-
-needsRelease("3731bca9")(
-  "commands that 0.1.2 has left in flight are finished after an upgrade with all nodes stopped",
-  async () => {
-    await using older = await OlderRelease.of("3731bca9");
-    const pair = ["fra", "iad"] as const;
-    await using regions = await Regions.start(pair, { command: older.command, isSparse: true });
-    const { nodes } = regions.cluster;
-    for (const node of nodes) await reachesLevel(node, 2);
-    const load = await PairLoad.start(regions, pair);
-    try {
-      await load.progress(4);
-      await Promise.all(nodes.map((node) => node.kill()));
-      for (const node of nodes) node.start(current);
-      await Promise.all(nodes.map((node) => node.ready()));
-      for (const node of nodes) await reachesLevel(node, currentLevel);
-      await load.progress(6);
-      await load.stop();
-      for (const node of nodes) await load.verify(await regions.client([node]));
-      await load.verifyMessages();
-    } finally {
-      load.abandon();
-    }
-  },
-  240_000,
+  testMs,
 );

@@ -1,15 +1,17 @@
-/** Nodes of 0.4.0 and of this release replay each other's dead letters. */
+/** Nodes of 0.5.0 and of this release replay each other's dead letters. */
 import { expect } from "bun:test";
 import { open } from "../../mod.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { RealCluster } from "../harness/real_cluster.ts";
 import { until } from "../harness/until.ts";
-import { reachesLevel, restart } from "./kit.ts";
+import { allLinked, peerReleases, reachesLevel, restart, testMs } from "./kit.ts";
 
-needsRelease("337f80f8")(
+const [{ commit, level }] = peerReleases;
+
+needsRelease(commit)(
   "a queue and its dead-letter log may be at nodes of different releases",
   async () => {
-    await using older = await OlderRelease.of("337f80f8");
+    await using older = await OlderRelease.of(commit);
     await using cluster = await RealCluster.start({
       nodes: 2,
       command: older.command,
@@ -18,7 +20,7 @@ needsRelease("337f80f8")(
         '[groups.b]\nacceptors = ["n2"]\nlearners = ["n2"]\nkeys = { from = "m" }',
       ],
     });
-    await reachesLevel(cluster.nodes[0]!, 5);
+    await reachesLevel(cluster.nodes[0]!, level);
     await using carillon = await open(cluster.nodes[0]!.url, { nearest: false, discover: false });
     for (const [name, group, other] of [["new", "a", "b"], ["old", "b", "a"]] as const) {
       await carillon.log(name).create({ group, consumers: ["w"] });
@@ -27,6 +29,7 @@ needsRelease("337f80f8")(
       await until("the move has ended", async () => (await carillon.admin.config()).pending.length === 0);
     }
     await restart([cluster.nodes[0]!]);
+    await allLinked(cluster.nodes);
     for (const log of [carillon.log("new"), carillon.log("old")]) {
       const consumer = log.consumer("w");
       const take = async () => (await consumer.take({ limit: 10 })).jobs;
@@ -38,5 +41,5 @@ needsRelease("337f80f8")(
       expect((await take()).map((job) => job.text())).toEqual(["a", "b"]);
     }
   },
-  120_000,
+  testMs,
 );

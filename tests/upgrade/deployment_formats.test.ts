@@ -46,7 +46,7 @@ test("the location of a cluster, and the fingerprints of generated files", async
     storage: { n1: "/srv/n1", n3: "volume carillon_n3" },
   });
   const files = { "cli.sh": "first\nnew\nthird\nfourth\n" };
-  const regeneration = await Regeneration.of(directory, "c", "");
+  const regeneration = await Regeneration.of(directory);
   expect(await regeneration.notes(files, files, {} as Plan)).toEqual([expect.stringMatching(/:\n +- mine$/)]);
 });
 

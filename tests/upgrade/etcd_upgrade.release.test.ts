@@ -5,7 +5,7 @@ import { Client, span, text } from "../edge/protocols/facades/etcd/kit.ts";
 import { startCluster } from "../edge/protocols/facades/etcd/programs.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { elapse, until } from "../harness/until.ts";
-import { reachesLevel, restart } from "./kit.ts";
+import { patientMs, reachesLevel, restart, testMs } from "./kit.ts";
 
 needsRelease("3731bca9")(
   "revisions rise throughout, watches miss nothing, and then revisions count",
@@ -57,7 +57,7 @@ needsRelease("3731bca9")(
     const [writing, following] = [write(), Promise.all([0, 1, 2].map(follow))];
     const progress = (): Promise<unknown> => {
       const wanted = acknowledged.length + 10;
-      return Promise.race([following, until("more writes", () => acknowledged.length >= wanted)]);
+      return Promise.race([following, until("more writes", () => acknowledged.length >= wanted, patientMs)]);
     };
     try {
       await progress();
@@ -84,5 +84,5 @@ needsRelease("3731bca9")(
     await etcd.call("Lease/LeaseRevoke", { ID: lease });
     expect(await etcd.get("k")).toBeUndefined();
   },
-  240_000,
+  testMs,
 );

@@ -6,11 +6,11 @@ import { ownCopy } from "../harness/operator.ts";
 import { runProgram } from "../harness/program.ts";
 import { RealCluster, type RealNode } from "../harness/real_cluster.ts";
 import { until } from "../harness/until.ts";
-import { current, peerReleases, restart } from "./kit.ts";
+import { allLinked, current, peerReleases, restart, testMs } from "./kit.ts";
 
-const release = "a419f3e2";
+const [{ commit: release }] = peerReleases;
 
-needsRelease(release)("a node of 0.2.0 follows an epoch that an upgraded node has forced", async () => {
+needsRelease(release)("a node of 0.5.0 follows an epoch that an upgraded node has forced", async () => {
   await using older = await OlderRelease.of(release);
   const commands = [current, older.command, older.command];
   await using cluster = await RealCluster.start({
@@ -18,6 +18,7 @@ needsRelease(release)("a node of 0.2.0 follows an epoch that an upgraded node ha
     groups: ['[groups.main]\nacceptors = ["n1", "n3"]\nkeys = { from = "" }'],
   });
   const [n1, n2, n3] = cluster.nodes as [RealNode, RealNode, RealNode];
+  await allLinked(cluster.nodes);
   await using client = await open(n1.url);
   await client.kv.put("before", "1");
   await n3.kill();
@@ -31,7 +32,7 @@ needsRelease(release)("a node of 0.2.0 follows an epoch that an upgraded node ha
   await restart([n2], older.command);
   await until("n2 has replayed its journal", async () => await ownCopy(n2, "after") === "2");
   expect(await ownCopy(n2, "before")).toBe("1");
-}, 120_000);
+}, testMs);
 
 for (const { version, commit } of peerReleases) {
   needsRelease(commit)(`this command diagnoses and recovers nodes of ${version}`, async () => {
@@ -42,6 +43,7 @@ for (const { version, commit } of peerReleases) {
     });
     const [n1, , n3] = cluster.nodes as [RealNode, RealNode, RealNode];
     const recover = (...flags: string[]) => runProgram(["recover", ...flags, "--url", n1.url]);
+    await allLinked(cluster.nodes);
     await using client = await open(n1.url);
     await client.kv.put("before", "1");
     expect((await recover()).stderr).toContain("Diagnosis: none: ");
@@ -51,6 +53,7 @@ for (const { version, commit } of peerReleases) {
       async () => (await recover()).stderr.includes("Diagnosis: lost-quorum: "),
     );
     expect(await recover("--lose", "n3")).toMatchObject({ code: 0 });
+    await until("main has a coordinator", async () => (await client.status()).groups[0]!.coordinator);
     expect((await client.kv.get("before"))?.text()).toBe("1");
-  }, 120_000);
+  }, testMs);
 }

@@ -1,10 +1,12 @@
-/** Forwarding in a cluster with nodes of 0.2.0, and when ports are blocked. */
+/** Forwarding in a cluster with nodes of 0.5.0, and when ports are blocked. */
 import { expect, test } from "bun:test";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { ask, forwardedRequests, type Name, secrets } from "../harness/forwarding.ts";
 import { RecordedCluster } from "../harness/recorded_cluster.ts";
 import { until } from "../harness/until.ts";
+import { peerReleases } from "./kit.ts";
 
+const [{ commit, level }] = peerReleases;
 const path = `/v1/kv/${secrets.key}`;
 
 /** The secrets that were visible, by kind of request. */
@@ -28,13 +30,16 @@ function all(visible: string): Record<string, string> {
   return Object.fromEntries(kinds.map((what) => [what, visible]));
 }
 
-needsRelease("a419f3e2")("requests to and from nodes of 0.2.0 are encrypted", async () => {
-  await using older = await OlderRelease.of("a419f3e2");
+needsRelease(commit)("requests to and from nodes of 0.5.0 are encrypted", async () => {
+  await using older = await OlderRelease.of(commit);
   const { open } = await older.library();
   // Only n1 has the data.
   for (const releases of [{ n1: open }, { n3: open }]) {
     await using cluster = await RecordedCluster.start({ releases });
-    await until("n3 has level 3", async () => (await cluster.nodes.get("n3")!.status()).commandLevel === 3);
+    await until(
+      "n3 has the level",
+      async () => (await cluster.nodes.get("n3")!.status()).commandLevel === level,
+    );
     expect(await visibleThrough(cluster, "n3")).toEqual(all(""));
   }
 });

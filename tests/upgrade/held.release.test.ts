@@ -1,7 +1,6 @@
 /** An upgrade by hand from the executable of an earlier release, which is held, rolled back and finished. */
 import { expect } from "bun:test";
-import { readdirSync, rmSync } from "node:fs";
-import { join } from "node:path";
+import { readdirSync } from "node:fs";
 import { open } from "../../mod.ts";
 import { currentLevel } from "../../services/call/levels/command_levels.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
@@ -9,9 +8,8 @@ import { ownCopy } from "../harness/operator.ts";
 import { runProgram } from "../harness/program.ts";
 import { RealCluster } from "../harness/real_cluster.ts";
 import { until } from "../harness/until.ts";
-import { peerReleases, reachesLevel, restart, statusAt, stop } from "./kit.ts";
-import { useLevel4 } from "./level_4_calls.ts";
-import { useLevel5 } from "./level_5_calls.ts";
+import { allLinked, peerReleases, reachesLevel, restart, statusAt, stop, testMs, wipe } from "./kit.ts";
+import { useTenant } from "./calls.ts";
 
 const upgrades = peerReleases.flatMap((release) => [1, 3].map((size) => ({ ...release, size })));
 
@@ -20,8 +18,7 @@ for (const { version, commit, level: held, size } of upgrades) {
     `a held upgrade from ${version} can be rolled back with all data, in a cluster of ${size}`,
     async () => {
       await using older = await OlderRelease.of(commit);
-      const executable = join(older.directory, "carillon");
-      older.compile(executable);
+      const executable = older.executable();
       await using cluster = await RealCluster.start({
         nodes: size,
         commands: Array(size).fill([executable]),
@@ -31,6 +28,7 @@ for (const { version, commit, level: held, size } of upgrades) {
       await using client = await open(first.url);
       const written: string[] = [];
       const write = async (key: string): Promise<void> => {
+        await allLinked(nodes);
         await client.kv.put(key, key, { idempotencyKey: key, ttlMs: 600_000 });
         await client.log("steps").append(key);
         written.push(key);
@@ -71,13 +69,10 @@ for (const { version, commit, level: held, size } of upgrades) {
       }
       await write("held");
       const committed = await commitMany();
-      if (held >= 4) await useLevel4(client, "tenant/");
-      if (held >= 5) await useLevel5(client, "tenant/");
+      await useTenant(client, "tenant/");
       if (size > 1) {
         await stop(first);
-        for (const name of readdirSync(first.directory).filter((one) => one !== "node.key")) {
-          rmSync(join(first.directory, name), { recursive: true });
-        }
+        wipe(first);
         await restart([first]);
       }
       await client.admin.addGroup("more", { acceptors: nodes.map(({ name }) => name) });
@@ -98,7 +93,7 @@ for (const { version, commit, level: held, size } of upgrades) {
         await restart([node], [executable]);
         const { stdout, stderr } = await finish();
         // An earlier release knows no higher level than its own.
-        if (node === first && held >= 4) expect(stdout).toMatch(new RegExp(`level\\W+${held}`, "i"));
+        if (node === first) expect(stdout).toMatch(new RegExp(`level\\W+${held}`, "i"));
         else expect(stderr).toMatch(/must be upgraded first|runs an earlier release/);
         await write(`back at ${node.name}`);
       }
@@ -115,6 +110,6 @@ for (const { version, commit, level: held, size } of upgrades) {
       first.start([executable]);
       expect(await first.exited()).toBe(2);
     },
-    180_000,
+    testMs,
   );
 }

@@ -15,10 +15,9 @@ import { unpack } from "./unpack.ts";
 // Entries and idempotency records expire.
 onVirtualTime({ unixMs: written.writtenAtMs + 10_000 });
 
-test.each([false, true])("everything that 0.3.0 has stored is there (held: %p)", async (isHeld) => {
+test("everything that 0.3.0 has stored is there", async () => {
   using scratch = new Scratch();
   await unpack(written.files, scratch.path);
-  if (isHeld) expect(await runProgram(["upgrade", "hold", scratch.path])).toMatchObject({ code: 0 });
   // The second start reads the checkpoints of this release.
   for (const isFirst of [true, false]) {
     await using node = await openNode({ data: scratch.path, http: false }, runtime);
@@ -50,5 +49,5 @@ test.each([false, true])("everything that 0.3.0 has stored is there (held: %p)",
     await node.components.checkpoints.makeAll();
   }
   const { stdout } = await runProgram(["journal", "inspect", scratch.path, "--json"]);
-  expect(JSON.parse(stdout).format).toBe(isHeld ? 6 : currentLevel + 2);
+  expect(JSON.parse(stdout).format).toBe(currentLevel + 2);
 });

@@ -20,10 +20,9 @@ import { unpack } from "./unpack.ts";
 // Entries, idempotency records and the results of erases expire.
 onVirtualTime({ unixMs: written.writtenAtMs + 10_000 });
 
-test.each([false, true])("everything that 0.4.0 has stored is there (held: %p)", async (isHeld) => {
+test("everything that 0.4.0 has stored is there", async () => {
   using scratch = new Scratch();
   await unpack(written.files, scratch.path);
-  if (isHeld) expect(await runProgram(["upgrade", "hold", scratch.path])).toMatchObject({ code: 0 });
   // The second start reads the checkpoints of this release.
   for (const isLast of [false, true]) {
     await using node = await openNode({ data: scratch.path, http: false, token: "root" }, runtime);
@@ -51,7 +50,7 @@ test.each([false, true])("everything that 0.4.0 has stored is there (held: %p)",
     else await node.components.checkpoints.makeAll();
   }
   const { stdout } = await runProgram(["journal", "inspect", scratch.path, "--json"]);
-  expect(JSON.parse(stdout).format).toBe(isHeld ? 7 : currentLevel + 2);
+  expect(JSON.parse(stdout).format).toBe(currentLevel + 2);
 });
 
 /** A new replica restores the early vote from the snapshot, and replays the late one. */

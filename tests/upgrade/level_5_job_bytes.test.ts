@@ -1,10 +1,8 @@
 /** Command level 5's formats for jobs in transactions, and for replays. Journals and data files have these bytes. */
 import { expect, test } from "bun:test";
-import { headerBytes, txnService } from "../../services/machines/command.ts";
-import { levelOf } from "../../services/call/levels/command_levels.ts";
+import { headerBytes } from "../../services/machines/command.ts";
 import { LogMachine } from "../../services/machines/log/machine.ts";
-import { encodeSettle, encodeTake, opSettleV3 } from "../../services/machines/queue/command.ts";
-import { encodeReplay } from "../../services/machines/queue/letters.ts";
+import { encodeSettle, encodeTake } from "../../services/machines/queue/command.ts";
 import { QueueMachine } from "../../services/machines/queue/machine.ts";
 import { encodeRows } from "../../services/machines/queue/tables.ts";
 import { encodeTxn, type Operation, readTxn } from "../../services/machines/txn/command.ts";
@@ -27,26 +25,21 @@ test("the operations of a transaction on jobs", () => {
     "000000000000000400190000010001006c0177020000000000000300000000000001661a0000010001006c040000000000000500000000000001690100000000071b0000010001006c01691c0000010001006c010000000007",
   );
   expect(readTxn(bodyOf(encodeTxn(operations)))).toEqual(operations);
-  for (const one of operations) expect(levelOf(txnService, encodeTxn([one]))).toBe(5);
 });
 
-test("a replay, and the rows that it leaves", async () => {
+test("a replay of 0.4.0, and the rows that it leaves", async () => {
   const logs = new LogMachine(1);
   const queues = new QueueMachine(logs);
   logs.appendAt(at(1), "l", [content]);
-  const replay = encodeReplay("l", "w", "f", { round: 1, cleared: 1, next: 1, anchor: "a" }, [{
-    ...content,
-    offset: 0,
-    position: at(3),
-  }]);
+  const replay = Buffer.from(
+    "0000000000000018016c0177016601000000000000010000000000000100000000000001610100000000000000001000000001000000030000000000000100000007",
+    "hex",
+  );
   [
     encodeTake("l", "w", { limit: 1, leaseMicros: 9, triesMax: 0 }),
-    encodeSettle("l", "w", "f", [{ kind: "fail", offset: 0, lease: 2, record: content }], opSettleV3),
+    encodeSettle("l", "w", "f", [{ kind: "fail", offset: 0, lease: 2, record: content }]),
     replay,
   ].forEach((command, index) => queues.apply(at(2 + index), bodyOf(command)));
-  expect(hexOf(replay)).toBe(
-    "0000000000000018016c0177016601000000000000010000000000000100000000000001610100000000000000001000000001000000030000000000000100000007",
-  );
   const pages = await Array.fromAsync(queues.rows.pages("l", queues.rows.source));
   expect(hexOf(encodeRows(pages.flat()))).toBe(
     "00000000260005016c017710010004040000000000000400000000000000000000000000000000000000000000000000260005016c01771201000403a493d60000000300000000000002000000000000010000000000000000000000270005016c017713016604010000000000000200000000000001000000000000010000000000000161",

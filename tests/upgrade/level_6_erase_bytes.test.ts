@@ -5,8 +5,6 @@ import { Jobs } from "../../edge/cluster/erase/jobs.ts";
 import { Receipts } from "../../edge/cluster/erase/receipts.ts";
 import { erasedPartitionRecord } from "../../edge/formats/erased_partition.ts";
 import { open } from "../../mod.ts";
-import { levelOf } from "../../services/call/levels/command_levels.ts";
-import { kvService } from "../../services/machines/command.ts";
 import { encodePurgeEntries } from "../../services/machines/kv/command.ts";
 import { Erased } from "../../services/machines/kv/erased.ts";
 
@@ -14,10 +12,9 @@ const through = { major: 1_000, group: 2, minor: 3 };
 
 test("the command that purges entries", () => {
   const bytes = encodePurgeEntries({ from: "t/1/", to: "t/10" }, through);
-  expect([Buffer.from(bytes).toString("hex"), levelOf(kvService, bytes)]).toEqual([
+  expect(Buffer.from(bytes).toString("hex")).toBe(
     "000000000000002000e803000000000002000301000400742f312f010400742f3130",
-    6,
-  ]);
+  );
 });
 
 test("the erased ranges of a checkpoint, after a tenant's values were evicted", () => {
@@ -54,9 +51,7 @@ test("the job of an erase that affects others", async () => {
   const { partners, warnings = [] } = describeImpact(known.job.impact);
   expect([partners, warnings.map(({ text }) => text)]).toEqual([
     ["t/2/bank"],
-    ["until the upgrade", "101 partitions", "lacks disk space", "no log has"].map((part) =>
-      expect.stringContaining(part)
-    ),
+    ["101 partitions", "lacks disk space", "no log has"].map((part) => expect.stringContaining(part)),
   ]);
   await jobs.replace(known, known.job, {});
   expect((await db.kv.get("erase/t/1/"))?.text()).toBe(stored);

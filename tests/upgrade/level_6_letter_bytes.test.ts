@@ -1,15 +1,9 @@
 /** Command level 6's commands and rows for dead letters. Journals and data files have these bytes. */
 import { expect, test } from "bun:test";
-import { levelOf } from "../../services/call/levels/command_levels.ts";
-import { headerBytes, queueService } from "../../services/machines/command.ts";
+import { headerBytes } from "../../services/machines/command.ts";
 import { LogMachine } from "../../services/machines/log/machine.ts";
 import { encodeClear } from "../../services/machines/queue/clear.ts";
-import {
-  encodeRestoreRows,
-  encodeSettle,
-  encodeTake,
-  opSettleV3,
-} from "../../services/machines/queue/command.ts";
+import { encodeRestoreRows, encodeSettle, encodeTake } from "../../services/machines/queue/command.ts";
 import { encodeReplay, lettersOf } from "../../services/machines/queue/letters.ts";
 import { QueueMachine } from "../../services/machines/queue/machine.ts";
 import { encodeRows, tableOf } from "../../services/machines/queue/tables.ts";
@@ -37,7 +31,7 @@ function start() {
   logs.appendAt(at(now), "l", [content, content, content]);
   apply(encodeTake("l", "w", { limit: 3, leaseMicros: 9, triesMax: 0 }));
   const failed = [0, 1, 2].map((offset) => ({ kind: "fail" as const, offset, lease: 2, record: content }));
-  apply(encodeSettle("l", "w", "f", failed, opSettleV3));
+  apply(encodeSettle("l", "w", "f", failed));
   const before = lettersOf(queues.rows, "l", "w", "f");
   const cursor = { round: before.round, cleared: 2, next: 2, anchor: "a" };
   return {
@@ -51,7 +45,6 @@ function start() {
 
 test("the commands, and the rows that they leave", async () => {
   const { apply, queues, clear, discard, replay } = start();
-  expect([clear, discard, replay].map((command) => levelOf(queueService, command))).toEqual([6, 6, 6]);
   apply(clear);
   const pages = await Array.fromAsync(
     queues.rows.pages("l", queues.rows.source, ({ kind }) => kind === "cleared"),

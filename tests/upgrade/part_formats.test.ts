@@ -1,9 +1,8 @@
 /** The formats of voted and delegated commands keep their bytes and their meaning. tests/data/parts_*.json have the bytes. */
 import { expect, test } from "bun:test";
 import { packMultiGroup, readMultiGroup } from "../../core/multi_group.ts";
-import { levelOf } from "../../services/call/levels/command_levels.ts";
 import { PeerCodec } from "../../services/call/peers/codec.ts";
-import { headerBytes, parkingService, txnService } from "../../services/machines/command.ts";
+import { headerBytes } from "../../services/machines/command.ts";
 import { encodeAppendPart } from "../../services/machines/log/command.ts";
 import { LogMachine } from "../../services/machines/log/machine.ts";
 import { encodeResolve, readResolve } from "../../services/machines/parking/command.ts";
@@ -73,18 +72,16 @@ test.each(
     ["withdrawal", { decisions: [{ ...id(1), commits: false, blockedBy: [2, 3] }], progress: [] }],
     ["fence", { decisions: [], progress: [], fence }],
   ] as const,
-)("a %s in a log needs command level 6", (name, resolve) => {
+)("a %s in a log", (name, resolve) => {
   const bytes = stored(name, encodeResolve(resolve));
   expect(readResolve(new Reader().reset(bytes, headerBytes))).toEqual(resolve);
-  expect(levelOf(parkingService, bytes)).toBe(6);
 });
 
-test("a part whose transaction has a range elsewhere needs command level 6", () => {
+test("a part whose transaction has a range elsewhere", () => {
   const operations = [{ kind: "delete", number: 0, group: 2, key: "k" }] as const;
   const bytes = stored("rangeElsewhere", encodeTxn(operations, true));
   const read = readTxn(new Reader().reset(bytes, headerBytes))!;
   expect([[...read], read.hasRangeElsewhere]).toEqual([[...operations], true]);
-  expect([levelOf(txnService, bytes), levelOf(txnService, encodeTxn(operations))]).toEqual([6, 2]);
 });
 
 test("a checkpoint with a fence, and one that is lifted", () => {

@@ -10,7 +10,7 @@ import { ask, type Name, names, secrets } from "../harness/forwarding.ts";
 import { RecordedCluster } from "../harness/recorded_cluster.ts";
 import { until } from "../harness/until.ts";
 import { protocols } from "../world/work/adapters.ts";
-import { peerReleases } from "./kit.ts";
+import { peerReleases, testMs } from "./kit.ts";
 
 /** Each group is named after the prefix of its keys. No node has both, and n3 has neither. */
 const groups = [
@@ -87,7 +87,7 @@ async function useEverything(db: CarillonWithAdmin, id: string): Promise<void> {
     await useGroups(db, id, [group]);
   }
   await useGroups(db, id, ["a", "b"]);
-  // From level 3 on, the etcd adapter keeps its revision counter above this range.
+  // The etcd adapter keeps its revision counter above this range.
   const range = { end: "c" };
   expect((await db.kv.scan(range)).entries).toHaveLength(4);
   expect((await db.kv.count(range)).count).toBe(4);
@@ -187,5 +187,5 @@ for (const { version, commit, level } of peerReleases) {
       await cluster.nodes.get("n1")!.log("moved").delete();
       expect(await hasLevel()).toBe(true);
     }
-  }, 240_000);
+  }, testMs);
 }

@@ -1,7 +1,6 @@
 /** What command level 6 stores for late attempts keeps its bytes and its meaning. tests/data/resends_6.json has the bytes. */
 import { expect, test } from "bun:test";
 import type { Position } from "../../core/position.ts";
-import { levelOf } from "../../services/call/levels/command_levels.ts";
 import {
   headerBytes,
   keyedBit,
@@ -38,7 +37,6 @@ test.each([["resend", false], ["firstAttempt", true]] as const)(
     const service = kvService + keyedBit;
     const bytes = stored(name, stamp(withKey(deletion, kvService, "once", deletion, bound), service, 9));
     const plain = withKey(deletion, kvService, "once");
-    expect([levelOf(service, plain), levelOf(service, bytes)]).toEqual([2, 6]);
     const reader = new Reader().reset(bytes, headerBytes);
     expect(readKey(reader)).toEqual({ ...readKey(new Reader().reset(plain, headerBytes))!, ...bound });
     expect([...bytes.subarray(reader.at)]).toEqual(body);
@@ -68,7 +66,7 @@ test("a checkpoint with evictions, and with the resends of a spanning group", ()
     source.keep({ key: `${major}`, fingerprint, since: 0 }, { fingerprint, position, outcome: "done" });
     mono += 100;
   }
-  const chunker = new Chunker(new CheckpointItems(source.sections, at(60), files, true, true));
+  const chunker = new Chunker(new CheckpointItems(source.sections, at(60), files));
   const pieces: Uint8Array[] = [];
   for (let piece; (piece = chunker.next(1 << 16)) !== null;) pieces.push(piece.slice());
   mono = 0;

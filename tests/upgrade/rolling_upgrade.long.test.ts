@@ -2,15 +2,12 @@
 import { expect, test } from "bun:test";
 import { type Carillon, open } from "../../mod.ts";
 import { currentLevel } from "../../services/call/levels/command_levels.ts";
-import { sample } from "../harness/exhaustive.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { newMachine, succeed } from "../harness/operator.ts";
 import { RealCluster, type RealNode } from "../harness/real_cluster.ts";
-import { until } from "../harness/until.ts";
 import { untilVotingIsRecorded } from "../harness/voting.ts";
-import { peerReleases, reachesLevel, restart, statusAt } from "./kit.ts";
-import { useLevel4 } from "./level_4_calls.ts";
-import { useLevel5 } from "./level_5_calls.ts";
+import { allLinked, patientMs, peerReleases, reachesLevel, restart, testMs } from "./kit.ts";
+import { useTenant } from "./calls.ts";
 
 /** Every node lacks a group, so calls are forwarded, gathered and delegated. */
 const groups = [
@@ -52,9 +49,9 @@ async function useEverything(client: Carillon, round: number): Promise<void> {
   await client.multicast(["a", "z"], text);
 }
 
-for (const { commit, level } of sample(2, peerReleases)) {
+for (const { version, commit, level } of peerReleases) {
   needsRelease(commit)(
-    `a cluster of ${commit} serves all calls through both releases, and rolls back`,
+    `a cluster of ${version} serves all calls through both releases, and rolls back`,
     async () => {
       await using older = await OlderRelease.of(commit);
       const olderLibrary = await older.library();
@@ -66,13 +63,7 @@ for (const { commit, level } of sample(2, peerReleases)) {
 
       let round = 0;
       const useAll = async (): Promise<void> => {
-        for (const node of cluster.nodes) {
-          await until(`${node.name} is connected`, async () => {
-            const { nodes, groups } = (await statusAt(node))!;
-            return nodes.every(({ connected }) => connected) &&
-              groups.every(({ coordinator }) => coordinator !== null);
-          });
-        }
+        await allLinked(cluster.nodes);
         for (const node of cluster.nodes) {
           // Each node meets the clients of both releases in turn.
           await using client = await (++round % 3 === 0 ? olderLibrary.open : open)(node.url);
@@ -94,11 +85,8 @@ for (const { commit, level } of sample(2, peerReleases)) {
       await restart([n3]);
       await useAll();
       for (const node of [n1, n2, n3, n4]) await reachesLevel(node, level);
-      if (level >= 4) {
-        await using upgraded = await open(n3.url);
-        await Promise.all([useLevel4(first, "a/tenant/"), useLevel4(upgraded, "z/tenant/")]);
-        if (level >= 5) await Promise.all([useLevel5(first, "a/tenant/"), useLevel5(upgraded, "z/tenant/")]);
-      }
+      await using upgraded = await open(n3.url);
+      await Promise.all([useTenant(first, "a/tenant/"), useTenant(upgraded, "z/tenant/")]);
       for (const node of [n4, n1]) await restart([node]);
       for (const node of cluster.nodes) await reachesLevel(node, currentLevel);
       await useAll();
@@ -111,10 +99,10 @@ for (const { commit, level } of sample(2, peerReleases)) {
       expect([await n5.exited() === 0, n5.output]).toEqual([false, expect.stringContaining("Cannot join")]);
       await expect(restart([n4], older.command)).rejects.toThrow(`its format is ${currentLevel + 2}`);
     },
-    180_000,
+    testMs,
   );
 
-  needsRelease(commit)(`a node that is down does not hold up an upgrade from ${commit}`, async () => {
+  needsRelease(commit)(`a node that is down does not hold up an upgrade from ${version}`, async () => {
     await using older = await OlderRelease.of(commit);
     await using cluster = await RealCluster.start({ command: older.command });
     const [n1, , n3] = cluster.nodes as [RealNode, RealNode, RealNode];
@@ -123,8 +111,10 @@ for (const { commit, level } of sample(2, peerReleases)) {
     await n3.kill();
     await restart([n1]);
     await using client = await open(n1.url);
-    expect(await client.kv.increment("count", 1, { ttlMs: 60_000 })).toMatchObject({ value: 1 });
-  }, 120_000);
+    expect(await client.kv.increment("count", 1, { ttlMs: 60_000, timeoutMs: patientMs })).toMatchObject({
+      value: 1,
+    });
+  }, testMs);
 }
 
 test("a cluster records its level without being asked, and keeps it while a node is down", async () => {
@@ -135,4 +125,4 @@ test("a cluster records its level without being asked, and keeps it while a node
   await n3.kill();
   await restart([n1]);
   await reachesLevel(n1, currentLevel);
-}, 120_000);
+}, testMs);

@@ -4,12 +4,11 @@ import { open } from "../../mod.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { RealCluster, type RealNode } from "../harness/real_cluster.ts";
 import { until } from "../harness/until.ts";
-import { restart } from "./kit.ts";
+import { restart, statusAt } from "./kit.ts";
 
 /** How far the node has the log of each group. */
 async function decidedAt(node: RealNode): Promise<number[]> {
-  await using client = await open(node.url);
-  return (await client.status()).groups.map(({ decided }) => decided);
+  return (await statusAt(node))!.groups.map(({ decided }) => decided);
 }
 
 needsRelease("c2bd5cb")(
@@ -25,14 +24,14 @@ needsRelease("c2bd5cb")(
       ],
     });
     const [n1, n2, n3, n4] = cluster.nodes as [RealNode, RealNode, RealNode, RealNode];
-    const writeAt = async (node: RealNode, keys: readonly string[]): Promise<void> => {
-      await using client = await open(node.url);
+    const writeAt = async (node: RealNode, keys: readonly string[], connect = open): Promise<void> => {
+      await using client = await connect(node.url);
       for (const key of keys) {
         await client.kv.put(key, node.name);
         expect((await client.kv.get(key))?.text()).toBe(node.name);
       }
     };
-    for (const node of cluster.nodes) await writeAt(node, ["a", "z"]);
+    for (const node of cluster.nodes) await writeAt(node, ["a", "z"], (await older.library()).open);
     for (const node of cluster.nodes) {
       await until(
         `${node.name} has both logs`,

@@ -1,18 +1,13 @@
-// The libraries of 0.3.0 and 0.4.0, from their own source, share partitions with this one.
+// The library of 0.5.0, from its own source, shares partitions with this one.
 import { afterAll, expect } from "bun:test";
 import { join } from "node:path";
 import type { CarillonError } from "../../core/errors.ts";
-import {
-  type Machine,
-  partitionStatus,
-  type Replica,
-  type StateMachine,
-  stateMachine,
-} from "../../state-machine.ts";
+import { type Machine, type Replica, type StateMachine, stateMachine } from "../../state-machine.ts";
 import type { Cluster } from "../harness/cluster.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
 import { startNode } from "../library/state_machine/kit.ts";
+import { peerReleases } from "./kit.ts";
 
 type Library = typeof import("../../client.ts") & typeof import("../../state-machine.ts");
 
@@ -25,8 +20,9 @@ async function libraryOf(commit: string): Promise<Library> {
   };
 }
 
-const test = needsRelease("1c42a026", "337f80f8");
-const [of030, of040] = [await libraryOf("1c42a026"), await libraryOf("337f80f8")];
+const [{ commit }] = peerReleases;
+const test = needsRelease(commit);
+const older = await libraryOf(commit);
 onVirtualTime();
 
 /** A number is a deposit, and `move` goes from "a" to "b". The result is the balance. */
@@ -80,7 +76,7 @@ interface Both extends AsyncDisposable {
   readonly serve: (bank: Bank, partition: string, machine?: Account) => Promise<Replica>;
 }
 
-async function startBoth(older: Library = of030): Promise<Both> {
+async function startBoth(): Promise<Both> {
   const cluster = await startNode();
   const client = await older.open(cluster.url("n1"));
   const options = { partitions: ["a", "b", "c", "d"] };
@@ -146,34 +142,7 @@ test("without a version, replicas and callers of both releases run side by side"
   expect([machines.map(({ balance }) => balance), failures]).toEqual([[360, 360, 40, 40], []]);
 });
 
-test("a first version stops the replicas of 0.3.0 before its commands, but serves its callers and partitions", async () => {
-  await using both = await startBoth();
-  const { cluster, old, current, serve, failures } = both;
-  const store: Store = { balance: 0, cursor: null };
-  const machine = durable(store);
-  await Promise.all([serve(old, "a", machine), serve(old, "b")]);
-  await old.call("a", 100);
-  await cluster.sleep(2_000);
-  const replica = await serve(
-    current,
-    "a",
-    account({ rulesVersion: 1, earlierVersions: [0], readableFrom: 0 }),
-  );
-  await cluster.sleep(1_000);
-  await old.call("a", "read");
-  expect(await old.call("a", 100)).toBe(199);
-  expect(await old.call(["a", "b"], { move: 10 })).toEqual({ a: 189, b: 10 });
-  await cluster.sleep(1_000);
-  expect([machine.balance, failures.map(({ code }) => code)]).toEqual([100, ["config"]]);
-  await replica.stop();
-  for (const again of [account(), durable(store)]) {
-    const error = await serve(old, "a", again).then(({ done }) => done).catch((error) => error);
-    expect(error.message).toContain("a newer release has written it");
-  }
-  expect(store.balance).toBe(100);
-});
-
-test("a version that lacks the earlier rules waits for a snapshot of 0.3.0, which continues meanwhile", async () => {
+test("a version that lacks the earlier rules waits for a snapshot of 0.5.0, which continues meanwhile", async () => {
   await using both = await startBoth();
   const { cluster, old, current, serve, failures } = both;
   const first = await serve(old, "a");
@@ -184,49 +153,6 @@ test("a version that lacks the earlier rules waits for a snapshot of 0.3.0, whic
   await first.snapshot();
   await first.stop();
   expect(await old.call("a", 100)).toBe(299);
-});
-
-test("a partition returns from a version to 0.3.0 by way of this release without one", async () => {
-  await using both = await startBoth();
-  const { old, current, serve, failures } = both;
-  const versioned = await serve(current, "a", account({ rulesVersion: 1, readableFrom: 0 }));
-  await old.call("a", 100);
-  await versioned.stop();
-  const between = await serve(current, "a");
-  expect(await old.call("a", 100)).toBe(199);
-  await between.snapshot();
-  await between.stop();
-  await serve(old, "a");
-  expect([await old.call("a", 100), failures]).toEqual([299, []]);
-});
-
-test("the troubles of replicas of 0.3.0 are listed with their causes", async () => {
-  await using both = await startBoth();
-  const { cluster, old, serve } = both;
-  const failing = account({ snapshot: () => [NaN] });
-  const [, , c, d] = await Promise.all([
-    serve(old, "a"),
-    serve(old, "b"),
-    serve(old, "c"),
-    serve(old, "d", failing),
-  ]);
-  await old.call(["c", "d"], 1);
-  for (let tries = 0; tries < 2; tries++) await d.snapshot().catch(() => {});
-  await c.stop();
-  await serve(old, "c", account({ balance: 7 }));
-  await cluster.sleep(1_000);
-  for (const [to, command] of [[["a"], "poison"], [["a", "b"], { move: 1 }], [["c"], 1]] as const) {
-    await old.call(to, command, { timeoutMs: 100 }).catch(() => {});
-  }
-  await cluster.sleep(25_000);
-  const node = cluster.node("n1");
-  expect((await node.admin.unmet()).unmet.map(({ kind, subject }) => `${subject} ${kind}`).sort())
-    .toEqual(["a partition-stalled", "b partition-stalled", "c partition-stalled", "d snapshots-failing"]);
-  expect(await Promise.all(["a", "b", "c"].map((name) => partitionStatus(node, name))))
-    .toMatchObject([{ cause: "machine-failed", threwAt: 0 }, { cause: "exchange", awaits: ["a"] }, {
-      cause: "diverged",
-      version: 0,
-    }]);
 });
 
 /** Like `account`, with the change of the balance as its effects. Its results do not show the balance. */
@@ -245,8 +171,8 @@ function declaring(build: string, fields: Partial<Account> = {}, fee = 0): Accou
   });
 }
 
-test("under one version, this release and 0.4.0 replay each other's results, and resume each other's stores", async () => {
-  await using both = await startBoth(of040);
+test("under one version, this release and 0.5.0 replay each other's results, and resume each other's stores", async () => {
+  await using both = await startBoth();
   const { cluster, old, current, serve, failures, reported } = both;
   const store: Store = { balance: 0, cursor: null };
   for (const [at, bank] of [old, current, old, current, old].entries()) {
@@ -264,38 +190,4 @@ test("under one version, this release and 0.4.0 replay each other's results, and
     await second.stop();
   }
   expect([failures, reported]).toEqual([[], []]);
-});
-
-for (const [name, version] of [["0.4.0", 1], ["0.3.0", 0]] as const) {
-  test(
-    `effects are recorded over HTTP, singly and in batches, and ${name} ignores them`,
-    async () => {
-      await using both = await startBoth(version === 0 ? of030 : of040);
-      const { cluster, old, current, serve, failures } = both;
-      const fields = { rulesVersion: version || undefined };
-      await serve(current, "a", declaring("one", fields));
-      await old.call("a", 1);
-      await Promise.all([2, 3, 4].map((amount) => old.call("a", amount)));
-      const { records } = await cluster.node("n1").log("a/results").read();
-      expect(records.map(({ type }) => type)).toEqual(
-        [1, 2, 3, 4].map((amount) => `text/plain;e=A${amount};b=one`),
-      );
-      const replaying = declaring("one", fields);
-      await serve(old, "a", replaying);
-      await serve(current, "a", declaring("two", fields, 1));
-      await cluster.sleep(1_000);
-      expect([replaying.balance, failures.map(({ facts }) => facts["reason"])]).toEqual([10, ["diverged"]]);
-    },
-  );
-}
-
-test("a replica of 0.4.0 contradicts a wrong replay of its own results", async () => {
-  await using both = await startBoth(of040);
-  const { cluster, old, current, serve, reported } = both;
-  await serve(old, "a", declaring("one"));
-  await old.call("a", 100);
-  const changed = declaring("two", {}, 1);
-  await serve(current, "a", changed);
-  await cluster.sleep(2_000);
-  expect([changed.balance, reported]).toEqual([100, [expect.stringContaining("lists other items")]]);
 });

@@ -1,5 +1,5 @@
 /**
- * Applications as they were written for 0.3.0 and 0.4.0. Each checks its own results, and keeps its data below `at`, or in the
+ * Applications as they were written for 0.5.0. Each checks its own results, and keeps its data below `at`, or in the
  * second group below `index/` and `at`. Never adapt one to a later release: sustained_controls.release.test.ts runs it on its own.
  */
 import { deepStrictEqual, ok } from "node:assert/strict";
@@ -12,17 +12,8 @@ type Program = (db: Handle, at: string, isLong: boolean) => Promise<void>;
 const patient = { timeoutMs: 120_000 };
 
 /** By release, in the order in which they run. */
-export const programs: Readonly<Record<"0.3.0" | "0.4.0", Readonly<Record<string, Program>>>> = {
-  // That release refuses no write because of its parked commands.
-  "0.3.0": {
-    sessions,
-    transfers,
-    consumer,
-    "bulk load": bulkLoad((commit) => untilAdmitted(commit, /^(?!.*parked commands)/)),
-    crawler,
-  },
-  // That release tells embedded programs to retry `overloaded`.
-  "0.4.0": { sessions, transfers, worker, "bulk load": bulkLoad(untilAdmitted), crawler },
+export const programs: Readonly<Record<"0.5.0", Readonly<Record<string, Program>>>> = {
+  "0.5.0": { sessions, transfers, consumer, worker, "bulk load": bulkLoad, crawler },
 };
 
 /** Rewrites expiring keys, while a watch must see every write in order. */
@@ -116,32 +107,29 @@ async function worker(db: Handle, at: string): Promise<void> {
 }
 
 /** Starts 50 transactions of 800 keys at once, each for both groups. */
-function bulkLoad(send: (commit: () => Promise<unknown>) => Promise<unknown>): Program {
-  return async (db, at) => {
-    const prefixes = [`${at}row/`, `index/${at}row/`];
-    await repeat(50, 50, (batch) =>
-      send(() => {
-        const txn = db.txn();
-        for (let row = 0; row < 400; row++) {
-          for (const prefix of prefixes) txn.put(`${prefix}${batch}/${row}`, "x");
-        }
-        return txn.commit(patient);
-      }));
-    for (const prefix of prefixes) {
-      deepStrictEqual((await db.kv.count({ prefix, ...patient })).count, 50 * 400);
-      await untilAdmitted(() => db.kv.deleteRange({ prefix }, patient));
-      deepStrictEqual((await db.kv.scan({ prefix })).entries, []);
-    }
-  };
+async function bulkLoad(db: Handle, at: string): Promise<void> {
+  const prefixes = [`${at}row/`, `index/${at}row/`];
+  await repeat(50, 50, (batch) =>
+    untilAdmitted(() => {
+      const txn = db.txn();
+      for (let row = 0; row < 400; row++) {
+        for (const prefix of prefixes) txn.put(`${prefix}${batch}/${row}`, "x");
+      }
+      return txn.commit(patient);
+    }));
+  for (const prefix of prefixes) {
+    deepStrictEqual((await db.kv.count({ prefix, ...patient })).count, 50 * 400);
+    await untilAdmitted(() => db.kv.deleteRange({ prefix }, patient));
+    deepStrictEqual((await db.kv.scan({ prefix })).entries, []);
+  }
 }
 
-/** In every release, an embedded node also refuses writes while its disk is behind. */
-export async function untilAdmitted<T>(write: () => Promise<T>, retried: RegExp = /^/): Promise<T> {
+/** An embedded node refuses writes while its disk is behind. */
+export async function untilAdmitted<T>(write: () => Promise<T>): Promise<T> {
   const attempt = (): Promise<{ result: T } | null> =>
     write().then(
       (result) => ({ result }),
-      (error: CarillonError) =>
-        error.code === "overloaded" && retried.test(error.message) ? null : Promise.reject(error),
+      (error: CarillonError) => error.code === "overloaded" ? null : Promise.reject(error),
     );
   return (await until("the write is admitted", attempt, patient.timeoutMs)).result;
 }

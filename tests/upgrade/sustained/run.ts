@@ -21,9 +21,7 @@ export interface Subject {
 }
 
 export const subjects: readonly Subject[] = peerReleases.flatMap((release) =>
-  release.version === "0.2.0"
-    ? []
-    : (["client", "embedded"] as const).map((flavour) => ({ ...release, flavour }))
+  (["client", "embedded"] as const).map((flavour) => ({ ...release, flavour }))
 );
 
 export const phases = ["held", "finished"] as const;
@@ -68,8 +66,7 @@ export async function run(
       prefix: `${phase}/`,
       level: isHeld ? subject.level : host.level,
       isHeld,
-      // Below level 5, idempotency records stay in memory.
-      isLong: isExhaustive || isHeld && subject.level < 5,
+      isLong: isExhaustive,
     };
     const command = [process.execPath, join(import.meta.dir, "application.ts")];
     outcomes.set(phase, JSON.parse(await succeed([JSON.stringify(application)], { command })));

@@ -16,12 +16,9 @@ export interface Site {
 
 type Script = (site: Site) => Promise<void>;
 
-const common = { backup, export: exportAll, "backup with a reminder": withReminder(backup) };
-
 /** By release, in the order in which they run. */
 export const scripts = {
-  "0.3.0": common,
-  "0.4.0": common,
+  "0.5.0": { backup, export: exportAll, "backup with a reminder": withReminder(backup) },
 } as const satisfies Record<string, Record<string, Script>>;
 
 async function backup({ db, url, carillon, emptyNode, newPath }: Site): Promise<void> {
@@ -58,13 +55,10 @@ function withReminder(script: Script): Script {
       await log.appendAll(["a", "b", "c"]);
       const { jobs } = await log.consumer("mailer").take({ limit: 4 });
       await log.consumer("mailer").settle({ done: jobs.map(({ id }) => id) });
-      // Below level 5, retention stops at the delayed job.
-      const first = (await site.db.status()).commandLevel! < 5 ? 1 : 3;
-      await until("retention has run", async () => (await log.info()).first === first);
+      await until("retention has run", async () => (await log.info()).first === 3);
       await script(site);
     } finally {
-      // Today's nodes refuse to drop the job, and an earlier client cannot insist.
-      await log.delete().catch(() => fetch(`${site.url}/v1/logs/reminders?insist=1`, { method: "DELETE" }));
+      await log.delete({ insist: true });
     }
   };
 }
@@ -82,14 +76,12 @@ async function recordsOf(db: Handle, name: string): Promise<unknown[]> {
 }
 
 async function queuesOf(db: Handle): Promise<unknown[]> {
-  const hasSchedules = (await db.status()).commandLevel! >= 5;
   return await Promise.all((await db.logs()).map(async ({ name, group, retention }) => ({
     name,
     group,
     retention,
     records: await recordsOf(db, name),
     consumers: (await db.log(name).consumers()).map((one) => [one.name, one.waiting, one.delayed]),
-    schedules: hasSchedules &&
-      (await db.log(name).schedules()).map((one) => [one.name, one.cron, one.nextAtMs]),
+    schedules: (await db.log(name).schedules()).map((one) => [one.name, one.cron, one.nextAtMs]),
   })));
 }
