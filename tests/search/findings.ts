@@ -6,71 +6,6 @@ import type { Finding } from "./finding.ts";
 
 /** Failures of the simulators. */
 const seeds: readonly Finding[] = [{
-  name: "hold-ignores-hosts",
-  summary:
-    "While an upgrade from 0.2.0 is held, the configuration cannot store hosts, and automatic changes do not wait for them. One can then give a host so many votes that its failure stops the group. tests/edge/cluster/member_health.test.ts shows the missing wait.",
-  harm: "lasting",
-  evidence: {
-    kind: "seed",
-    message:
-      /an automatic change lets host \w+ stop .* before \w+ has announced its host, while no host is stored/,
-    counted: ["features: upgrade", "marks: hosts: a change is planned while they cannot be stored"],
-    oracle: "hosts",
-    seen: {
-      commit: "71994f49",
-      target: { simulator: "world", with: ["upgrade", "jobs"] },
-      seed: 314390319,
-      message:
-        "an automatic change lets host h0 stop +cluster: version 3 moves its votes from [1,2,3] to [1,4,5,6,7], before n1 has announced its host, while no host is stored",
-      plan: [
-        "features: hosts,pipelines,routed,counts,backups,jobs,etcd,remote,batching,fail-over,large-values,tight-limits,default-timers,state-checks,range-layers,short-history,join,departure,drains,shards,opt-in,upgrade,at-step,skew,at-mark,slow-disk",
-        '0.0 at-step step="placement copy" skips=0 afterMs=0 victim="replica": crash how="power" target=marked downMs=1524.68',
-        '338.5 order {"kind":"drain","node":"n3","isDrained":true}',
-        "fails: an automatic change lets host h0 stop +cluster: version 3 moves its votes from [1,2,3] to [1,4,5,6,7], before n1 has announced its host, while no host is stored",
-      ],
-    },
-  },
-}, {
-  name: "unvoted-message-arrives-twice",
-  summary:
-    "A message to two groups was sent eight times with one idempotency key, and a listener received it twice. The run used the unvoted multi-group commands of 0.1.0 and 0.1.1, and a very small idempotency table. The cause is not traced. The seed also fails at c852287a.",
-  harm: "wrong data",
-  evidence: {
-    kind: "seed",
-    message: /listener received #\d+# twice/,
-    counted: [
-      "features: legacy-commit",
-      "features: few-idempotency-keys",
-      "marks: commit: a retry supersedes a parked attempt",
-    ],
-    oracle: "integrity",
-    seen: {
-      commit: "8f70ff99",
-      target: { simulator: "world" },
-      seed: 678604288,
-      message: "n1's listener received #000000125# twice",
-      plan: [
-        "features: regions,pipelines,messages,transfers,relaxed-reads,job-restores,deno-kv,remote,batching,hasty,legacy-commit,tight-limits,small-files,few-idempotency-keys,global-data,key-moves,policies,skew,far-skew,crash,slow-path,silences,confined",
-        "384.4 slow-path from=3 to=2 byMs=400 lastsMs=801.28",
-        '771.2 crash how="stop" target=3 downMs=0.41',
-        '775.8 crash how="power" target=3 downMs=213.46',
-        '1077.7 cut shape="isolated" target=3 lastsMs=2052.93 breaks=false',
-        '1196.5 order {"kind":"remove-global","prefix":"z-","group":"g2"}',
-        "1230.9 clock-step target=3 byMs=-3000",
-        '1247.1 order {"kind":"policy","region":"g1","update":{"localReads":"none","replicas":["g2"],"survive":"region"}}',
-        "1499.9 slow-path from=2 to=3 byMs=400 lastsMs=8629.78",
-        '1838.5 crash how="power" target=3 downMs=12.82',
-        '1975.5 order {"kind":"move-keys","from":"deno/world/","to":"deno/world0","group":"global"}',
-        '2424.9 crash how="power" target=3 downMs=561.82',
-        '2596.5 order {"kind":"policy","region":"g3","update":{"localReads":"none","replicas":"home","survive":"region"}}',
-        '3128.3 order {"kind":"move-keys","from":"a-","to":"b","group":"g2"}',
-        '3365.1 crash how="kill" target=3 downMs=12.52',
-        '3685.4 crash how="power" target=3 downMs=66.92',
-        "fails: n1's listener received #000000125# twice",
-      ],
-    },
-  },
-}, {
   name: "unconfirmed-clock-shifts-expiry",
   summary:
     "A node that cannot confirm the cluster's time reports expiry times by its own wall clock, so they are off by that clock's error. In the seed, one of three nodes is dead, and another has restarted with its clock an hour ahead. That lasts until just after the dead node is replaced. The excuse `unconfirmed-time` applies only if `plan.permanentFault` is set.",
@@ -268,29 +203,6 @@ const seeds: readonly Finding[] = [{
     },
   },
 }, {
-  name: "restarted-node-refuses-to-close",
-  summary:
-    "The node at which `recover --restoring` ran lost power. Just after its restart, it refused the rest of the command as if an upgrade to 0.3.0 were unfinished, although there was none. It seems not to have learned the command level yet, which `checkCanClose` takes for a low one. No count shows the restart, so this entry also matches a level that is wrong for another reason. The plan is not shrunk.",
-  harm: "transient",
-  evidence: {
-    kind: "seed",
-    message:
-      /nothing explains bad-request for the call of an operator \(the recovery\) .* data can be closed for a restore only once the upgrade/,
-    counted: ["features: closed-restore"],
-    oracle: "errors",
-    seen: {
-      commit: "8deac6ac",
-      target: { simulator: "world" },
-      seed: 301730316,
-      message:
-        "nothing explains bad-request for the call of an operator (the recovery) from 21927 to 23744 ms (disturbed: n1 n1-n2 n2 n2-n3): Cannot change the cluster: data can be closed for a restore only once the upgrade to 0.3.0 is finished (carillon rollout finish, or carillon upgrade finish), so finish it or stop the applications instead. Nothing was changed; try: carillon doctor",
-      plan: [
-        "features: regions,registers,pipelines,logs,lists,watches,transfers,deno-kv,tenants,remote,batching,tokens,tight-limits,frequent-checkpoints,short-logs,small-files,few-idempotency-keys,growth,policies,region-loss,closed-restore,stream-resets,handover,confined,placements",
-        "fails: nothing explains bad-request for the call of an operator (the recovery) from 21927 to 23744 ms (disturbed: n1 n1-n2 n2 n2-n3): Cannot change the cluster: data can be closed for a restore only once the upgrade to 0.3.0 is finished (carillon rollout finish, or carillon upgrade finish), so finish it or stop the applications instead. Nothing was changed; try: carillon doctor",
-      ],
-    },
-  },
-}, {
   name: "recover-names-returned-node",
   summary:
     "`recover` without flags named a node as unreachable, and put it into the suggested `--lose`, although it had reconnected half a second before the command ended. The node was starting on a stalled disk when the command began. The plan is not shrunk.",
@@ -353,31 +265,6 @@ const seeds: readonly Finding[] = [{
       plan: [
         "features: regions,pipelines,transfers,counts,backups,remote,tokens,hasty,default-timers,frequent-checkpoints,short-logs,small-files,key-moves,cancels,policies,region-loss,fast-restarts,silences,confined,placements",
         'fails: the erase of y-home4/0/ was complete, and now has [{"kind":"erasing","node":"n2","text":"n2 is still erasing, and continues when interrupted watches have had five minutes to resume, and earlier erasures have ended"}]',
-      ],
-    },
-  },
-}, {
-  name: "recovery-waits-for-decisions",
-  summary:
-    "After the loss of a quorum, `recover` kept refusing because a surviving group had not logged its decisions on transactions with the lost groups, although all faults were healed. Keys were moving, and the cluster used the commit protocol of earlier releases. Whether the restart that the refusal advises would have helped is not known. The cause is not traced, and the plan is not shrunk.",
-  harm: "lasting",
-  evidence: {
-    kind: "seed",
-    message: /the recovery does not finish/,
-    counted: [
-      "features: legacy-commit",
-      "features: key-moves",
-      "marks: recovery: waits for the decisions of another group",
-    ],
-    oracle: "recovery",
-    seen: {
-      commit: "dfbebc8e",
-      target: { simulator: "world" },
-      seed: 630837028,
-      message: "the recovery does not finish",
-      plan: [
-        "features: quorum-loss,registers,pipelines,watches,transfers,bank,counts,backups,queues,tenants,remote,batching,fail-over,tokens,crowd,legacy-commit,tight-limits,small-files,key-moves,bad-network,stream-resets,at-mark,crash,slow-path,handover,lagging-node",
-        "fails: the recovery does not finish",
       ],
     },
   },
@@ -526,16 +413,6 @@ const cluster: readonly Finding[] = [{
     quote: "lastKnown(incarnations, node)",
   },
 }, {
-  name: "unvoted-outcome-awaits-replica",
-  summary:
-    "An undecided transaction of 0.1.1 blocks its group while the nodes with all its groups are down, even if a former replica knows the outcome. Found by reading.",
-  harm: "lasting",
-  evidence: {
-    kind: "code",
-    file: "services/replica/unvoted/outcome_queries.ts",
-    quote: "return able.length > 0 ? able : others;",
-  },
-}, {
   name: "diverged-node-blocks-ring",
   summary:
     "A diverged node can be cleared before it has rolled back, and blocks a `ring` group until it does. Found by reading.",
@@ -632,12 +509,6 @@ const cluster: readonly Finding[] = [{
   summary: "A stream ends if the token function returns the expired token once more. Found by reading.",
   harm: "usability",
   evidence: { kind: "code", file: "edge/client/token.ts", quote: "if (token === refused) throw error;" },
-}, {
-  name: "native-marker-fails-silently",
-  summary:
-    "A new standalone node that cannot write `commands/native` counts as upgraded, so its etcd revisions begin at a timestamp. Found by reading.",
-  harm: "usability",
-  evidence: { kind: "code", file: "services/call/levels/upgraded.ts", quote: "this.#noteNative({}).catch(" },
 }, {
   name: "reused-segment-needs-space",
   summary:
@@ -907,22 +778,6 @@ const jobs: readonly Finding[] = [{
   harm: "usability",
   evidence: { kind: "code", file: "edge/backups/restore/restore_log.ts", quote: "const isExact =" },
 }, {
-  name: "old-backup-restore-fails",
-  summary:
-    "`backup restore` of 0.3.0 cannot send the jobs that retention has passed at upgraded nodes. It restores the rest of its own backup, and fails.",
-  harm: "broken program",
-  evidence: { kind: "test", file: "tests/upgrade/sustained_programs.long.test.ts" },
-}, {
-  name: "held-restore-lacks-dead-jobs",
-  summary:
-    "Below level 6, a deleted queue that is restored beside its surviving dead-letter log does not list or replay its dead jobs. The letters stay in that log. The workload `job-restores` deletes both logs at that level, so it does not meet this.",
-  harm: "usability",
-  evidence: {
-    kind: "code",
-    file: "services/queue/letter_backup.ts",
-    quote: "!await context.upgraded.supports(6, options)",
-  },
-}, {
   name: "replaced-job-is-retried",
   summary:
     "A job that is replaced while it runs, and then fails, is retried after its replacement. So the old value wins, and `work` only warns. Reproduced.",
@@ -976,12 +831,6 @@ const jobs: readonly Finding[] = [{
 
 /** State machines, the SQLite adapter and tenants. */
 const applications: readonly Finding[] = [{
-  name: "older-library-repeat-is-refused",
-  summary:
-    'With `cluster.merge = "rr"`, a library of 0.4.0 that repeats a state machine call which one of 0.5.0 has made to several partitions gets `key-reused`, although the command is stored. The newer library gives the call a unique id, which the older one does not send.',
-  harm: "broken program",
-  evidence: { kind: "code", file: "edge/state_machine/sender.ts", quote: "await this.#makeUnique(call);" },
-}, {
   name: "replay-without-effects-is-unchecked",
   summary:
     "Changed code under an unchanged `rulesVersion` can change the effects of commands that have no digest: those of a machine without `digestEffects`, of a package of 0.4.0, or whose results retention has deleted. A later digest of the state stops it, and so does a running replica that is not silent for two seconds. Otherwise it only warns, if both builds are named. Under `earlierVersions`, the first new replica does not warn.",
@@ -1225,7 +1074,7 @@ const operations: readonly Finding[] = [{
   harm: "usability",
   evidence: {
     kind: "code",
-    file: "edge/cli/rollout/file_layout.ts",
+    file: "edge/cli/layout/layout.ts",
     quote: "return claimsOf(region).flatMap(within)[0];",
   },
 }, {
@@ -1240,12 +1089,6 @@ const operations: readonly Finding[] = [{
     "A pod counts as healthy if it passes `/readyz` and only its coordinator finds it sick, or if it is cut off and its own region cannot spare it. Without `nodes drain --wait`, Kubernetes may then evict another member of its group. A budget with `maxUnavailable: 0` prevents that. Found by reading.",
   harm: "lasting",
   evidence: { kind: "code", file: "edge/cli/deploy/kubernetes.ts", quote: "maxUnavailable: 1" },
-}, {
-  name: "deletion-that-matches-a-release-is-undone",
-  summary:
-    "In a directory without `.generated`, as of 0.4.0, `deploy --force` silently puts deleted lines back if an earlier release also lacked them, such as the `resources` of the init containers, or if they were in `prometheus.yml`. The replaced file is kept.",
-  harm: "usability",
-  evidence: { kind: "code", file: "edge/cli/deploy/line_edits.ts", quote: "const isDeleted =" },
 }, {
   name: "added-region-gets-default-claims",
   summary:
@@ -1282,16 +1125,6 @@ const operations: readonly Finding[] = [{
     "On Node, a gateway fails the body of a stream with the reason of the request's signal when its caller leaves. @hono/node-server prints that, so each ended watch logs `Error: aborted`. No caller is affected.",
   harm: "usability",
   evidence: { kind: "code", file: "edge/requests/dispatched.ts", quote: "throw this.#signal.reason" },
-}, {
-  name: "upgrade-tests-fail-under-load",
-  summary:
-    "The step `tests-upgrade` passes at a load of about 10 on two cores, but seven of its tests failed at 20. Four reached their timeout. Two found that `main` had no coordinator, and did not wait for one: the refusal to hide a key after an edit, and the recovery of nodes of 0.3.0. In the last, nodes of 0.1.2 acknowledged fewer than four transfers in 60 s, before their upgrade.",
-  harm: "usability",
-  evidence: {
-    kind: "code",
-    file: "tests/upgrade/edited_file.release.test.ts",
-    quote: "refuse to hide a key of their last run",
-  },
 }];
 
 export const findings: readonly Finding[] = [...seeds, ...cluster, ...jobs, ...applications, ...operations];

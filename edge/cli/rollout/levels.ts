@@ -71,7 +71,7 @@ function refuseEarlierNodes(stored: StoredLevels, found: Survey, release: Releas
     action: `install ${release.name} node by node`,
     text: `the data of ${[...behind].sort().join(", ")} is below command level ${baseLevel}`,
     remark: ". Nothing was changed. Stop all nodes, and run this command again. To avoid the outage, " +
-      "first upgrade all nodes with the carillon of 0.5.0, and end any hold with its rollout finish",
+      "first upgrade all nodes with the executable of 0.5.0, and finish that upgrade",
   });
 }
 
