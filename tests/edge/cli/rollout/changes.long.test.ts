@@ -55,13 +55,11 @@ test("an edit takes effect without a restart, and never undoes a change at runti
 }, 240_000);
 
 test(
-  "an edit without effect is reported until it is undone, and refused only if it would hide keys",
+  "an edit without effect is reported until it is undone",
   async () => {
     await using site = new Site();
     await site.start({ fra: 1, iad: 1 }, '[regions.fra]\n[regions.iad]\nprefixes = ["iad/"]');
     edit(site, '["iad/"]', "[]");
-    expect(await site.refused("up")).toContain("the nodes would not find the keys");
-    await site.at("fra-1", "place x/ iad");
     for (let round = 0; round < 2; round++) {
       expect(await site.must("up")).toMatch(/-- place iad\/ fra\n[^]*not in effect: the home of "iad\/"/);
     }

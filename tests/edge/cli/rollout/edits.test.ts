@@ -3,6 +3,9 @@ import { expect, test } from "bun:test";
 import { editsOf } from "../../../../edge/cli/layout/edits.ts";
 import { type FileLayout, firstPrefixOf } from "../../../../edge/cli/layout/layout.ts";
 import { differInPoliciesOnly, layoutIn } from "../../../../edge/cli/rollout/file_layout.ts";
+import { applyFirstEdits } from "../../../../edge/cli/rollout/policies.ts";
+import type { Rollout } from "../../../../edge/cli/rollout/rollout.ts";
+import type { Survey } from "../../../../edge/cli/rollout/survey.ts";
 import type { ClusterConfig } from "../../../../edge/cluster/document/config_view.ts";
 import { keyText } from "../../../../edge/network/link/keys/key.ts";
 
@@ -114,4 +117,34 @@ test("a setting beside a policy still needs a restart", () => {
     true,
     false,
   ]);
+});
+
+test("nodes that still read their files get an edit by commands first, and none that would hide keys", async () => {
+  const first = async (
+    file: string,
+    version: number,
+    up: readonly string[] = ["a", "b", "c"],
+  ): Promise<string> => {
+    const ran: string[] = [];
+    const rollout = {
+      isDryRun: true,
+      records: {},
+      begins: () => false,
+      ledger: { layouts: () => ({ before: layout(two), file: layout(file), isEdited: true }) },
+      driver: { exec: (_: unknown, line: string) => (ran.push(line), { code: 0, stdout: "", stderr: "" }) },
+    } as unknown as Rollout;
+    const found = {
+      config: { ...configOf(layout(two)), version },
+      seen: new Map(up.map((name) => [name, { kind: "responds", status: { notReady: [] } }])),
+      responding: up.map((name) => ({ name })),
+    } as unknown as Survey;
+    return await applyFirstEdits(rollout, found).then(() => ran.join(), ({ message }) => message);
+  };
+  const edited = `${two}balance = false`;
+  expect(await first(edited, 0)).toBe("carillon regions set b --balance off --dry-run --ndjson");
+  expect(await first(edited, 1)).toBe("");
+  expect(await first(edited, 0, ["a", "b"])).toContain(
+    "c is not running, and could not start with the edited file",
+  );
+  expect(await first(`${two}prefixes = []`, 0)).toContain("the nodes would not find the keys");
 });
