@@ -13,7 +13,7 @@ import { invite, type Invited } from "./changes/membership.ts";
 import type { CheckReport, RepairReport } from "./check/report.ts";
 import type { ClusterConfig } from "./document/config_view.ts";
 import { type ClusterDocument, initialDocument, type PublicKeys } from "./document/document.ts";
-import { addGroup, type NewGroup } from "./changes/keys.ts";
+import { addGroup, type NewGroup, withUnowned } from "./changes/keys.ts";
 import { pendingLists, withMoves } from "./status/move_status.ts";
 import { removeGroup } from "./changes/removal.ts";
 import { formatInvitation } from "./document/invitation.ts";
@@ -141,7 +141,12 @@ export class ClusterControl {
     pins = true,
     actor?: Actor,
   ): Promise<ClusterConfig> {
-    return this.change(byOperator(pins)({ from, to, target }), dryRun, actor);
+    const move = byOperator(pins)({ from, to, target });
+    return this.change(
+      (now, down) => withUnowned(now, { from, to }, target) ?? move(now, down),
+      dryRun,
+      actor,
+    );
   }
 
   /** Moves the keys and the logs that begin with a prefix. */

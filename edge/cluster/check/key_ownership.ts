@@ -13,7 +13,7 @@ import {
 import { type KeyRange, overlap } from "../../../services/machines/keys.ts";
 import { binaryText } from "../../../services/memory/text.ts";
 import { type ClusterDocument, type KeyMove, movesOf } from "../document/document.ts";
-import { advanceMove, cancelMoves, rangeText } from "../changes/keys.ts";
+import { advanceMove, cancelMoves, keysCommand, rangeText } from "../changes/keys.ts";
 import type { Invariant, Pass, Violation } from "./invariant.ts";
 import { type Dispute, type KeySurvey, surveyKeys } from "./key_survey.ts";
 
@@ -84,15 +84,24 @@ function violationsOf(document: ClusterDocument, dispute: Dispute): Violation[] 
   const { owner, missed, strays } = dispute;
   const keys = keysText(dispute);
   const whose = owner === undefined ? "no group" : `group ${groupName(document, owner)}`;
-  // Only an edit of the configuration files under 0.4.0 or earlier can have caused that.
-  const cannotMove = owner === undefined || document.order.merge !== "ts";
   const unowned = strays.map((group): Violation => {
     const message = `Group ${groupName(document, group)} holds ${keys}, which ${whose} owns`;
-    const manual = {
-      message: `${message}; give it that range again in the configuration files`,
-      command: "carillon keys ls",
+    // Only an edit of the configuration files under 0.4.0 or earlier can have left keys that no repair moves.
+    const manual = owner === undefined
+      ? {
+        message: `${message}; give it that range again`,
+        command: `carillon ${keysCommand("move", groupName(document, group), textRange(dispute))}`,
+      }
+      : {
+        message: `${message}, and with cluster.merge = "rr" they cannot move`,
+        command: "carillon keys ls",
+      };
+    return {
+      kind: "unowned-keys",
+      group,
+      message,
+      ...(owner === undefined || document.order.merge !== "ts") && manual,
     };
-    return { kind: "unowned-keys", group, message, ...cannotMove && manual };
   });
   if (missed === null) return unowned;
   const message = `Group ${groupName(document, owner!)} owns ${keys}, but ${missedTexts[missed]}`;
@@ -202,9 +211,10 @@ function checkNoNewMove(document: ClusterDocument, last: number): ClusterDocumen
   return document;
 }
 
-function keysText({ from, to }: KeyRange): string {
-  return rangeText({ from: binaryText(from), to: to === null ? null : binaryText(to) }).replace(
-    /^all/,
-    "the",
-  );
+function keysText(range: KeyRange): string {
+  return rangeText(textRange(range)).replace(/^all/, "the");
+}
+
+function textRange({ from, to }: KeyRange): KeyRange {
+  return { from: binaryText(from), to: to === null ? null : binaryText(to) };
 }

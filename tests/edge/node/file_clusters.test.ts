@@ -195,6 +195,21 @@ slow.test("a directory of 0.4.0 that hides keys opens, and raises an alert until
   expect([await site.read("n1", key), await site.goals("n1")]).toEqual(["Ada", []]);
 });
 
+slow.test.each(["ts", "rr"] as const)(
+  "hidden keys that no group owns return with their range: %s",
+  async (merge) => {
+    await using site = await Site.startFromFiles(1, { ...splitAt("x"), merge });
+    const { cluster } = site;
+    await cluster.node("n1").kv.put(key, "Ada");
+    await site.edit({ ...splitAt("x", { keys: [{ to: "m" }] }), merge }, undefined, asOlder);
+    await cluster.ready();
+    const { command } = (await cluster.node("n1").admin.check()).findings[0]!;
+    expect(command).toBe("carillon keys move main --from m --before x");
+    expect(await cluster.carillon("n1", command.split(" ").slice(1))).toMatchObject({ code: 0 });
+    expect([await site.read("n1", key), await site.goals("n1")]).toEqual(["Ada", []]);
+  },
+);
+
 slow.test.each([["a proposer", { isStored: true }], ["no member", { proposers: ["n1", "n2"] }]])(
   "an erasure waits for a replica that an edit has dropped, which has become %s",
   async (_, more) => {
