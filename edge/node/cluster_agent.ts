@@ -70,6 +70,8 @@ export interface ClusterAgentOptions {
   readonly checkpoints: Pick<Checkpoints, "makeAll" | "forgetOthers" | "erasure" | "erasureReport">;
   /** The keys from the local configuration. */
   readonly keys: PublicKeys;
+  /** See `Internals`. */
+  readonly withholdsKey?: boolean;
   readonly servesEtcd?: boolean;
   readonly balancing: Pick<BalancingOptions, "samples" | "memory" | "sharedDisk" | "tuning">;
   readonly reporter: Reporter;
@@ -199,7 +201,7 @@ export class ClusterAgent {
       self,
       facts: () => {
         const { advertised } = options.resolved;
-        return identity === null
+        return identity === null || options.withholdsKey
           ? advertised
           : { ...advertised, keys: identity.keys.map(({ publicKey }) => keyText(publicKey)) };
       },
@@ -397,7 +399,7 @@ export class ClusterAgent {
     return changed;
   }
 
-  /** Resolves when this node has stored the full cluster configuration, and that lists its key. */
+  /** Resolves when this node has stored the full cluster configuration, and that lists its key unless it withholds that. */
   async joined(withinMs: number): Promise<ClusterDocument> {
     const { topology: { nodes }, self } = this.#options.resolved;
     const { clock } = this.#options.runtime;
@@ -405,9 +407,8 @@ export class ClusterAgent {
     while (clock.mono() < end) {
       const document = this.#configStore?.isAdopted ? this.#configStore.document : null;
       const own = document?.nodes.find(({ id }) => id === self);
-      if (document !== null && document.version > 0 && own?.keys.every((key) => !isListing(key))) {
-        return document;
-      }
+      const isDone = this.#options.withholdsKey ? this.whyClosed === null : !own?.keys.some(isListing);
+      if (document !== null && document.version > 0 && own !== undefined && isDone) return document;
       await sleep(clock, pollMs);
     }
     const others = nodes.filter(({ id }) => id !== self).map(({ link }) => link).join(", ");

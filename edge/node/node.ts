@@ -75,6 +75,7 @@ export interface Parts extends ResolvedOptions {
   readonly ca: string | undefined;
   readonly backups: NodeBackups | null;
   readonly balance?: Internals["balance"];
+  readonly withholdsKey?: Internals["withholdsKey"];
 }
 
 export class LocalNode implements LocalCarillon, Extensions {
@@ -217,6 +218,7 @@ export class LocalNode implements LocalCarillon, Extensions {
       services: this.#services,
       checkpoints: this.#checkpoints,
       keys: options.keys ?? {},
+      withholdsKey: resolved.withholdsKey === true,
       balancing: { samples: this.#samples, memory: this.#memory, sharedDisk, tuning: resolved.balance },
       servesEtcd: options.etcd !== undefined,
       log: (message) => options.onNotice?.(message),
@@ -352,7 +354,7 @@ export class LocalNode implements LocalCarillon, Extensions {
     this.#security.start();
   }
 
-  /** Resolves when this node has received the full cluster configuration, and that lists its key. */
+  /** Resolves when this node has received the full cluster configuration, and that lists its key unless it withholds that. */
   joined(withinMs: number): Promise<ClusterDocument> {
     return this.#agent.joined(withinMs);
   }

@@ -38,6 +38,8 @@ const trimWaitMs = 10_000;
 export interface Internals extends Pick<StartNodeOptions, "limits" | "segmentBytes"> {
   /** The cluster configuration from an invitation. A stored configuration is newer and takes precedence. */
   readonly invited?: Saved;
+  /** The invited node only fetches the configuration, and stays invited. */
+  readonly withholdsKey?: boolean | undefined;
   /** Replaces the option of that name, and gets no configuration group unless it has one. */
   readonly topology?: Topology;
   /** Node keys that never change, instead of those in the options. */
@@ -143,6 +145,7 @@ export async function openNode(
         advertised: more.advertised ?? resolved.advertised,
         serviceLimits: { ...resolved.serviceLimits, ...more.serviceLimits },
         balance: more.balance,
+        withholdsKey: more.withholdsKey,
         runtime,
         identity: own,
         traces,

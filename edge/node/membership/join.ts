@@ -16,8 +16,8 @@ const withinMs = 60_000;
 const keyMs = 2_000;
 
 /**
- * Fetches the cluster configuration from the configuration group and registers the node's key, then starts the node
- * normally. A node that has already joined just starts.
+ * Fetches the cluster configuration from the configuration group, starts the node normally, and registers its key. That may give it
+ * a vote, so it comes after the restart: a cluster of two has no quorum without it. A node that has already joined just starts.
  */
 export async function join(
   options: NodeOptions,
@@ -26,13 +26,21 @@ export async function join(
   more: Internals = {},
 ): Promise<LocalNode> {
   const { topology: _, ...rest } = options;
-  const own = { ...rest, self };
+  const own = { ...rest, self, joinToken: token };
   const { id } = document.nodes.find(({ name }) => name === self)!;
-  const known = await learn({ ...own, joinToken: token }, runtime, {
+  const known = await learn(own, runtime, {
     ...more,
+    withholdsKey: true,
     invited: { document, self: id },
   });
-  return await openNode(own, runtime, { ...more, invited: { document: known, self: id } });
+  const node = await openNode(own, runtime, { ...more, invited: { document: known, self: id } });
+  try {
+    await node.joined(withinMs);
+    return node;
+  } catch (error) {
+    await node.close();
+    throw error;
+  }
 }
 
 /** Throws CarillonError `joining` once every node in the invitation has rejected this machine. */

@@ -66,7 +66,12 @@ slow.test.each([baseLevel, currentLevel])(
 );
 
 slow.test("a new group on a node that has yet to start can be asked for again", async () => {
-  await using cluster = await withDeadNode(currentLevel);
+  const groups = [{ name: "main", acceptors: ["fra-1", "fra-2"], keys: [{}] }];
+  await using cluster = await Cluster.start(withMeta(parseCluster({ nodes: nodesIn({ fra: 3 }), groups })), {
+    delayMs: () => 1,
+  });
+  cluster.kill(3);
+  await cluster.ready(1, 2);
   expect(await failure(cluster.node(1).admin.addGroup("side", { acceptors: ["fra-3"] }))).toMatchObject({
     code: "joining",
     retryable: true,

@@ -105,6 +105,13 @@ slow.test("an empty node's first multicast, append and delivery use the cluster'
   for await (const { kind } of deliveries) if (kind === "message") break;
 });
 
+slow.test("an empty node orders no message in a group that only its file has", async () => {
+  await using site = await Site.start(3, whole);
+  await site.edit(splitAt("x"), ["n3"], wipe);
+  const sent = site.cluster.node("n3").multicast(["second"], "hello");
+  expect(await sent.catch(({ code }) => code)).toMatch(/^(not-found|joining)$/);
+});
+
 test("calls pass the gate in their order", async () => {
   await using site = await Site.open(3, whole);
   const { kv } = site.cluster.node("n1");

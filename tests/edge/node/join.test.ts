@@ -63,6 +63,39 @@ test("a machine joins although its disk is slow, and needs no invitation afterwa
   await joined.ready(30_000);
 });
 
+test("the cluster can be changed while a second node restarts during its join", async () => {
+  await using cluster = await withSlowDisks("none");
+  const { invitation } = await cluster.invite();
+  const data = joinPath(cluster.folder, "n2");
+  const [restarting, resumed] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+  let starts = 0;
+  const openDisk: typeof runtime.openDisk = async (root) => {
+    if (starts === 1 && isClosed()) {
+      restarting.resolve();
+      await resumed.promise;
+    }
+    return await runtime.openDisk(root);
+  };
+  let isClosed = (): boolean => false;
+  const joining = join({ data }, parseInvitation(invitation!), { ...runtime, openDisk }, {
+    onAssembled: (node) => {
+      starts++;
+      const close = spyOn(node, "close");
+      isClosed = () => close.mock.calls.length > 0;
+    },
+  });
+  await restarting.promise;
+  const link = `127.0.0.1:${(await freePorts(1))[0]}`;
+  const invited = await cluster.first.admin.inviteNode("n3", { link }).then(
+    () => "invited",
+    ({ code }) => code,
+  );
+  resumed.resolve();
+  await using _ = await joining;
+  expect(invited).toBe("invited");
+  expect((await cluster.first.admin.config()).configurationGroup!.acceptors).toEqual(["n1", "n2"]);
+});
+
 test("closing waits for a configuration that is being stored", async () => {
   await using cluster = await withSlowDisks("cluster");
   await cluster.invite();
