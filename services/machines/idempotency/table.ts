@@ -62,7 +62,7 @@ export class IdempotencyTable {
     this.#limits = limits;
     this.#group = group;
     this.#files = files;
-    this.#store = new RecordStore(files, { tag, group, holdsItems: false });
+    this.#store = new RecordStore(files, { tag, group, holdsItems: true });
   }
 
   get size(): number {
