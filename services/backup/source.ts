@@ -75,8 +75,6 @@ export type SourceItem =
 
 interface SourceArgs extends Pick<BackupOptions, "partial" | "scheduled" | "timeoutMs"> {
   readonly group: GroupId;
-  /** Always set. 0.5.0 ignores it. */
-  readonly mayOmitLogs: true;
   /** The reader is on this node, which limits its own backups. */
   readonly isLocal?: boolean;
   /** Of the group's ranges in the reader's topology; see kv/shares.ts. */
@@ -95,7 +93,7 @@ const openSources = new WeakMap<Replica, number>();
 
 export const backupStream: PeerStream<SourceArgs, SourceItem, SourceRequest> = peerStream(
   "backup",
-  async (context, { group, mayOmitLogs: _, isLocal = false, digest, ...given }: SourceArgs, signal) => {
+  async (context, { group, isLocal = false, digest, ...given }: SourceArgs, signal) => {
     const { replica } = context.replicas.kv(group);
     const count = openSources.get(replica) ?? 0;
     const weight = isLocal ? 0 : 1;

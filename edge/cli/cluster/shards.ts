@@ -14,7 +14,7 @@ type Column = readonly [heading: string, cellOf: (node: NodeConfig) => string | 
 /** The balancer's node may be down, which must not hold up the commands that show that. */
 const balanceMs = 5_000;
 
-/** Empty if no region has shards, or if the node does not tell: it may be older, or refuse the token. */
+/** Empty if no region has shards, or if the node does not tell, as when it refuses the token. */
 export async function balanceOf(
   call: Call,
   admin: Pick<Admin, "balance">,

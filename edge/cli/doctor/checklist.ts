@@ -131,7 +131,7 @@ function ofAcceptors(cluster: ClusterConfig): Finding[] {
   );
 }
 
-function ofMachines({ nodes, version }: ClusterConfig, reports: readonly Report[]): Finding[] {
+function ofMachines({ nodes }: ClusterConfig, reports: readonly Report[]): Finding[] {
   const known = reports.filter(({ setup }) => setup?.machine !== undefined);
   const hostOf = ({ name }: Report): string => nodes.find((node) => node.name === name)?.host ?? name;
   const undeclared = [...Map.groupBy(known, ({ setup }) => setup!.machine).values()]
@@ -143,9 +143,7 @@ function ofMachines({ nodes, version }: ClusterConfig, reports: readonly Report[
     warning(
       what,
       `${namesOf(sharing)} run on one machine, but count as several hosts`,
-      `use separate machines, or give them the same node.host${
-        version === 0 ? ", which applies from the first runtime change" : ""
-      }`,
+      "use separate machines, or give them the same node.host",
     )
   );
 }

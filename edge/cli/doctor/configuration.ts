@@ -7,7 +7,7 @@ import { majorityOf } from "../../cluster/document/weakening.ts";
 import { type Finding, fine, quorumRemedy, type Report, warning, wrong } from "./findings.ts";
 
 export function configurationFindings(
-  { nodes, version }: ClusterConfig,
+  { nodes }: ClusterConfig,
   status: ClusterStatus,
   reports: readonly Report[] = [],
 ): Finding[] {
@@ -43,8 +43,6 @@ export function configurationFindings(
       "without which the cluster cannot be changed",
     regions.size === 2
       ? "add a node in a third region: carillon nodes invite --help"
-      : version === 0
-      ? "its acceptors are spread over the regions after the first runtime change, such as carillon nodes invite"
       : "its acceptors are spread automatically once nodes in three regions are up and not drained: carillon nodes ls",
   )];
 }

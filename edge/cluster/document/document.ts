@@ -1,6 +1,6 @@
 /**
  * The stored cluster configuration: one JSON document under one key of the configuration group. It is a topology plus
- * per-node state. It does not exist until the first change; until then the configuration files apply.
+ * per-node state. A configuration file gives only its first version.
  */
 import {
   groupsOf,

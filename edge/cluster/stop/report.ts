@@ -37,7 +37,7 @@ export type PodState = "starting" | "failing" | "evictable" | "uncertain" | "rea
 export interface Fitness {
   /** Of the newest configuration that it knows. */
   readonly version: number;
-  /** A cluster that runs from its files has not stored them. */
+  /** It may have yet to announce them. */
   readonly domains?: Domains;
   /** Why no group can rely on it. It follows the node's name in a sentence. */
   readonly trouble: string | null;

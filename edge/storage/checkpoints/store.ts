@@ -367,12 +367,6 @@ export function resumeOf(groups: readonly Resume[], id: number): Resume | undefi
   return groups.find(({ group }) => group === id);
 }
 
-/** The replica of which this is a complete or partly fetched checkpoint. Undefined for any other file. */
-export function replicaOfFile(file: string): string | undefined {
-  const name = (namePattern.exec(file) ?? fetchedPattern.exec(file))?.[1];
-  return name && plain(name);
-}
-
 function idsOf(groups: readonly Resume[]): GroupId[] {
   return groups.map(({ group }) => group);
 }

@@ -156,14 +156,13 @@ function hasTtl({ machine }: Store, key: string): boolean {
 
 function ofQueue(context: Context, group: GroupId, reader: Reader): Growths {
   const op = reader.u8();
-  if (op === queue.opAppendJobs || op === queue.opDelayJobs || op === queue.opRestoreRows) return ofNewEntry;
+  if (op === queue.opAppendJobs || op === queue.opDelayJobs) return ofNewEntry;
   if (op === queue.opSeekV3 || op === queue.opBeginRestore || op === queue.opPlaceConsumer) {
     return ["entries"];
   }
-  if (op === queue.opAppendDelayed || op === queue.opDelay) return ofNewEntry;
   if (op === queue.opSchedule || op === queue.opScheduleV2 || op === queue.opRestoreRowsV2) return ofNewEntry;
   if (op === queue.opSlot || op === queue.opSlotWithRuns) return ofAppend;
-  if (op === queue.opReplay || op === queue.opReplayV2 || op === queue.opClearLetter) {
+  if (op === queue.opReplayV2 || op === queue.opClearLetter) {
     reader.skip(reader.u8());
     return readReplayHead(reader).count > 0 ? ofNewEntry : op === queue.opClearLetter ? ["entries"] : [];
   }

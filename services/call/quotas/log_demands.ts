@@ -77,15 +77,8 @@ export function ofQueue(context: Context, group: GroupId, reader: Reader): reado
       const timing = queue.readTiming(reader);
       return ofLog(context, group, reader, timing);
     }
-    case queue.opAppendDelayed: {
-      const micros = reader.u53();
-      reader.u16();
-      return ofLog(context, group, reader, { micros, due: 0, id: "" });
-    }
-    case queue.opDelay:
     case queue.opDelayJobs:
       return [ofJobs(context, group, name, reader.u16(), { micros: 1, due: 0, id: "" })];
-    case queue.opReplay:
     case queue.opReplayV2:
     case queue.opClearLetter: {
       // Each job waits, and its record may have to be kept aside. A single letter leaves a row, even if it is discarded.
@@ -99,7 +92,6 @@ export function ofQueue(context: Context, group: GroupId, reader: Reader): reado
     case queue.opBeginRestore:
     case queue.opPlaceConsumer:
       return [{ group, name, keyMemory: consumerBytes + rowBytes }];
-    case queue.opRestoreRows:
     case queue.opRestoreRowsV2:
       // A row takes about three times its head in memory.
       return [{ group, name, bytes: reader.left, keyMemory: 3 * reader.left }];

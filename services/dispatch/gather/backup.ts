@@ -269,7 +269,6 @@ class Connection {
       needed,
       {
         group: group.id,
-        mayOmitLogs: true,
         digest: rangesIn(context, group.id, { from: "", to: null }).digest,
         ...isLocal && { isLocal },
         ...partial && { partial },

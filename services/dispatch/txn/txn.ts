@@ -60,7 +60,6 @@ const numberBytesMax = 1_024;
 /** The state of one commit attempt while it resolves the groups. */
 interface Attempt {
   readonly options: IdempotentOptions | undefined;
-  /** Whether the parts of range deletions are numbered for a replay. */
   /** Only a retry asks other nodes for numbers and deleted logs. The first attempt rarely needs them. */
   readonly isRetry: boolean;
   /** A replay has lacked the result of an append, so the groups of the logs are confirmed by quorums. */

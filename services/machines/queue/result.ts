@@ -69,13 +69,9 @@ export type QueueResult =
   /** The numbers of its row. */
   | { readonly kind: "scheduled"; readonly numbers: readonly number[] }
   | { readonly kind: "too-many-schedules" }
-  | TooManyDelays
+  /** Only of old commands: the log would have more than `delayedMax` delayed records. */
+  | { readonly kind: "too-many-delays" }
   /** The result of a delayed append, or of a cancellation. */
   | Extract<LogResult, { readonly kind: "appended" | "unexpected" | "deleted" }>
   | Refusal
   | BadRequest;
-
-/** The log would have more than `delayedMax` delayed records. Nothing was changed. */
-export interface TooManyDelays {
-  readonly kind: "too-many-delays";
-}

@@ -156,7 +156,7 @@ test("stats report what each replica holds", async () => {
 
 test("a peer's call for a group that this node does not know is refused, so that another replica is tried", async () => {
   const { context } = servicesCluster({ nodes: 3, topology: twoGroups }).services[0]!;
-  const opening = backupStream.open(context, { group: 9, mayOmitLogs: true }, new AbortController().signal);
+  const opening = backupStream.open(context, { group: 9 }, new AbortController().signal);
   await expect(opening).rejects.toMatchObject({ code: "joining", retryable: true });
 });
 
