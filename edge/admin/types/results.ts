@@ -325,7 +325,6 @@ export interface RepairReport {
   readonly repaired: readonly string[];
 }
 
-/** Nodes before 0.3.0 return only the configuration. */
 export interface RecoveryResult {
   /** The number of runtime changes; 0 while the configuration files define the cluster. */
   readonly version: number;
