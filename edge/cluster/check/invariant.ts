@@ -32,7 +32,7 @@ export interface Violation {
 
 /** One look at the cluster. */
 export interface Pass {
-  /** From a linearizable read at the start of the pass. Version 0 if the configuration files still apply. */
+  /** From a linearizable read at the start of the pass. Version 0 if none is stored. */
   readonly document: ClusterDocument;
   readonly services: Services;
   readonly context: Context;

@@ -125,7 +125,7 @@ export interface Departure {
 
 export interface ClusterDocument extends RegionalTopology {
   readonly format: typeof format;
-  /** Incremented by every change; 0 before the first. */
+  /** Incremented by every change; 0 until it is stored. */
   readonly version: number;
   readonly nodes: readonly ClusterNode[];
   readonly meta: GroupSpec;

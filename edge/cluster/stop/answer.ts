@@ -280,8 +280,6 @@ class Remainder {
 
 /** The roles that the group gets without an operator, once all nodes are up. */
 function eventual(document: ClusterDocument, group: GroupSpec): GroupSpec {
-  // No controller runs before the configuration is stored.
-  if (document.version === 0) return group;
   if (group.id === metaId) return setMetaVoters(document, betterVoters(document, []) ?? group.acceptors).meta;
   const policy = policyOf(document, group.id);
   const copied = ({ next, ...rest }: GroupSpec): GroupSpec => ({

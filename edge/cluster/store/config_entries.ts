@@ -26,7 +26,7 @@ const partsInFlight = 8;
 /** The watch and the changes of a node are a few versions apart, and share the result of reading each. */
 const cachedMax = 4;
 
-/** `version` is that of the document's entry; null before the first change. */
+/** `version` is that of the document's entry; null until there is one. */
 export interface Base extends Stored {
   readonly version: string | null;
 }

@@ -43,7 +43,7 @@ export class UnknownPeers {
       text:
         `a node with id ${id}, which this cluster does not list, keeps dialling ${self} and knows its key`,
       outlook:
-        "unless you are adding it to the files, this cluster was begun again on empty disks, and that node may have the " +
+        "unless it has yet to be invited, this cluster was begun again on empty disks, and that node may have the " +
         "last copy of the old one: delete nothing, and see docs/operating/manual-recovery.md#if-the-empty-nodes-were-started-first",
       needsOperator: true,
     }));

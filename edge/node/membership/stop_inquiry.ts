@@ -81,7 +81,7 @@ export class StopInquiry implements Stops {
     });
   }
 
-  /** A cluster that runs from its files has stored no hosts. So a change that names one stores them first. */
+  /** A node that has been down since the cluster was founded has announced no host. So a change that names one stores them first. */
   async withHosts(names: string, change: Change): Promise<Change> {
     if (names.split(",").every((name) => this.#document.nodes.some((node) => node.name === name))) {
       return change;

@@ -4,7 +4,7 @@ import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { hasLeftFirstGroup, orderInCatalog, removeFromCatalog } from "../../../services/log/catalog_calls.ts";
 import { find, orderIn } from "../../../services/log/find.ts";
-import { encodeCreate } from "../../../services/machines/log/catalog.ts";
+import { encodeCreate, encodeRemove } from "../../../services/machines/log/catalog.ts";
 import { encodeDeleteLog, type Homed } from "../../../services/machines/log/command.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
@@ -44,12 +44,12 @@ test("a node with a stale catalog passes a creation on to the chosen group", asy
 });
 
 test("a creation that finishes a deletion follows the log to another group", async () => {
-  const [started, old] = await halfDeleted();
+  const [started] = await halfDeleted();
   await using cluster = started;
   const { context } = cluster.at("n1");
   // The steps of another client reach the catalog first.
   const [, , info] = await Promise.all([
-    removeFromCatalog(context, old, step.what, undefined),
+    orderInCatalog(context, { ...step, bytes: encodeRemove("events", 0) }),
     orderInCatalog(context, { ...step, bytes: encodeCreate("events", 2, true) }),
     cluster.node("n1").log("events").create(),
   ]);

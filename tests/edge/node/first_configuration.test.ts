@@ -116,8 +116,8 @@ test("calls pass the gate in their order", async () => {
   await using site = await Site.open(3, whole);
   const { kv } = site.cluster.node("n1");
   const puts = Array.from({ length: 20 }, (_, at) => kv.put(key, String(at)));
-  const versions = (await Promise.all(puts)).map(({ position }) => position);
-  expect(versions).toEqual(versions.toSorted());
+  const versions = (await Promise.all(puts)).map((result) => result.ok ? result.version : "");
+  expect(versions).toEqual([...new Set(versions)].sort());
 });
 
 test("the wait at the gate counts towards a call's timeout", async () => {
