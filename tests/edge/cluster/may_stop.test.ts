@@ -169,7 +169,9 @@ slow.test("an operator and a rollout service hosts in turn, and remove one", asy
   expect((await run("nodes drain a b --ask")).code).toBe(4);
   expect((await run("nodes drain x --ask")).code).toBe(2);
   expect((await run("nodes remove x")).code).toBe(0);
-  expect((await cluster.node("c1").admin.config()).version).toBe(0);
+  expect((await cluster.node("c1").admin.config()).nodes.map(({ state }) => state)).toEqual(
+    Array(4).fill("member"),
+  );
 
   expect(await run("nodes drain a --wait 1m")).toMatchObject({
     code: 0,
