@@ -95,7 +95,7 @@ export class CatalogMove {
  * fault-tolerant group, such as one with two acceptors in each of two regions, unless some node has replicas
  * but not the first group: it needs the catalog to serve their logs.
  */
-function isWorthwhile({ nodes, groups, meta }: Topology, first: GroupSpec): boolean {
+export function isWorthwhile({ nodes, groups, meta }: Topology, first: GroupSpec): boolean {
   if (nodes.length === 1 || groups.filter(({ spans }) => spans.length === 0).length === 1) return false;
   if (groups.some(({ learners }) => learners.some((node) => !first.learners.includes(node)))) return true;
   const survives = ({ acceptors, q1, q2 }: GroupSpec, lost: readonly NodeSpec[]): boolean =>

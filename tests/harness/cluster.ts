@@ -7,7 +7,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { runtime } from "#runtime";
 import type { Millis, NodeId } from "../../core/ids.ts";
-import type { NodeSpec, Topology } from "../../core/topology.ts";
+import { groupById, type NodeSpec, type Topology } from "../../core/topology.ts";
 import type { ClusterControl } from "../../edge/cluster/control.ts";
 import type { LocalNode } from "../../edge/node/node.ts";
 import { type Internals, openNode } from "../../edge/node/open.ts";
@@ -18,6 +18,8 @@ import { sleep } from "../../edge/util/timer.ts";
 import { type CarillonHandle, type CarillonWithAdmin, type NodeOptions, open } from "../../mod.ts";
 import { currentLevel } from "../../services/call/levels/command_levels.ts";
 import type { PeerTransport } from "../../services/call/peers/transport.ts";
+import { catalogGroup } from "../../services/log/catalog_calls.ts";
+import { isWorthwhile } from "../../services/log/catalog_move.ts";
 import type { Services } from "../../services/services.ts";
 import { type Machine, runningProcess } from "../world/machine.ts";
 import { onMark } from "./marks.ts";
@@ -163,12 +165,16 @@ export class Cluster implements AsyncDisposable {
     await Promise.all((nodes.length > 0 ? nodes : this.ids).map((node) => this.node(node).ready(45_000)));
   }
 
-  /** Resolves when all nodes are ready, and know that all have this command level. */
+  /** Resolves when all nodes are ready, and know that all have this command level, and have moved the catalog if that is due. */
   async settled(level: number = currentLevel): Promise<void> {
     await this.ready();
     await until(
       `all nodes have command level ${level}`,
       () => this.ids.every((node) => this.at(node).commandLevel() === level),
+    );
+    await until(
+      "the catalog has moved, if that is due",
+      () => this.ids.every((node) => !awaitsCatalog(this.at(node))),
     );
   }
 
@@ -345,6 +351,12 @@ export class Cluster implements AsyncDisposable {
   #spec(node: Node): NodeSpec {
     return this.topology.nodes.find(({ id, name }) => node === id || node === name)!;
   }
+}
+
+function awaitsCatalog({ context }: Services): boolean {
+  const { orderer: { topology }, replicas: { firstGroup } } = context;
+  return topology.meta !== undefined && firstGroup !== undefined && catalogGroup(context) !== undefined &&
+    isWorthwhile(topology, groupById(topology, firstGroup));
 }
 
 /** Removes a node's data, as if its disk had been replaced. */

@@ -109,54 +109,6 @@ const seeds: readonly Finding[] = [{
     },
   },
 }, {
-  name: "emptied-node-fails-multicast",
-  summary:
-    "A node that had just restarted with an empty disk failed a multicast with `internal`, because it was not a member of one of the groups. It should forward the call, or refuse it as retryable. The cause is not traced, and the plan is not shrunk.",
-  harm: "transient",
-  evidence: {
-    kind: "seed",
-    message: /nothing explains internal .* POST \/v1\/multicast: .* this node is not a member of group/,
-    counted: ["features: region-loss", "features: messages"],
-    oracle: "errors",
-    seen: {
-      commit: "f98c7f64",
-      target: { simulator: "world" },
-      seed: 415169676,
-      message:
-        "nothing explains internal for the call of a client of n1 from 19954 to 19954 ms (disturbed: n1 n1-n2 n1-n3 n2-n3 n3): Cannot serve POST /v1/multicast: CarillonError: Cannot order a command: this node is not a member of group 3",
-      plan: [
-        "features: regions,registers,logs,write-once,watches,messages,counts,ranges,eager-reads,queues,etcd,remote,fail-over,tokens,crowd,tight-limits,small-files,few-idempotency-keys,leases,global-data,growth,key-moves,group-removal,policies,drains,region-loss,stalled-recovery,skew,stream-resets,at-mark,crash,slow-replica,break,slow-path,pause,client-cut,lost-replies,silences,confined",
-        "fails: nothing explains internal for the call of a client of n1 from 19954 to 19954 ms (disturbed: n1 n1-n2 n1-n3 n2-n3 n3): Cannot serve POST /v1/multicast: CarillonError: Cannot order a command: this node is not a member of group 3",
-      ],
-    },
-  },
-}, {
-  name: "async-loss-leaves-hidden-records",
-  summary:
-    "After power failures with `async`, all replicas of a group stored two records more than its listed logs have, and kept them. The cause is not traced.",
-  harm: "wrong data",
-  evidence: {
-    kind: "seed",
-    message: /stores \d+ records, but its logs have only/,
-    counted: ["features: async", "features: write-loss", "marks: recovery: a diverged log is rolled back"],
-    oracle: "moves",
-    seen: {
-      commit: "2355c9fc",
-      target: { simulator: "world" },
-      seed: 415169927,
-      message: "group g1 stores 63 records, but its logs have only 61",
-      plan: [
-        "features: one-region,pipelines,logs,bank,queues,hasty,busy,async,small-files,range-layers,key-moves,log-moves,cancels,drift,stream-resets,crash,slow-replica,break,slow-path,handover,fast-restarts,write-loss",
-        "64.5 black-out downMs=[225.33090592285168,35.76586557877507,18.393944923700822]",
-        '203.8 order {"kind":"move-keys","from":"t","to":"v","group":"g2"}',
-        '292.1 order {"kind":"move-keys","from":"a-","to":"b","group":"g2"}',
-        '306.8 crash how="power" target=2 downMs=29.35',
-        '335.8 crash how="kill" target=1 downMs=1',
-        "fails: group g1 stores 173 records, but its logs have 171",
-      ],
-    },
-  },
-}, {
   name: "deliveries-begin-after-reported-position",
   summary:
     "Deliveries without `after` report the replica's applied position to `onBegin`, but their source begins at the core's \"now\", which can be later. A message that is in flight while the stream opens is then after the reported position, and is not delivered. See `Merged.open`.",
@@ -176,29 +128,6 @@ const seeds: readonly Finding[] = [{
         "features: single-node,registers,pipelines,logs,watches,readers,transfers,bank,history,job-listings,remote,frequent-checkpoints,short-logs,small-files,range-layers,skew,at-mark,spoil,placements",
         "1.8 spoil target=1 downMs=2.13",
         "fails: listener 4 has read from 00246139dcdd78000100 to 00246139fce208000100, and missed the item at 00246139dce229000100",
-      ],
-    },
-  },
-}, {
-  name: "watch-fails-during-slow-bootstrap",
-  summary:
-    "While a new cluster bootstraps over a bad network, a watch with a position can end with `no-quorum`, because its node cannot tell yet whether the cluster is new. Such a watch should wait. The cause is not traced further.",
-  harm: "transient",
-  evidence: {
-    kind: "seed",
-    message:
-      /nothing explains no-quorum for the established stream .* Cannot watch these keys: .* this node is empty and cannot tell yet whether the cluster is new/,
-    counted: ["features: bad-network"],
-    oracle: "errors",
-    seen: {
-      commit: "8deac6ac",
-      target: { simulator: "world" },
-      seed: 301730707,
-      message:
-        "nothing explains no-quorum for the established stream of history reader 6 at n2 from 3045 to 3045 ms (disturbed: n1 n1-n2 n1-n3 n2 n2-n3 n3): Cannot watch these keys: group g1 has no coordinator: this node is empty and cannot tell yet whether the cluster is new; start or reconnect n1, n3",
-      plan: [
-        "features: regions,registers,pipelines,logs,lists,watches,counts,history,etcd,tokens,crowd,fast-heartbeats,frequent-checkpoints,short-logs,small-files,key-moves,policies,bad-network,skew,handover",
-        "fails: nothing explains no-quorum for the established stream of history reader 6 at n2 from 3045 to 3045 ms (disturbed: n1 n1-n2 n1-n3 n2 n2-n3 n3): Cannot watch these keys: group g1 has no coordinator: this node is empty and cannot tell yet whether the cluster is new; start or reconnect n1, n3",
       ],
     },
   },
@@ -377,7 +306,7 @@ const cluster: readonly Finding[] = [{
 }, {
   name: "async-dead-letter-repeats",
   summary:
-    "With `async` or spanned groups, a job whose dead-letter log is in another group can have both its effect and a dead letter.",
+    "With spanned groups, or with `async` until an upgrade is finished, a job whose dead-letter log is in another group can have both its effect and a dead letter.",
   harm: "wrong data",
   evidence: { kind: "code", file: "services/queue/settle.ts", quote: "const isAtomic = canTransact &&" },
 }, {
@@ -520,12 +449,6 @@ const cluster: readonly Finding[] = [{
     quote: "reuse(this.#options.disk, spare, file, bytes)",
   },
 }, {
-  name: "restart-shows-old-configuration",
-  summary:
-    "A node that is killed before it has saved a change of the cluster can be ready, and show the previous version in `/v1/config`, until it learns the change again. Seen in an earlier release, and unconfirmed since. The response still comes from the local copy.",
-  harm: "transient",
-  evidence: { kind: "code", file: "edge/admin/local.ts", quote: "resolve(control().config())" },
-}, {
   name: "star-leaves-slow-replica-behind",
   summary:
     "In a `star` group that is saturated with entries of 32 KB, a slow replica can stay behind for as long as the load lasts. Seen in a benchmark of an earlier release, and unconfirmed since. Not traced: the place is where the shape is chosen.",
@@ -559,12 +482,6 @@ const cluster: readonly Finding[] = [{
     "A client's timeout can name only the last attempt's duration, and the node that it called instead of the lost group. Beside a peer whose release is too old, `doctor` also suggests `recover`. `regions set --survive region` once logged false advice to restore a data directory. Seen in earlier releases, and unconfirmed since.",
   harm: "usability",
   evidence: { kind: "code", file: "edge/client/attempts.ts", quote: '"timeout" ? this.#reported' },
-}, {
-  name: "invite-times-out-after-join",
-  summary:
-    "`nodes invite` timed out just after a second node had joined. Seen once in an earlier release, not traced, and unconfirmed since.",
-  harm: "transient",
-  evidence: { kind: "code", file: "edge/cli/cluster/invite.ts", quote: "export function invite(" },
 }, {
   name: "gateway-omits-content-length",
   summary: "A gateway on Bun sends no `Content-Length`. Seen in an earlier release, and unconfirmed since.",
@@ -631,16 +548,6 @@ const cluster: readonly Finding[] = [{
     quote: "The time until it is loaded does not count.",
   },
 }, {
-  name: "doctor-misreads-refused-edit",
-  summary:
-    "While a node holds back a range because its edited file is refused, `doctor` at that node also reports that no group owns those keys, and advises giving them back in the files. The row above it names the real cause. Reproduced: restart one of three nodes with a moved boundary, and write into that range through another.",
-  harm: "usability",
-  evidence: {
-    kind: "code",
-    file: "edge/cluster/check/key_ownership.ts",
-    quote: "give it that range again in the configuration files",
-  },
-}, {
   name: "heartbeat-fills-slow-queue",
   summary:
     "A stream's own heartbeat can fill the last bytes of its queue. A client that has just resumed reading can then still get `slow-reader`, and has to resume. Found by reading.",
@@ -652,16 +559,6 @@ const cluster: readonly Finding[] = [{
     "What a coordinator sends while its HTTP/2 link to a returning replica connects stays on that link. The replica then makes progress, so it does not fetch, which would be faster. Reproduced in simulation: 30 MB that are written in that moment take 98 round trips of 160 ms instead of under 30.",
   harm: "transient",
   evidence: { kind: "code", file: "core/group/catchup.ts", quote: "log.last !== this.#behindAt" },
-}, {
-  name: "compacted-fences-keep-group",
-  summary:
-    "An edit cannot remove a group that has only ever logged fences, once the journal is compacted. The error names the command that removes it. Found by reading.",
-  harm: "usability",
-  evidence: {
-    kind: "code",
-    file: "edge/storage/journal/members.ts",
-    quote: "snapshotMetadata.seen.length > 0",
-  },
 }, {
   name: "return-awaits-next-item",
   summary:
@@ -713,32 +610,6 @@ const cluster: readonly Finding[] = [{
     quote: "it may know this node by another address",
   },
 }, {
-  name: "empty-nodes-confirm-wrong-file",
-  summary:
-    "Two nodes that began empty with the same wrong key ranges, and restarted before their check, confirm each other while the configuration group has no coordinator. They cannot tell this from a new cluster that crashed before it recorded its ranges. Until that group returns, keys can read as absent there. Found by reading.",
-  harm: "wrong answer",
-  evidence: {
-    kind: "code",
-    file: "edge/node/key_ranges/first_routes.ts",
-    quote: "return this.#isKnown || this.#lacksLayout;",
-  },
-}, {
-  name: "fence-awaits-repair",
-  summary:
-    "A fence for a range that already hides keys stays pending. Until `recover --repair`, a wiped node or a later harmless edit is refused for that range. Found by reading.",
-  harm: "usability",
-  evidence: { kind: "code", file: "edge/cluster/store/fences.ts", quote: "export async function logFences(" },
-}, {
-  name: "async-lost-entries-replace-ballot",
-  summary:
-    "With `async`, an acceptor that does not know its ballot's start to be decided replaces its log with a returning node's lost entries. Commands carry that decision, with three exceptions: the coordinator has `sync` or is older than 0.5.0; the command overtook the start, which then came from a peer that lacks the decision; or the ballot adopted the command, and the power failure erased an election that had dropped it. A synced write can then be rolled back. Found by reading.",
-  harm: "lost data",
-  evidence: {
-    kind: "code",
-    file: "core/group/catchup.ts",
-    quote: "acceptor.learn(message.promised, known, fresh);",
-  },
-}, {
   name: "deadline-is-off-after-clock-step",
   summary:
     "Just after one node's clock, ten years ahead, was set right, a read gave an `expiresAtMs` ten years later than a synced mirror's. Not traced. At c852287a, `npm run world -- --seed 266298404` shows it.",
@@ -747,16 +618,6 @@ const cluster: readonly Finding[] = [{
     kind: "code",
     file: "services/kv/kv.ts",
     quote: "expiresAtMs: unixMs(result.deadline, this.#context.times())",
-  },
-}, {
-  name: "watch-fails-before-first-quorum",
-  summary:
-    "While a new cluster has yet to form, a watch with a position fails with `no-quorum` instead of waiting. At c852287a, `npm run world -- --with tenants,history,watches --seed 557712861` shows it.",
-  harm: "transient",
-  evidence: {
-    kind: "code",
-    file: "tests/world/check/errors.ts",
-    quote: "unknownYet.test(message)) return [",
   },
 }];
 

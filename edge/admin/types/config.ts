@@ -239,7 +239,7 @@ export interface FailedMove {
 }
 
 export interface ClusterConfig {
-  /** The number of runtime changes; 0 while the configuration files define the cluster. */
+  /** Increases with every change; 0 until the configuration is stored. */
   readonly version: number;
   readonly cluster: string;
   readonly merge: "ts" | "rr";

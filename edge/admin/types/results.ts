@@ -16,7 +16,7 @@ import type { AuditRecord } from "./credentials.ts";
 import type { Grant } from "../../security/credentials/grants.ts";
 
 export interface InviteResult {
-  /** The number of runtime changes; 0 while the configuration files define the cluster. */
+  /** Increases with every change; 0 until the configuration is stored. */
   readonly version: number;
   readonly cluster: string;
   readonly merge: "ts" | "rr";
@@ -326,7 +326,7 @@ export interface RepairReport {
 }
 
 export interface RecoveryResult {
-  /** The number of runtime changes; 0 while the configuration files define the cluster. */
+  /** Increases with every change; 0 until the configuration is stored. */
   readonly version: number;
   readonly cluster: string;
   readonly merge: "ts" | "rr";

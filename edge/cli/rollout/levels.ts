@@ -144,14 +144,9 @@ export async function finish(rollout: Rollout, lost: readonly string[]): Promise
       (config?.nodes.some((node) => node.name === name && node.state !== "invited") ?? true)
     );
   const found = await rollout.lookAlone(members);
-  const statuses = statusesIn(found);
-  const levels = statuses.map(({ version }) => levelOfVersion(version) ?? currentLevel);
-  // The upgrade may be to an earlier release than that of this executable, and may be finished already.
-  const [node] = found.responding;
-  const isHeld = statuses.some(({ heldLevel }) => heldLevel !== undefined);
-  const release = isHeld || node === undefined ? null : await releaseOf(rollout, node);
-  const target = Math.max(...levels, release?.level ?? 0);
-  const older = statuses.filter((_, index) => levels[index]! < target);
+  const older = statusesIn(found).filter(({ version }) =>
+    (levelOfVersion(version) ?? Infinity) < currentLevel
+  );
   if (older.length > 0) {
     const names = older.map(({ node }) => node).join(", ");
     throw errorFrom("config", {

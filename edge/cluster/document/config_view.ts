@@ -204,7 +204,7 @@ export const FailedMove = object({
 
 export type ClusterConfig = Static<typeof ClusterConfig>;
 export const ClusterConfig = object({
-  version: about(count, "The number of runtime changes; 0 while the configuration files define the cluster."),
+  version: about(count, "Increases with every change; 0 until the configuration is stored."),
   cluster: text,
   merge: one("ts", "rr"),
   turn: maybe(count, "M of Multi-Ring Paxos. Present with the merge `rr`, as are the next two, λ and Δ."),
