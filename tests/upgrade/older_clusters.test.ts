@@ -13,6 +13,7 @@ import { open } from "../../mod.ts";
 import written from "../data/9646a31.json";
 import { runProgram } from "../harness/program.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
+import { expectNoDamage } from "./unpack.ts";
 
 onVirtualTime();
 
@@ -25,7 +26,8 @@ test("groups that were added and keys that have moved are where they were", asyn
     }
     // It was moved here after its node had stopped.
     expect(await runProgram(["journal", "adopt", data, "--moved"])).toMatchObject({ code: 0, stderr: "" });
-    await using node = await open({ data, http: false });
+    using intact = expectNoDamage();
+    await using node = await open({ data, http: false, onNotice: intact.onNotice });
     const ask = async (path: string) => await (await node.fetch(new Request(`http://node${path}`))).json();
     expect((await ask("/v1/config")).groups).toMatchObject([
       {

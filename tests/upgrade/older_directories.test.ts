@@ -15,6 +15,7 @@ import { freePorts } from "../harness/ports.ts";
 import written from "../data/d04397d.json";
 import { Running, runProgram } from "../harness/program.ts";
 import { onVirtualTimeUnlessBinary } from "../harness/virtual_time.ts";
+import { expectNoDamage } from "./unpack.ts";
 
 onVirtualTimeUnlessBinary();
 
@@ -41,7 +42,8 @@ afterAll(() => rm(root, { recursive: true }));
 
 test("a standalone node finds its keys and logs, from before its checkpoint and after it", async () => {
   const data = join(root, "alone");
-  await using node = await open({ data });
+  using intact = expectNoDamage();
+  await using node = await open({ data, onNotice: intact.onNotice });
   const items = await Array.fromAsync(node.kv.list({ prefix: "item/" }));
   expect(items.map((item) => [item.key, item.text()])).toEqual(
     Array.from({ length: 40 }, (_, i) => [`item/${String(i).padStart(2, "0")}`, `value ${i} `.repeat(20)]),

@@ -8,7 +8,7 @@ import written from "../data/a419f3e2.json";
 import { Scratch } from "../edge/protocols/facades/etcd/programs.ts";
 import { until } from "../harness/until.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
-import { unpack } from "./unpack.ts";
+import { expectNoDamage, unpack } from "./unpack.ts";
 
 // Idempotency records expire after a day.
 onVirtualTime({ unixMs: written.writtenAtMs + 10_000 });
@@ -16,7 +16,8 @@ onVirtualTime({ unixMs: written.writtenAtMs + 10_000 });
 test("keys, history and consumers of 0.2.0 are there, and its writes are not repeated after a move", async () => {
   using scratch = new Scratch();
   await unpack(written.files, scratch.path);
-  await using node = await open({ data: scratch.path, http: false });
+  using intact = expectNoDamage();
+  await using node = await open({ data: scratch.path, http: false, onNotice: intact.onNotice });
   const { kv, admin } = node;
   const entries = async () => (await kv.scan()).entries.map((one) => [one.key, one.version, one.text()]);
   expect(await entries()).toEqual(written.entries);

@@ -15,6 +15,7 @@ import written from "../data/c2bd5cb.json";
 import { runProgram } from "../harness/program.ts";
 import { slow } from "../harness/slow.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
+import { expectNoDamage } from "./unpack.ts";
 
 // Idempotency keys are kept for a day, so the directory is opened a minute after it was written.
 onVirtualTime({ unixMs: Date.parse(written.writtenAt) + 60_000 });
@@ -56,7 +57,8 @@ slow.test("a data directory of c2bd5cb opens whole, and is in the newest format 
   for (const [name, file] of Object.entries(written.directories.alone)) unpack(name, file);
   expect(await runProgram(["journal", "adopt", data, "--moved"])).toMatchObject({ code: 0, stderr: "" });
   {
-    await using node = await open({ data, http: false });
+    using intact = expectNoDamage();
+    await using node = await open({ data, http: false, onNotice: intact.onNotice });
     await expectEverything(node);
     for (const when of ["early", "late"]) {
       expect(await node.kv.put(`${when}/plain`, "text", { idempotencyKey: `put ${when}` }))

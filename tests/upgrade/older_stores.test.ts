@@ -13,6 +13,7 @@ import { open } from "../../mod.ts";
 import written from "../data/f44001a.json";
 import { runProgram } from "../harness/program.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
+import { expectNoDamage } from "./unpack.ts";
 
 onVirtualTime();
 
@@ -25,7 +26,8 @@ test("values, records and settings of an older store are there, from data files,
     }
     // It was moved here after its node had stopped.
     expect(await runProgram(["journal", "adopt", data, "--moved"])).toMatchObject({ code: 0, stderr: "" });
-    await using node = await open({ data, http: false });
+    using intact = expectNoDamage();
+    await using node = await open({ data, http: false, onNotice: intact.onNotice });
     const items = await Array.fromAsync(node.kv.list({ prefix: "item/" }));
     expect(items.map((item) => [item.key, item.text()])).toEqual(
       Array.from({ length: 39 }, (_, n) => [`item/${String(n).padStart(2, "0")}`, `value ${n} `.repeat(20)]),

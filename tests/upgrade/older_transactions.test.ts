@@ -13,6 +13,7 @@ import { open } from "../../mod.ts";
 import written from "../data/374efaf.json";
 import { runProgram } from "../harness/program.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
+import { expectNoDamage } from "./unpack.ts";
 
 // Idempotency keys are kept for a day, so the directory is opened on the day on which it was written.
 onVirtualTime({ unixMs: Date.parse("2026-12-20T12:00Z") });
@@ -31,7 +32,8 @@ test("transactions, TTLs, deleted logs and consumers are as they were", async ()
     }
     // It was moved here after its node had stopped.
     expect(await runProgram(["journal", "adopt", data, "--moved"])).toMatchObject({ code: 0, stderr: "" });
-    await using node = await open({ data, topology, http: false });
+    using intact = expectNoDamage();
+    await using node = await open({ data, topology, http: false, onNotice: intact.onNotice });
     const { kv } = node;
 
     const entries = await Array.fromAsync(kv.list({ prefix: "" }));

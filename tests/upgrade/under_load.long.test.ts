@@ -68,8 +68,8 @@ for (const { name, durability, moves } of cases) {
       await until(`${node.name} holds`, async () => (await statusAt(node))?.heldLevel === level, patientMs);
     }
     await roll([executable]);
-    // The hold has left the files in charge.
-    if (!moves) expect((await clusterConfig(first)).version).toBe(0);
+    // The previous release now runs with the configuration that this one has stored.
+    if (!moves) expect((await clusterConfig(first)).version).toBe(1);
     await roll(current);
     await allLinked(nodes);
     expect(await runProgram(["upgrade", "finish", "--url", first.url])).toMatchObject({ code: 0 });

@@ -16,3 +16,13 @@ export async function unpack(
   // It was moved here after its node had stopped.
   expect(await runProgram(["journal", "adopt", directory, "--moved"])).toMatchObject({ code: 0 });
 }
+
+/** Judges the notices at the end of its scope. A node that cannot read a checkpoint may replay its whole journal instead, which would hide that. */
+export function expectNoDamage(): { readonly onNotice: (notice: string) => void } & Disposable {
+  const notices: string[] = [];
+  return {
+    onNotice: (notice) => void notices.push(notice),
+    [Symbol.dispose]: () =>
+      expect(notices.filter((notice) => /damaged|Cannot \w+ checkpoint/.test(notice))).toEqual([]),
+  };
+}

@@ -92,6 +92,8 @@ export class Cluster implements AsyncDisposable {
         if (child.exitCode !== null) throw new Error(`Cannot start ${nodes[index]}: ${printed.stderr}`);
         return fetch(`${this.urls[index]}/readyz`).then(({ ok }) => ok, () => false);
       }, patient.timeoutMs);
+      // A node that cannot read a checkpoint may recover from its journal or a peer, which would hide that.
+      expect(printed.stderr).not.toMatch(/is damaged|Cannot (use|read) checkpoint/);
     }
   }
 
