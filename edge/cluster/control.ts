@@ -2,6 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { NodeId } from "../../core/ids.ts";
 import { groupName, type KeyRange, metaId } from "../../core/topology.ts";
+import type { Context } from "../../services/call/context.ts";
 import type { CallOptions, Erasing } from "../../services/api.ts";
 import { currentLevel } from "../../services/call/levels/command_levels.ts";
 import { carrying, type Effects } from "../../services/call/effects.ts";
@@ -30,6 +31,7 @@ import { defaultPrefix } from "./document/policy.ts";
 import { type Incarnations, incarnationsIn } from "./changes/regions/shards.ts";
 import { configOf } from "./status/config_of.ts";
 import { close, closedGroups, open } from "./changes/restoring.ts";
+import { reassign } from "./controllers/reassign.ts";
 import type { RestoreSteps } from "./controllers/restore_steps.ts";
 import { RecoveryControl, type RecoveryOptions } from "./recovery_control.ts";
 import type { Stops } from "./stop/report.ts";
@@ -48,6 +50,7 @@ export interface ControlOptions extends RecoveryOptions {
   /** Whether this node belongs to a generated deployment. */
   readonly isDeployed?: () => boolean;
   readonly stops: Stops;
+  readonly context: Context;
   /** The logs of a group, as far as this node can tell. */
   readonly logsIn: (group: string) => Promise<readonly string[]>;
   readonly placer?: PrefixPlacer | undefined;
@@ -141,6 +144,18 @@ export class ClusterControl {
     pins = true,
     actor?: Actor,
   ): Promise<ClusterConfig> {
+    const { topology, context, effects, signal } = this.#options;
+    if (topology.order.merge === "rr") {
+      const change = (make: Change, dryRun: boolean): Promise<ClusterDocument> =>
+        this.#configStore.change(make, { actor: actor ?? "operator", dryRun });
+      return reassign(
+        context,
+        change,
+        { range: { from, to }, target, dryRun },
+        carrying({ ...signal && { signal } }, effects),
+      )
+        .then((document) => this.#configOf(document, dryRun));
+    }
     const move = byOperator(pins)({ from, to, target });
     return this.change(
       (now, down) => withUnowned(now, { from, to }, target) ?? move(now, down),

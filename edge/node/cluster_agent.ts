@@ -251,6 +251,7 @@ export class ClusterAgent {
     });
     this.reports = new PeerReports(services.context, node, options.reporter);
     this.control = new ClusterControl({
+      context: services.context,
       check,
       configStore: this.#configStore,
       topology,

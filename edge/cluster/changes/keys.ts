@@ -152,11 +152,11 @@ export function checkMovable(
       "keys ls",
     );
   }
-  return checkOwner(document, { from, to }, targetName);
+  return checkTarget(document, { from, to }, targetName);
 }
 
 /**
- * Gives a group a range that the cluster was founded without. Nothing has to move, so either merge allows it. Null if some of the
+ * Gives a group a range that the cluster was founded without. Nothing has to move. Null if some of the
  * keys have an owner, or lack one only during a move.
  */
 export function withUnowned(
@@ -167,13 +167,19 @@ export function withUnowned(
   const isOwned = document.groups.some(({ keys }) => overlapsAny(keys, range));
   if (isOwned || movesOf(document).some((move) => overlap(move, range))) return null;
   const target = checkOwner(document, range, targetName);
-  if (target.isNew || target.closed !== undefined) {
-    refuse(`group ${targetName} ${target.isNew ? "has yet to begin" : "is being removed"}`, "groups ls");
-  }
   return withGroupReplaced(document, { ...target, keys: withRange(target.keys, range) });
 }
 
-function checkOwner(document: ClusterDocument, { from, to }: KeyRange, targetName: string): GroupSpec {
+/** Returns a group that is to own keys without a move. */
+export function checkOwner(document: ClusterDocument, range: KeyRange, targetName: string): GroupSpec {
+  const target = checkTarget(document, range, targetName);
+  if (target.isNew || target.closed !== undefined) {
+    refuse(`group ${targetName} ${target.isNew ? "has yet to begin" : "is being removed"}`, "groups ls");
+  }
+  return target;
+}
+
+function checkTarget(document: ClusterDocument, { from, to }: KeyRange, targetName: string): GroupSpec {
   checkRange(from, to);
   const target = groupNamed(document, targetName);
   if (target.spans.length > 0) refuse(`group ${targetName} spans others, and cannot own keys`, "groups ls");

@@ -87,15 +87,10 @@ function violationsOf(document: ClusterDocument, dispute: Dispute): Violation[] 
   const unowned = strays.map((group): Violation => {
     const message = `Group ${groupName(document, group)} holds ${keys}, which ${whose} owns`;
     // Only an edit of the configuration files under 0.4.0 or earlier can have left keys that no repair moves.
-    const manual = owner === undefined
-      ? {
-        message: `${message}; give it that range again`,
-        command: `carillon ${keysCommand("move", groupName(document, group), textRange(dispute))}`,
-      }
-      : {
-        message: `${message}, and with cluster.merge = "rr" they cannot move`,
-        command: "carillon keys ls",
-      };
+    const manual = {
+      message: `${message}; give it that range again`,
+      command: `carillon ${keysCommand("move", groupName(document, group), textRange(dispute))}`,
+    };
     return {
       kind: "unowned-keys",
       group,

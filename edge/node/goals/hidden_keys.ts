@@ -37,24 +37,19 @@ export class HiddenKeys {
         if (document !== null) this.#cleared.add(id);
         return [];
       }
-      const isOwned = ownerOf(topology.groups, binaryText(hidden.key)) !== undefined;
-      const remedy = !isOwned
-        ? { outlook: "they return when the group gets that range again", next: "carillon keys ls" }
-        : topology.order.merge === "ts"
-        ? {
-          outlook:
-            "a repair gives them to their owner, and keeps the newer value of a key that both groups have",
-          next: repairCommand,
-        }
-        : { outlook: 'with cluster.merge = "rr", they cannot move to their owner' };
+      const canMove = topology.order.merge === "ts" &&
+        ownerOf(topology.groups, binaryText(hidden.key)) !== undefined;
       return [{
         kind: "keys-hidden",
         subject: name,
         text: `group ${name} stores keys that no call finds, because it does not own ${
           rangeText(hidden.gap)
         }`,
+        outlook: canMove
+          ? "a repair gives them to their owner, and keeps the newer value of a key that both groups have"
+          : "they return when a move gives the group that range again",
         needsOperator: true,
-        ...remedy,
+        next: canMove ? repairCommand : "carillon keys ls",
       }];
     });
   }

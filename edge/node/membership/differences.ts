@@ -1,12 +1,14 @@
 /** Compares a configuration file with the cluster's own record, which applies instead of it. */
 import type { GroupId, NodeId } from "../../../core/ids.ts";
-import { groupName, type GroupSpec, hasGroup, type Topology } from "../../../core/topology.ts";
+import { compareKeys, type KeyRange, normalized, rangeAt } from "../../../core/key_ranges.ts";
+import { groupById, groupName, type GroupSpec, hasGroup, type Topology } from "../../../core/topology.ts";
 import { learnersOf } from "../../cluster/changes/learners.ts";
 import type { ClusterInput } from "../../cluster/regions/input.ts";
 import {
   policyOf,
   type RegionalTopology,
   type RegionPolicy,
+  shardsOf,
   titleOf,
 } from "../../cluster/document/policy.ts";
 
@@ -49,8 +51,17 @@ function differences(
   const policies = (file.regions ?? []).flatMap((policy) => {
     const stored = record.regions?.find(({ name }) => name === policy.name);
     if (stored === undefined) return `the cluster has no policy for ${titleOf(policy)}`;
-    const written = input && (input.regions?.find(({ name }) => name === policy.name) ?? {});
-    return changed(titleOf(policy), termsOf(policy), termsOf(stored), written);
+    const written = input && (input.regions?.find(({ name }) => name === policy.name) ?? input.global ?? {});
+    const owned = normalized(
+      record.groups.flatMap(({ id, keys }) => shardsOf(stored).includes(id) ? keys : []),
+    );
+    const hasKeys = groupById(file, policy.group).keys.every((range) => hasEnds(owned, range));
+    // A file that lists no keys has the default prefix, and the cluster may have chosen another.
+    const field = Reflect.get(written ?? {}, "prefixes") === undefined ? "keys" : "prefixes";
+    return changed(titleOf(policy), { ...termsOf(policy), [field]: true }, {
+      ...termsOf(stored),
+      [field]: hasKeys,
+    }, written);
   });
   // The cluster chooses the roles and keys of a policy's groups.
   const groups = file.groups.filter(({ id }) => policyOf(file, id) === undefined).flatMap((group) => {
@@ -67,6 +78,15 @@ function differences(
     ...policies,
     ...groups,
   ];
+}
+
+/** Tenants that were placed elsewhere leave holes in a range, but an edit of prefixes or bounds shows at its ends. */
+function hasEnds(owned: readonly KeyRange[], { from, to }: KeyRange): boolean {
+  const reachesEnd = (range: KeyRange): boolean =>
+    to === null
+      ? range.to === null
+      : compareKeys(range.from, to) < 0 && (range.to === null || compareKeys(to, range.to) <= 0);
+  return rangeAt(owned, from) !== undefined && owned.some(reachesEnd);
 }
 
 type Settings = Readonly<Record<string, unknown>>;

@@ -50,6 +50,7 @@ test("a node shows a change that was made through it, even before its watch has 
     log: unused,
   });
   const control = new ClusterControl({
+    context: undefined as never,
     check: null!,
     restores: null!,
     reports: null!,

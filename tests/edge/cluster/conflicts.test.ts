@@ -46,6 +46,7 @@ function controlOn(kv: Kv, groups: readonly object[] = []): ClusterControl {
   });
   const newToken = () => ({ token: "token", join: `cj1_${crypto.randomUUID()}` });
   return new ClusterControl({
+    context: undefined as never,
     check: null!,
     restores: null!,
     reports: null!,

@@ -166,7 +166,7 @@ slow.test(
     const topology = withMeta(parseTopology({ nodes: names.map((name) => ({ name })) }));
     await using cluster = await Cluster.start(topology, { durability: "sync" });
     await cluster.settled();
-    const fence = () => fenceGroup(cluster.at("n1").context, 1, { ...topology, version: 2 });
+    const fence = () => fenceGroup(cluster.at("n1").context, 1, { ...topology, version: 3 });
     const create = (name: string) => cluster.node("n1").log(name).create({ group: "main" });
     await fence();
     await cluster.node("n1").admin.addGroup("side", { acceptors: names });
@@ -174,7 +174,7 @@ slow.test(
     await cluster.node("n1").components.checkpoints.makeAll();
     await cluster.restart(["n1"]);
     await cluster.settled();
-    expect(cluster.control("n1").config().version).toBe(2);
+    expect(cluster.control("n1").config().version).toBe(3);
     await expect(create("a")).rejects.toThrow('group "main" is being removed');
     expect(await cluster.control("n1").check()).toMatchObject({ findings: [], unchecked: [] });
 

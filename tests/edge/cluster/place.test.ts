@@ -50,7 +50,7 @@ async function refusesBadArguments(carillon: CarillonWithAdmin & Placement): Pro
     expect.stringContaining("would end their history"),
     expect.stringContaining("must stay in one group"),
   ]);
-  expect((await carillon.admin.config()).version).toBe(0);
+  expect((await carillon.admin.config()).version).toBe(1);
 }
 
 for (const flavour of ["embedded", "client"]) {

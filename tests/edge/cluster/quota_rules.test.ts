@@ -53,7 +53,7 @@ slow.test("rules reach every node, and one that restarts alone still has them", 
   expect((await admin.audit()).records).toContainEqual(
     expect.objectContaining({ action: "setQuota", target: "t/*/", details: "keys=0 localLogs=true" }),
   );
-  expect((await admin.config()).version).toBe(0);
+  expect((await admin.config()).version).toBe(1);
   await cluster.sleep(1_000);
   for (const id of cluster.ids) expect(cluster.at(id).quotas.rules.all).toEqual(quotas);
 

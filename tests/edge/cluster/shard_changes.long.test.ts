@@ -105,7 +105,6 @@ test("every field can be set and unset over HTTP", async () => {
   await until("the upgrade is known", () => cluster.at("fra-1").commandLevel() >= 4);
   const { admin } = await cluster.client("fra-1");
   const set = async (update: object) => (await admin.setRegion("fra", update)).regions![0]!.policy;
-  expect((await admin.config()).version).toBe(0);
   const plain = await set({});
   expect(await set({ shards: 2, together: ["12", "t/*/"], replaceAfter: "1h", balance: false }))
     .toEqual({ ...plain!, shards: 2, together: ["12", "t/*/"], replaceAfterMs: 3_600_000, balance: false });

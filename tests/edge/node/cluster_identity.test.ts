@@ -336,7 +336,8 @@ slow.test.each([["an empty", wipe], ["its", undefined]])(
     const heal = cluster.isolate([4]);
     await cluster.node(1).admin.addGroup("later", { acceptors: ["n1"] });
     await cluster.restart([4], change);
-    expect(await codeOf("later")).toBe("joining");
+    // The call of an empty node fails at the gate.
+    expect(await codeOf("later")).toBe(change === wipe ? "no-quorum" : "joining");
     heal();
     await cluster.sleep(5_000);
     expect([await codeOf("later"), await codeOf("never")]).toEqual(["ok", "not-found"]);

@@ -4,6 +4,7 @@ import { layoutKey, objectionTo, readLayout } from "../../../edge/cluster/store/
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import { orderAt } from "../../../services/call/ordering/order_at.ts";
 import { kvService } from "../../../services/machines/command.ts";
+import { encodePut } from "../../../services/machines/kv/command.ts";
 import { encodeStep, Moves, opFence } from "../../../services/machines/kv/moves.ts";
 import { wipe } from "../../harness/cluster.ts";
 import { slow } from "../../harness/slow.ts";
@@ -209,6 +210,42 @@ slow.test.each(["ts", "rr"] as const)(
     expect([await site.read("n1", key), await site.goals("n1")]).toEqual(["Ada", []]);
   },
 );
+
+slow.test("with the merge rr, hidden keys return once their range is empty in its owner", async () => {
+  const file = (bound: string): File => ({ ...splitAt(bound), merge: "rr" });
+  await using site = await Site.startFromFiles(3, file("x"));
+  const { cluster } = site;
+  await cluster.node("n1").kv.put(key, "Ada");
+  await site.edit(file("m"), undefined, asOlder);
+  await cluster.ready();
+  await cluster.node("n1").kv.put("user/bob", "Bob");
+  const run = (command: string) => cluster.carillon("n1", command.split(" ").slice(1));
+  const { command } = (await cluster.node("n1").admin.check()).findings[0]!;
+  expect((await run(command)).stderr).toContain("group second stores some");
+  await cluster.node("n2").kv.delete("user/bob");
+  expect(await run(command)).toMatchObject({ code: 0 });
+  expect([await site.read("n3", key), await site.goals("n1")]).toEqual(["Ada", []]);
+  expect((await cluster.node("n1").admin.check()).findings).toEqual([]);
+});
+
+slow.test("with the merge rr, an empty range changes its owner and returns, and a node that has missed that writes nothing", async () => {
+  await using site = await Site.start(3, { ...splitAt("x"), merge: "rr" });
+  const { cluster } = site;
+  const move = (group: string) => cluster.control("n1").moveKeys({ from: "m", to: "x" }, group, false);
+  await move("second");
+  const late = encodePut(key, "text/plain", new TextEncoder().encode("late"), "always");
+  await orderAt(
+    cluster.at("n3").context,
+    { service: kvService, group: 1, bytes: late, what: "put late" },
+    false,
+  )
+    .catch(() => {});
+  expect([await site.ownerOf(key), await site.goals("n1")]).toEqual(["second", []]);
+  await move("main");
+  expect(await site.read("n2", key)).toBe("absent");
+  await cluster.node("n2").kv.put(key, "Ada");
+  expect(await site.read("n3", key)).toBe("Ada");
+});
 
 slow.test.each([["a proposer", { isStored: true }], ["no member", { proposers: ["n1", "n2"] }]])(
   "an erasure waits for a replica that an edit has dropped, which has become %s",

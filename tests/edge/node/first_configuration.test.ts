@@ -2,6 +2,8 @@
 import { expect, spyOn, test } from "bun:test";
 import { existsSync } from "node:fs";
 import { reasonOf } from "../../../core/reasons.ts";
+import { type ClusterInput, parseCluster } from "../../../edge/cluster/regions/input.ts";
+import { differenceNotice } from "../../../edge/node/membership/differences.ts";
 import { ConfigFile } from "../../../edge/cluster/store/config_file.ts";
 import { formatPosition, start } from "../../../core/position.ts";
 import { gateOf } from "../../../services/call/gate.ts";
@@ -77,6 +79,20 @@ test.each<[string, number, File, File]>([
   expect(noticesOf(site, "n1")).toHaveLength(1);
   // Doctor finds nothing wrong with the keys.
   expect((await site.cluster.node("n1").admin.check()).findings).toEqual([]);
+});
+
+test("an edit of prefixes is reported, but not a tenant that was placed elsewhere", () => {
+  const nodes = [{ name: "n1", region: "fra" }, { name: "n2", region: "iad" }];
+  const file = (prefixes: string[], global = ["global/"]): ClusterInput => ({
+    nodes,
+    regions: [{ name: "fra", prefixes: ["fra/"] }, { name: "iad", prefixes }],
+    global: { prefixes: global },
+  });
+  const notice = (own: ClusterInput, stored: ClusterInput): string | null =>
+    differenceNotice(parseCluster(own), own, parseCluster(stored));
+  expect(notice(file(["iad/", "user/"]), file(["iad/"]))).toMatch(/iad.* differs in prefixes/);
+  expect(notice(file(["iad/"], ["all/"]), file(["iad/"]))).toMatch(/global.* differs in prefixes/);
+  expect(notice(file(["iad/"]), file(["iad/", "fra/tenant/7/"]))).toBeNull();
 });
 
 test("a standalone node with one group stores no configuration", async () => {
