@@ -193,6 +193,7 @@ export class LocalNode implements LocalCarillon, Extensions {
       tell: (event) => this.tell(event),
       isReclaiming: () => this.#history.isReclaiming,
       isUnmarked: () => node.releases.isUnmarked,
+      mayOffer: () => this.#services.context.upgraded.mayUseBase,
       collectGarbage: staggered(resolved.self, () => runtime.collectGarbage()),
       limits: { ...budget.checkpoints, ...options.checkpoints },
       log: (message) => options.onNotice?.(message),

@@ -1,10 +1,11 @@
 /** carillon config apply: carries out what an edited file specifies, as the commands that an operator would type. */
 import { CarillonError } from "../../../core/errors.ts";
-import { errorFrom, extended, reworded } from "../../../core/reasons.ts";
+import { errorFrom, extended, partsOf, reworded } from "../../../core/reasons.ts";
 import type { ClusterConfig } from "../../admin/api.ts";
 import { quoted } from "../../cluster/document/refusals.ts";
 import type { Config } from "../../config.ts";
 import { printable } from "../../util/escape.ts";
+import { suggest } from "../../util/suggest.ts";
 import { clientFlags, parseCommandLine, type Parsed } from "../arguments.ts";
 import { Call, exits } from "../command.ts";
 import { commands } from "../commands.ts";
@@ -30,6 +31,7 @@ export async function apply(call: Call): Promise<number> {
       throw reworded(error, { next: "carillon config apply --help" });
     },
   );
+  if (sources.file!.text.trim() === "") call.fail(`${path} is empty; begin with "carillon config export"`);
   const file = loadAsNode(sources.file!);
   const { config, plan } = await compare(call, path, file);
   const steps = plan.steps.flatMap(({ commands }) => commands);
@@ -90,7 +92,18 @@ async function compare(
       lineOf(["nodes", "invite", node.name, ...flags]),
     );
   }
-  const move = plan.steps.find(({ commands }) => !["groups", "regions"].includes(commands[0]![0]!));
+  const omitted = config.groups.map(({ name }) => name).filter((name) =>
+    !file.topology.groups?.some((group) => group.name === name)
+  );
+  for (const [noun, verb, name] of plan.steps.flatMap(({ commands }) => commands)) {
+    const meant = noun === "groups" && verb === "add" ? suggest(name!, omitted) : null;
+    if (meant === null) continue;
+    refuse(`it adds group "${name}", and lacks "${meant}"`, "Correct the name, or list both groups");
+  }
+  // A range without an owner has no keys to move.
+  const move = plan.steps.find(({ commands, differences }) =>
+    !["groups", "regions"].includes(commands[0]![0]!) && differences[0]!.cluster !== "none"
+  );
   if (move !== undefined && config.merge === "rr") {
     refuse(
       `keys cannot move with cluster.merge = "rr": ${valuesOf(move)}`,
@@ -203,7 +216,8 @@ function silent(call: Call, { command, operands, flags }: Parsed): Call {
 
 function rethrown(remark: string): (error: unknown) => never {
   return (error) => {
-    throw error instanceof CarillonError ? extended(error, { remark }) : error;
+    const isSaid = !(error instanceof CarillonError) || partsOf(error).remark?.startsWith(remark);
+    throw isSaid ? error : extended(error as CarillonError, { remark });
   };
 }
 

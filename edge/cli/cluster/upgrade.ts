@@ -3,7 +3,7 @@ import { errorFrom } from "../../../core/reasons.ts";
 import { baseLevel, currentLevel } from "../../../services/call/levels/command_levels.ts";
 import { holdMarker } from "../../node/disk/markers.ts";
 import { isDirectory, joinPath, makeReadable } from "../../runtime/system.ts";
-import { peek } from "../../storage/journal/superblock.ts";
+import { peek, superblockFile } from "../../storage/journal/superblock.ts";
 import { version } from "../../version.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
@@ -13,7 +13,9 @@ export async function hold(call: Call): Promise<number> {
   const [path] = call.operands as [string];
   if (!await isDirectory(path)) call.fail(`there is no directory ${path}`);
   const disk = await runtime.openDisk(path);
-  const { level = 0 } = (await peek({ disk, crc32: runtime.crc32 }, await disk.list())).state;
+  const names = await disk.list();
+  if (!names.includes(superblockFile)) call.fail(`${path} is no data directory; name the node's node.data`);
+  const { level = 0 } = (await peek({ disk, crc32: runtime.crc32 }, names)).state;
   if (level !== baseLevel) {
     const why = level < baseLevel
       ? `does not have command level ${baseLevel} yet; first upgrade all nodes to 0.5.0, and finish that upgrade`
@@ -38,17 +40,18 @@ export function finish(call: Call): Promise<number> {
   const lost = call.text("lost")?.split(",").map((name) => name.trim());
   return withNode(call, async ({ admin }) => {
     const result = await admin.finishUpgrade({ ...timeoutOf(call), ...lost && { lost } });
+    if (result.commandLevel < currentLevel) {
+      throw errorFrom("check-failed", {
+        action: `finish the upgrade to ${version}`,
+        text:
+          `this node runs an earlier release, whose command level ${result.commandLevel} the cluster has now`,
+        remark: ". Upgrade all nodes, and repeat this command",
+      });
+    }
     if (call.output.format !== "text") await call.output.json(result);
     else {await call.output.line(
         `The upgrade is finished: the cluster has command level ${result.commandLevel}`,
       );}
-    // No error: the operator may be finishing an upgrade to that release.
-    if (result.commandLevel < currentLevel) {
-      await call.output.note(
-        `Warning: this node runs an earlier release, so an upgrade to ${version} is not finished. ` +
-          "For that, upgrade all nodes, and repeat this command",
-      );
-    }
     return exits.fine;
   });
 }

@@ -5,6 +5,7 @@
  */
 import { covers, type KeyRange, normalized, withoutRange } from "../../../core/key_ranges.ts";
 import { formatDuration } from "../../../services/call/arguments/duration.ts";
+import { majority } from "../../../core/quorum.ts";
 import type { ClusterConfig, GroupConfig } from "../../cluster/document/config_view.ts";
 import { defaultPrefix, globalPolicy, isGlobal, type RegionPolicy } from "../../cluster/document/policy.ts";
 import { prefixOf, prefixRange } from "../../cluster/document/prefixes.ts";
@@ -164,11 +165,12 @@ function groupEdits(before: FileLayout, file: FileLayout, config: ClusterConfig)
     }
     const due = dueIn(was, settable, has);
     // A quorum that the command omits would get its default.
+    const isChosen = (field: string): boolean =>
+      field in input
+        ? shown(input[field]) === shown(has[field])
+        : now !== undefined && !("q1" in due || "q2" in due) && !hasDefaultQuorums(now);
     const quorums = ["acceptors", "q1", "q2"].some((field) => field in due)
-      ? pick(
-        groupFields(group),
-        (field) => /^q\d$/.test(field) && field in input && shown(input[field]) === shown(has[field]),
-      )
+      ? pick(has, (field) => /^q\d$/.test(field) && isChosen(field))
       : {};
     return [refused, {
       differences: described(`groups.${name}`, was, due, has),
@@ -182,6 +184,10 @@ function groupEdits(before: FileLayout, file: FileLayout, config: ClusterConfig)
     !config.regions?.some((region) => shardNames(region).includes(name))
   );
   return [...edited, ...deleted.map(({ name }) => deletionOf("groups", name))];
+}
+
+function hasDefaultQuorums({ acceptors, q1, q2 }: GroupConfig): boolean {
+  return q1 === majority(acceptors.length) && q2 === q1;
 }
 
 /** A move for each range that has another owner in the files. */
@@ -233,7 +239,7 @@ function keyEdits(before: FileLayout, file: FileLayout, config: ClusterConfig): 
   });
 }
 
-function moveOf(range: KeyRange, source: Owner, target: Owner): Words {
+export function moveOf(range: KeyRange, source: Owner, target: Owner): Words {
   const prefix = prefixOf(range);
   // A word that begins with a dash would be read as a flag.
   const flag = (name: string, key: string): Words => key.startsWith("-") ? [`${name}=${key}`] : [name, key];

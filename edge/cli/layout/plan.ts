@@ -6,12 +6,12 @@ import { covers, type KeyRange, normalized, withoutRange } from "../../../core/k
 import type { Config } from "../../config.ts";
 import { rangeText } from "../../cluster/changes/keys.ts";
 import type { ClusterConfig } from "../../cluster/document/config_view.ts";
-import { defaultPrefix, globalPolicy } from "../../cluster/document/policy.ts";
+import { defaultPrefix, globalPolicy, isGlobal } from "../../cluster/document/policy.ts";
 import { prefixRange } from "../../cluster/document/prefixes.ts";
 import { allWithin } from "../../cluster/document/ranges.ts";
 import type { RegionInput } from "../../cluster/regions/input.ts";
 import { shardNames } from "../../cluster/regions/owner.ts";
-import { type Difference, driftOf, type Edit, editsOf, listing, named, shown } from "./edits.ts";
+import { type Difference, driftOf, type Edit, editsOf, listing, moveOf, named, shown } from "./edits.ts";
 import { type FileLayout, firstPrefixOf, layoutOf, type Owner } from "./layout.ts";
 
 /** An edit that is not applied. Its `commands` apply it all the same. */
@@ -60,10 +60,11 @@ export function planOf({ topology }: Config, config: ClusterConfig): Plan {
     else steps.push(edit);
   }
   return {
-    steps,
-    refused: [...refused, ...unownedIn(file, owners)],
+    steps: [...steps, ...unownedIn(file, owners)],
+    refused,
     kept: [
       ...kept,
+      ...heldByOmitted(file, owners),
       ...[...driftOf(before, file, config), ...omittedRoles(file, config)].map((edit) => ({
         ...edit,
         reason: omitted,
@@ -162,15 +163,31 @@ function withSafePrefix(region: RegionInput, targets: readonly Owner[], config: 
     : { ...region, prefixes: [], keys: own };
 }
 
-/** A move needs a source. */
+/** Gives the ranges that no group owns to their owners in the file. */
 function unownedIn(file: FileLayout, owners: readonly Owner[]): Edit[] {
   const owned = normalized(owners.flatMap(({ keys }) => keys));
-  return file.owners.flatMap(({ name, keys }) =>
+  return file.owners.flatMap(({ name, group, keys }) =>
     keys.flatMap((range) => allWithin(owned, range).reduce(withoutRange, [range])).map((range): Edit => ({
       differences: [differenceOf(`the home of ${rangeText(range)}`, name, "none")],
-      commands: [],
-      obstacle: "fixed",
+      commands: [[
+        ...["keys", "move", group],
+        ...range.from === "" ? [] : [`--from=${range.from}`],
+        ...range.to === null ? [] : [`--before=${range.to}`],
+      ]],
     }))
+  );
+}
+
+/** The keys that the file gives to others stay with an owner that it does not name. */
+function heldByOmitted(file: FileLayout, owners: readonly Owner[]): Kept[] {
+  return owners.filter((owner) => !isGlobal(owner) && !named(file.owners, owner.name)).flatMap((source) =>
+    file.owners.flatMap((target) =>
+      target.keys.flatMap((range) => allWithin(source.keys, range)).map((range) => ({
+        differences: [differenceOf(`the home of ${rangeText(range)}`, target.name, source.name)],
+        commands: [moveOf(range, source, target)],
+        reason: `the file does not name ${source.name}`,
+      }))
+    )
   );
 }
 

@@ -19,14 +19,20 @@ export async function checkRelease(rollout: Rollout, found: Survey): Promise<Rel
   const release = await releaseOf(rollout, node);
   if (release === null) return null;
   const stored = await storedLevels(rollout, found);
-  const level = Math.max(baseLevel, highest(stored, found));
-  if (release.level > baseLevel) refuseEarlierNodes(stored, found, release);
-  if (release.level >= level) return release;
+  const level = highest(stored, found);
+  if (release.level > baseLevel && level <= baseLevel) refuseEarlierNodes(stored, found, release);
+  if (release.level >= Math.max(level, baseLevel)) return release;
   throw errorFrom("config", {
     action: `install ${release.name}`,
     text: `it is too old. It supports command level ${release.level}, ` +
-      `and this cluster needs level ${level}`,
-    remark: ". Nothing was changed. Put back the release that the nodes run, or a later one",
+      `and this ${
+        release.level < level ? `cluster needs level ${level}` : `rollout needs level ${baseLevel}`
+      }`,
+    remark: `. Nothing was changed. ${
+      release.level < level
+        ? "Put back the release that the nodes run, or a later one"
+        : "Run this command with the executable of that release"
+    }`,
   });
 }
 

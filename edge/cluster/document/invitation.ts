@@ -3,7 +3,7 @@
  * holder can impersonate the node until the node has joined.
  */
 import { CarillonError } from "../../../core/errors.ts";
-import { baseLevel, currentLevel } from "../../../services/call/levels/command_levels.ts";
+import { currentLevel } from "../../../services/call/levels/command_levels.ts";
 import { fromBase64Url, toBase64Url } from "../../../services/memory/text.ts";
 import type { ClusterDocument } from "./document.ts";
 
@@ -61,17 +61,12 @@ export function parseInvitation(text: string): Invitation {
   try {
     const invitation = JSON.parse(new TextDecoder("utf-8", { fatal: true }).decode(bytes!)) as Invitation;
     level = invitation.document.format;
-    if (level >= baseLevel && level <= currentLevel) {
+    // A member may still be started with the invitation by which it has joined under an earlier release.
+    if (level >= 1 && level <= currentLevel) {
       return { ...invitation, document: { ...invitation.document, format: 1 } };
     }
   } catch {
     // All parse errors have the same remedy.
-  }
-  if (level < baseLevel) {
-    throw new CarillonError(
-      "config",
-      "Cannot join: the cluster runs a release before 0.5.0, or is held at one; upgrade it, and invite this node again",
-    );
   }
   if (level > currentLevel) {
     throw new CarillonError(

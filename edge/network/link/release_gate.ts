@@ -122,6 +122,10 @@ export class ReleaseGate {
     if (this.#isFinished || this.#markedLevel === currentLevel) {
       return `${refused}, which cannot apply this node's commands. Upgrade it`;
     }
+    if (!this.isUnmarked) {
+      return `${refused}. Upgrade it to 0.5.0 or later. If the other nodes run its release too, stop all nodes, and ` +
+        "upgrade them together";
+    }
     const why = level < baseLevel ? "" : `, and this node's data is below command level ${baseLevel}`;
     return `${refused}${why}. Stop all nodes, and upgrade them together. To avoid the outage, first run 0.5.0 on all nodes, ` +
       'this one included, and end any hold with "carillon upgrade finish"';

@@ -74,6 +74,8 @@ export interface CheckpointOptions extends Partial<Pick<LedgerOptions, "machines
   /** As in `Circumstances`. */
   /** A release that cannot read today's checkpoints may still return to the directory, so none becomes due. */
   readonly isUnmarked?: () => boolean;
+  /** False while a peer might pass a checkpoint on to such a release. */
+  readonly mayOffer?: () => boolean;
   /** Receives the events of state checks and erasures. */
   readonly tell?: (event: Happening) => void;
   /** Receives log messages for the operator. */
@@ -181,7 +183,7 @@ export class Checkpoints {
       clock,
       log: options.log,
       limits: this.#limits,
-      isDiverged: (name) => this.#quarantine.has(name),
+      isWithheld: (name) => this.#quarantine.has(name) || options.mayOffer?.() === false,
       findItem: (sum, size) => this.#maintenance.findItem(sum, size),
       onNewerNeeded: (name, isToResume) => {
         for (const tracked of this.#tracked.filter(({ replica }) => replica.name === name)) {
@@ -312,6 +314,11 @@ export class Checkpoints {
 
   /** Checkpoints every replica whose groups have ordered anything since its last checkpoint. */
   makeAll(): Promise<void> {
+    if (this.#options.isUnmarked?.()) {
+      return Promise.reject(
+        new CarillonError("joining", "Cannot write checkpoints yet: no peer is upgraded"),
+      );
+    }
     this.#round = this.#round.then(() => this.#make(() => true));
     return this.#round;
   }

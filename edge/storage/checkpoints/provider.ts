@@ -64,8 +64,8 @@ export interface FileProviderOptions {
   readonly findItem?: (sum: number, size: number) => { readonly id: string; readonly offset: number } | null;
   /** A peer needs a newer checkpoint of this replica than this node has, to resume from it or only to trim its log. */
   readonly onNewerNeeded: (replica: string, isToResume: boolean) => void;
-  /** Whether this replica has diverged from the majority. Data files are content-addressed, and stay available. */
-  readonly isDiverged?: (replica: string) => boolean;
+  /** Whether its checkpoints must not be offered, as after a divergence. Data files are content-addressed, and stay available. */
+  readonly isWithheld?: (replica: string) => boolean;
 }
 
 export class FileProvider {
@@ -164,7 +164,7 @@ export class FileProvider {
     }
     if (!name.endsWith(formatSuffix)) return null;
     const replica = name.slice(0, -formatSuffix.length);
-    if (this.#options.isDiverged?.(replica)) return null;
+    if (this.#options.isWithheld?.(replica)) return null;
     const checkpoint = this.#options.store.of(replica).find((one) =>
       !one.isOld && (position === undefined || comparePositions(one.position, position) === 0)
     );

@@ -142,14 +142,21 @@ export class Upgraded {
   }
 
   /**
-   * Like `check`, for all other commands. A node of 0.5.0 below the base level passes commands on to releases that would skip
-   * them. A directory that began empty does not show the cluster's level, so only the configuration group can rule that out.
+   * A node of 0.5.0 below the base level passes commands and checkpoints on to releases that cannot read them. A directory that
+   * began empty does not show the cluster's level, so only the configuration group can rule that out.
    */
+  get mayUseBase(): boolean {
+    const { orderer, has } = this.#options;
+    this.#hasBase ||= this.isFinished || has(baseKey);
+    return this.#hasBase || orderer.hasOlderPeer?.() !== true;
+  }
+
+  /** Like `check`, for all other commands. */
   checkBase(what: () => string, options: CallOptions | undefined): Promise<void> | undefined {
-    if (this.#mayUseBase) return undefined;
+    if (this.mayUseBase) return undefined;
     MARK: mark?.("upgrade: a command waits for the recorded level");
-    return this.#until(() => this.#mayUseBase, options).then(() => {
-      if (this.#mayUseBase) return;
+    return this.#until(() => this.mayUseBase, options).then(() => {
+      if (this.mayUseBase) return;
       throw errorFrom("joining", {
         action: `${what()} yet`,
         text:
@@ -177,10 +184,15 @@ export class Upgraded {
       .filter(({ id, name }) => (releases.get(id) ?? (lost.includes(name) ? currentLevel : 0)) < currentLevel)
       .map(({ name }) => name);
     if (nodes.length > 0) {
+      const older = this.#peers.filter(({ id }) => releases.get(id)! < currentLevel).map(({ name }) => name);
       throw errorFrom("joining", {
         action: "finish the upgrade",
-        text: `${nodes.join(", ")} cannot be reached, or must be upgraded first`,
-        remark: ". Nothing was changed. Only if a node is permanently lost, name it with --lost",
+        text: older.length > 0
+          ? `${older.join(", ")} must be upgraded first`
+          : `${nodes.join(", ")} cannot be reached, or must be upgraded first`,
+        remark: `. Nothing was changed${
+          older.length > 0 ? "" : ". Only if a node is permanently lost, name it with --lost"
+        }`,
       }, { retryable: false, facts: { nodes } });
     }
     await this.#options.cluster!.put(currentKey, String(currentLevel), options);
@@ -200,12 +212,6 @@ export class Upgraded {
 
   get #hasRecord(): boolean {
     return this.#options.has(currentKey) || this.#options.has(earlierKey);
-  }
-
-  get #mayUseBase(): boolean {
-    const { orderer, has } = this.#options;
-    this.#hasBase ||= this.isFinished || has(baseKey);
-    return this.#hasBase || orderer.hasOlderPeer?.() !== true;
   }
 
   async #until(isOver: () => boolean, { signal, timeoutMs = responseMs }: CallOptions = {}): Promise<void> {
@@ -332,12 +338,22 @@ export class Upgraded {
     const { orderer, has } = this.#options;
     const cluster = this.#options.cluster!;
     // A node that was standalone has had the current level from its start, and so have those that joined it.
-    if (has(currentKey) || !this.#isFinished && (this.#isHeld || this.#behind.length > 0)) return;
+    const hasCurrent = this.#isFinished || !this.#isHeld && this.#behind.length === 0;
+    // In a new cluster, nodes of 0.5.0 may leave the record of their level to this one.
+    const lacksBase = orderer.hasOlderPeer?.() === true && !has(baseKey) &&
+      this.#awaited.every(({ id }) => this.#reported.get(id)! >= baseLevel);
+    if (has(currentKey) || !hasCurrent && !lacksBase) return;
+    this.#hasBase = true;
     if (orderer.startedEmpty && !has(nativeKey) && this.#awaited.every(({ id }) => this.#empty.has(id))) {
       // All nodes of an older cluster may have been replaced by empty ones.
       if (this.#peers.length > 0) await cluster.get(earlierKey);
       if (!this.#hasRecord) await cluster.put(nativeKey, "3");
     }
-    if (this.#peers.length > 0 && !has(currentKey)) await cluster.put(currentKey, String(currentLevel));
+    const entries = hasCurrent
+      ? { [currentKey]: "7" }
+      : { [earlierKey]: "1", "commands/2": "2", [baseKey]: "6" };
+    for (const [key, value] of Object.entries(entries)) {
+      if (this.#peers.length > 0 && !has(key)) await cluster.put(key, value);
+    }
   }
 }

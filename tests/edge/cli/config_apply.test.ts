@@ -174,6 +174,8 @@ slow.test("the first file undoes no runtime change, and an export changes nothin
     "groups remove extra",
     "place fra/tenant/1/ fra",
     "global remove flags/ --to fra",
+    "place sin/ fra",
+    "keys move fra --from x",
     "regions set iad --shards off",
     "nodes remove n4",
   ]);
@@ -238,12 +240,6 @@ slow.test("no group is added for keys that cannot move", async () => {
   expect(await site.layout()).toBe(before);
 });
 
-slow.test("keys without a group are refused", async () => {
-  await using site = await found('[groups.a]\nkeys = [{ to = "m" }]\n');
-  expect((await site.apply('[groups.a]\nkeys = [{ to = "p" }]\n', "--yes")).stderr)
-    .toMatch(/cannot change this: .*"m".*"p".* is none in the cluster/);
-});
-
 slow.test.each(["utf8", "utf16le"] as const)(
   "the default file may be %s with a byte order mark",
   async (encoding) => {
@@ -288,4 +284,36 @@ slow.test.each([1, 2])("a run that is interrupted in step %d is continued", asyn
   expect(await site.done("keys ls")).toBe("\tk\ta\nk\tt\tb\nt\t\tc\n");
   expect(await site.done("kv get tomato")).toBe("1");
   expect((await site.apply(tables)).stdout).toStartWith("The cluster matches");
+});
+
+test("a new group whose name resembles an omitted one is refused, and so is an empty file", async () => {
+  await using site = await found(split("m").replace("groups.b", "groups.orders"));
+  const before = await site.layout();
+  expect((await site.apply(split("k").replace("groups.b", "groups.ordres"), "--yes")).stderr)
+    .toContain('it adds group "ordres", and lacks "orders"');
+  site.write("", "\n");
+  expect((await site.carillon("config", "apply", path)).stderr).toContain("is empty");
+  expect(await site.layout()).toBe(before);
+});
+
+test("keys of a group that the file omits are kept, with the command that moves them", async () => {
+  await using site = await found(split("m"));
+  const { stdout } = await site.apply("[groups.a]\nkeys = [{}]\n", "--yes");
+  expect(stdout).toContain('keep: the home of all keys from "m" is b in the cluster and a in the file');
+  await site.done(/does not name b\. To change it: carillon (.*)/.exec(stdout)![1]!);
+  expect(await site.done("locate zebra --json")).toContain('"a"');
+});
+
+test.each(["ts", "rr"] as const)("a range without an owner is assigned (%s)", async (merge) => {
+  await using site = await found('[groups.a]\nkeys = [{ to = "m" }]\n', merge);
+  expect(await site.apply("[groups.a]\nkeys = [{}]\n", "--yes")).toMatchObject({ code: 0 });
+  await site.done("kv put zebra 1");
+});
+
+test("other acceptors keep the quorums that the file does not set", async () => {
+  await using site = await found('[groups.a]\nacceptors = ["n1", "n2"]\nkeys = [{}]\n');
+  await site.done("groups set a --q1 2 --q2 2 --acceptors n1,n2,n3");
+  await site.done("groups set a --q1 3 --q2 1");
+  expect((await site.apply('[groups.a]\nacceptors = ["n3", "n2", "n1"]\nkeys = [{}]\n', "--dry-run")).stdout)
+    .toContain("--q1 3 --q2 1");
 });

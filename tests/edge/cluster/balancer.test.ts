@@ -69,12 +69,12 @@ slow.test(
   }),
 );
 
-slow.test("a new shard is filled while an upgrade is held at level 4", async () => {
-  await using region = await Balanced.start({ fra: 6 }, fast, 4);
+slow.test("a new shard is filled while an upgrade is held", async () => {
+  await using region = await Balanced.start({ fra: 6 }, fast, 6);
   await region.write(100, 2);
   await region.set({ shards: "auto" });
   await region.filled(2);
-  expect(await region.node.status()).toMatchObject({ commandLevel: 4, heldLevel: 4 });
+  expect(await region.node.status()).toMatchObject({ commandLevel: 6, heldLevel: 6 });
 });
 
 slow.test.each([[[3]], [[2, 3]]])("shards that are added in the steps %j end up even", async (steps) => {

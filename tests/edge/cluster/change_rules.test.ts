@@ -322,6 +322,7 @@ test("no range is added once the bounds have reached their total length", () => 
 
 test("an invitation of a newer release asks for that release", () => {
   expect(() => parseInvitation(formatInvitation(invited, "n4", "token", 99))).toThrow("runs a newer version");
+  expect(parseInvitation(formatInvitation(invited, "n4", "token", 2)).self).toBe("n4");
 });
 
 test("a shard whose region has no nodes left is given up to the survivor's", () => {

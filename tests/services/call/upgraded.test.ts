@@ -98,6 +98,13 @@ test("beside 0.5.0, no command is proposed until the cluster is known to have le
   expect(upgraded.checkBase(what, {})).toBeUndefined();
 });
 
+test("a new cluster with a node of 0.5.0 records level 6 for it", async () => {
+  const { upgraded, group, advance } = start([6, 1], { hasOlderPeer: () => true, startedEmpty: true });
+  await advance(1_000);
+  expect([upgraded.checkBase(what, {}), upgraded.level, ...group.keys])
+    .toEqual([undefined, 6, "commands/native", "commands", "commands/2", "commands/6"]);
+});
+
 test("a new standalone node is native although it cannot record that yet, and records it later", async () => {
   const { upgraded, group, advance } = start(null, { nodes: 1, startedEmpty: true });
   group.isWritable = false;

@@ -122,6 +122,15 @@ test("a directory below level 6 is upgraded only with all nodes stopped", async 
   expect(await failureOf(fleet.run(up))).toBe("");
 });
 
+test("a node that has missed the upgrade is upgraded alone", async () => {
+  const fleet = await Levelled.running();
+  fleet.release = 2;
+  await fleet.run(up);
+  fleet.box("fra-3").runs = 0;
+  fleet.level = 7;
+  expect([await failureOf(fleet.run(up)), fleet.outages]).toEqual(["", []]);
+});
+
 test("no node restarts if the hold cannot be stored", async () => {
   const fleet = await Levelled.running();
   rmSync(fleet.data, { recursive: true });

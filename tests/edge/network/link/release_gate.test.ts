@@ -43,7 +43,7 @@ test.each([
 });
 
 test.each([
-  [6, 5, "it runs a release before 0.5.0. Stop all nodes, and upgrade them together"],
+  [6, 5, "it runs a release before 0.5.0. Upgrade it to 0.5.0 or later. If the other nodes"],
   [5, 6, "it runs 0.5.0, and this node's data is below command level 6. Stop all nodes"],
   [7, 6, "it runs 0.5.0, which cannot apply this node's commands. Upgrade it"],
 ])("a directory of level %d says once what to do about level %d", (marked, level, advice) => {
