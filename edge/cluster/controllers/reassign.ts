@@ -78,11 +78,10 @@ export async function reassign(
     }
     if (fenced?.kind === "overtaken") continue;
     let isCurrent = true;
-    const stored = await change(
-      (document, down) =>
-        (isCurrent = document.version === before.version) ? withOwner(document, down) : document,
-      false,
-    );
+    const stored = await change((document, down) => {
+      isCurrent = document.version === before.version;
+      return isCurrent ? withOwner(document, down) : document;
+    }, false);
     if (isCurrent && (await step(opUnfence, target.id, 2 * stored.version)).kind === "moving") return stored;
   }
   throw new CarillonError(
