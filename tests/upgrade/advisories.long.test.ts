@@ -30,13 +30,14 @@ needsRelease(commit)("a full disk stops writes at a node of the other release", 
   for (const [full, spy, other] of [["n2", atCurrent, "n1"], ["n1", atOlder, "n2"]] as const) {
     spy.mockClear();
     for (const name of ["n1", "n2"] as const) expect(await outcomeAt(name)).toBe("written");
-    const disks = spy.mock.contexts.at(-1) as FullDisks;
-    disks.setFull(true);
+    // That of n3 may be among them, which has no role in the group.
+    const disks = new Set(spy.mock.contexts as FullDisks[]);
+    for (const one of disks) one.setFull(true);
     await until(
       `${other} refuses`,
       async () => (await outcomeAt(other)).includes(`the disk is full at ${full}`),
     );
-    disks.setFull(false);
+    for (const one of disks) one.setFull(false);
     await until(`${other} accepts`, async () => await outcomeAt(other) === "written");
   }
 }, testMs);

@@ -34,12 +34,15 @@ needsRelease(commit)("requests to and from nodes of 0.5.0 are encrypted", async 
   await using older = await OlderRelease.of(commit);
   const { open } = await older.library();
   // Only n1 has the data.
-  for (const releases of [{ n1: open }, { n3: open }]) {
-    await using cluster = await RecordedCluster.start({ releases });
-    await until(
-      "n3 has the level",
-      async () => (await cluster.nodes.get("n3")!.status()).commandLevel === level,
-    );
+  for (const upgraded of ["n1", "n3"] as const) {
+    await using cluster = await RecordedCluster.start({ releases: { n1: open, n2: open, n3: open } });
+    for (const [name, node] of cluster.nodes) {
+      await until(`${name} has the level`, async () => (await node.status()).commandLevel === level);
+    }
+    await cluster.nodes.get(upgraded)!.close();
+    await cluster.open(upgraded);
+    await cluster.connected();
+    await until("n3 reaches the data", async () => (await ask(cluster, "n3", "/v1/kv/none")).status === 404);
     expect(await visibleThrough(cluster, "n3")).toEqual(all(""));
   }
 });

@@ -6,17 +6,21 @@ import { rootHolder } from "../../edge/access/share.ts";
 import { initialDocument, readDocument, withMeta } from "../../edge/cluster/document/document.ts";
 import { checkedText } from "../../edge/formats/checked_text.ts";
 import { countLeases } from "../../edge/protocols/facades/etcd/lease_holders.ts";
+import { hasTwin, twinOf, withCommand } from "../../edge/state_machine/twins.ts";
 import { Backlog } from "../../edge/storage/checkpoints/backlog.ts";
 import { ErasureLedger, type LedgerOptions } from "../../edge/storage/checkpoints/erasure/ledger.ts";
+import { LogBacklog } from "../../edge/storage/checkpoints/log_backlog.ts";
 import { open } from "../../mod.ts";
 import { headerBytes } from "../../services/machines/command.ts";
+import { keyedRecordBytes, writeKeyedRecord } from "../../services/machines/idempotency/record.ts";
 import { grantedPrefix } from "../../services/machines/kv/etcd_layout.ts";
+import { KvMachine } from "../../services/machines/kv/machine.ts";
+import { encodeConcurrentStep, encodeStep, opOpen, opRemember } from "../../services/machines/kv/moves.ts";
 import { LogMachine } from "../../services/machines/log/machine.ts";
 import { beginForLog, encodeTake, opDelay, opSettleV2 } from "../../services/machines/queue/command.ts";
 import { QueueMachine } from "../../services/machines/queue/machine.ts";
-import type { NumberOperation } from "../../services/machines/txn/command.ts";
 import { countedDone } from "../../services/machines/txn/dry_run.ts";
-import { Reader } from "../../services/memory/bytes.ts";
+import { Reader, Writer } from "../../services/memory/bytes.ts";
 import { encodeOlderSettle } from "../harness/older_formats.ts";
 
 /** A queue with one job. `apply` takes the command's timestamp. */
@@ -45,9 +49,36 @@ test("a delay of 0.1.2 to 0.3.0 holds its job back", () => {
 });
 
 test("the result of a sum of 0.1.1 has no deadline", () => {
-  const sum = { kind: "number", number: 0 } as NumberOperation;
+  const sum = { kind: "number", number: 0 } as Parameters<typeof countedDone>[0];
   expect(countedDone(sum, { value: 1, deadline: 9 } as Parameters<typeof countedDone>[1]))
     .toEqual({ kind: "number", number: 0, value: 1 });
+});
+
+test("a move of 0.2.0 carries idempotency records without a scope", () => {
+  const kv = new KvMachine();
+  const position = { major: 5, group: 1, minor: 0 };
+  const move = { from: "a", to: "b", number: 1, attempt: 1 };
+  const record = {
+    key: "once",
+    fingerprint: "f".repeat(16),
+    position: { ...position, major: 1 },
+    outcome: "done",
+  };
+  const writer = new Writer(keyedRecordBytes(record) + 1);
+  writeKeyedRecord(writer, record);
+  const remember = Buffer.concat([encodeStep(opRemember, move), writer.u8(0).out]);
+  for (const command of [encodeConcurrentStep(opOpen, move, 0), remember]) {
+    kv.apply(position, new Reader().reset(command, headerBytes), true);
+  }
+  expect([...kv.adopted.older]).toEqual([record]);
+});
+
+test("twins are numbered, because the values that 0.4.0 has exchanged have no stamp", () => {
+  const id = "0123456789abcdef";
+  const first = withCommand([], id, 7, ["b"]);
+  const second = withCommand(first, id, 7, ["b"]);
+  expect([first, second].map((twins) => [twinOf(twins, id, "b"), hasTwin(twins, `${id}@7`, "b", 1)]))
+    .toEqual([[0, false], [1, true]]);
 });
 
 test("a stored configuration may have its ranges as a file listed them", () => {
@@ -63,7 +94,7 @@ test("a lease of 0.4.0 has no holder, and counts for the root", async () => {
   expect([...(await countLeases(db.kv)).values()]).toEqual([{ holder: rootHolder, leases: 1, entries: 1 }]);
 });
 
-test("a range that 0.2.0 has handed over, but not cleared, is still to be erased", async () => {
+test("a range that 0.2.0 has handed over, but not cleared, is still to be erased, like the records of its logs", async () => {
   const bytes = checkedText({ version: 1, isDue: false }, runtime.crc32);
   const disk = { list: () => ["erasure"], size: () => bytes.length, read: () => bytes };
   const machine = {
@@ -78,6 +109,8 @@ test("a range that 0.2.0 has handed over, but not cleared, is still to be erased
     crc32: runtime.crc32,
   };
   using add = spyOn(Backlog.prototype, "add").mockReturnValue(undefined as never);
+  using addLogs = spyOn(LogBacklog.prototype, "addAll");
   await new ErasureLedger(options as unknown as LedgerOptions, () => {}).open();
   expect<unknown>(add.mock.calls).toEqual([[{ from: "left", to: "m", cause: "moved" }]]);
+  expect(addLogs).toHaveBeenCalledTimes(1);
 });

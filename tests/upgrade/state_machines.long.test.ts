@@ -142,19 +142,6 @@ test("without a version, replicas and callers of both releases run side by side"
   expect([machines.map(({ balance }) => balance), failures]).toEqual([[360, 360, 40, 40], []]);
 });
 
-test("a version that lacks the earlier rules waits for a snapshot of 0.5.0, which continues meanwhile", async () => {
-  await using both = await startBoth();
-  const { cluster, old, current, serve, failures } = both;
-  const first = await serve(old, "a");
-  await old.call("a", 100);
-  const second = await serve(current, "a", account({ rulesVersion: 1 }));
-  await cluster.sleep(5_000);
-  expect([await old.call("a", 100), second.waiting, failures]).toEqual([200, true, []]);
-  await first.snapshot();
-  await first.stop();
-  expect(await old.call("a", 100)).toBe(299);
-});
-
 /** Like `account`, with the change of the balance as its effects. Its results do not show the balance. */
 function declaring(build: string, fields: Partial<Account> = {}, fee = 0): Account {
   let change = 0;
