@@ -4,12 +4,13 @@ import { runtime } from "#runtime";
 import { parseTopology } from "../../core/topology.ts";
 import { rootHolder } from "../../edge/access/share.ts";
 import { initialDocument, readDocument, withMeta } from "../../edge/cluster/document/document.ts";
-import { checkedText } from "../../edge/formats/checked_text.ts";
+import { checkedText, readCheckedText } from "../../edge/formats/checked_text.ts";
 import { countLeases } from "../../edge/protocols/facades/etcd/lease_holders.ts";
 import { hasTwin, twinOf, withCommand } from "../../edge/state_machine/twins.ts";
 import { Backlog } from "../../edge/storage/checkpoints/backlog.ts";
 import { ErasureLedger, type LedgerOptions } from "../../edge/storage/checkpoints/erasure/ledger.ts";
 import { LogBacklog } from "../../edge/storage/checkpoints/log_backlog.ts";
+import { checkMembers } from "../../edge/storage/journal/members.ts";
 import { open } from "../../mod.ts";
 import { headerBytes } from "../../services/machines/command.ts";
 import { keyedRecordBytes, writeKeyedRecord } from "../../services/machines/idempotency/record.ts";
@@ -21,6 +22,7 @@ import { beginForLog, encodeTake, opDelay, opSettleV2 } from "../../services/mac
 import { QueueMachine } from "../../services/machines/queue/machine.ts";
 import { countedDone } from "../../services/machines/txn/dry_run.ts";
 import { Reader, Writer } from "../../services/memory/bytes.ts";
+import { FaultyDisk } from "../harness/faulty_disk.ts";
 import { encodeOlderSettle } from "../harness/older_formats.ts";
 
 /** A queue with one job. `apply` takes the command's timestamp. */
@@ -86,6 +88,19 @@ test("a stored configuration may have its ranges as a file listed them", () => {
   const listed = [{ from: "m", to: null }, { from: "", to: "m" }];
   const stored = { ...document, groups: [{ ...document.groups[0], keys: listed }] };
   expect(readDocument(stored)!.groups[0]!.keys).toEqual([{ from: "", to: null }]);
+});
+
+test("the members that 0.1.1 has recorded lack the configuration group", async () => {
+  const tools = { disk: new FaultyDisk(), crc32: runtime.crc32, log() {} };
+  const { disk, crc32 } = tools;
+  const topology = withMeta(parseTopology({ nodes: [{ name: "a" }, { name: "b" }, { name: "c" }] }));
+  const start = async (): Promise<Readonly<Record<string, unknown>>> => {
+    await (await checkMembers(tools, topology, 1)).save();
+    return readCheckedText(await disk.read("members", 0, await disk.size("members")), crc32)!;
+  };
+  const { meta, ...older } = await start();
+  await disk.replace("members", checkedText(older, crc32));
+  expect([meta, (await start())["meta"]]).toEqual([[1, 2, 3], [1, 2, 3]]);
 });
 
 test("a lease of 0.4.0 has no holder, and counts for the root", async () => {
