@@ -42,7 +42,6 @@ import { sleep } from "../util/timer.ts";
 import { Balancing, type BalancingOptions } from "./services/balancing.ts";
 import { DiskRegistry } from "./membership/disk_registry.ts";
 import { FirstConfiguration } from "./membership/first_configuration.ts";
-import { dialMovedPeers } from "./membership/moved_peers.ts";
 import type { OwnIdentity } from "./membership/identity.ts";
 import { Erasures } from "./services/erasures.ts";
 import { LeftReplicas } from "./services/left_replicas.ts";
@@ -89,7 +88,6 @@ export class ClusterAgent {
   readonly reports: PeerReports;
   readonly #options: ClusterAgentOptions;
   readonly #configStore: ConfigStore | null;
-  readonly #closing = new AbortController();
   readonly #first: FirstConfiguration | null;
   readonly #reconciler: Reconciler | null;
   readonly #lossChecker: LossChecker | null;
@@ -317,7 +315,6 @@ export class ClusterAgent {
     if (this.whyClosed === null) this.#compareFile();
     this.#configStore?.start();
     this.#first?.start();
-    void dialMovedPeers({ ...resolved, node, after: services.context.after, signal: this.#closing.signal });
     this.#lossChecker?.wake();
     this.#diskRegistry?.start();
     this.#reconciler?.wake();
@@ -330,7 +327,6 @@ export class ClusterAgent {
   }
 
   async close(): Promise<void> {
-    this.#closing.abort();
     this.#first?.close();
     this.health.close();
     this.unmet.close();

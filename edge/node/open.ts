@@ -112,6 +112,7 @@ export async function openNode(
   const node = await startNode({
     runtime,
     topology,
+    file: resolved.file,
     self,
     durability,
     isGoverned: saved !== null,

@@ -211,8 +211,7 @@ export class RunningNode {
 
   /** Connects to new nodes and drops those that have left. The keys of new nodes must be known. */
   connect(): void {
-    const { topology, self } = this.#options;
-    if (this.#link !== null) openPeers(this.#link, topology, self);
+    if (this.#link !== null) openPeers(this.#link, this.#options);
   }
 
   /**

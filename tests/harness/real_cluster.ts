@@ -283,9 +283,10 @@ export class RealCluster implements AsyncDisposable {
       ? await Middlebox.start(new Map(nodes.map(({ name, linkPort }) => [name, linkPort])))
       : null;
     const made = new Map(nodes.map((node) => [node, newNodeKey()]));
+    const unused = middlebox && await freePorts(count);
     const keys = new Map([...made].map(([node, { publicKey }]) => [node.name, publicKey]));
-    for (const node of nodes) {
-      await writeFile(node.config, configOf(node, nodes, options, keys, middlebox));
+    for (const [at, node] of nodes.entries()) {
+      await writeFile(node.config, configOf(node, nodes, options, keys, middlebox, unused?.[at]));
       if (options.tls === undefined) continue;
       const { cert, key } = await options.tls.issue({ name: node.name });
       await writeFile(`${node.directory}.crt`, cert);
@@ -351,19 +352,26 @@ function configOf(
     ClusterOptions,
   keys: ReadonlyMap<string, string>,
   middlebox: Middlebox | null,
+  /** Nothing listens there. Peers would otherwise bypass the middlebox, by the address that the node announces. */
+  announcedPort: number | undefined,
 ): string {
   const regionOf = (node: RealNode): string | undefined => regions?.[nodes.indexOf(node)];
   const regionLine = (node: RealNode): string =>
     regions === undefined ? "" : `\nregion = "${regionOf(node)}"`;
   const isDirect = (node: RealNode): boolean =>
-    node === self ||
     typeof wanted === "object" &&
-      (regionOf(node) === wanted.around) === (regionOf(self) === wanted.around);
+    (regionOf(node) === wanted.around) === (regionOf(self) === wanted.around);
   const linkPort = (node: RealNode): number =>
-    middlebox === null || isDirect(node) ? node.linkPort : middlebox.port(self.name, node.name);
+    node === self
+      ? announcedPort ?? node.linkPort
+      : middlebox === null || isDirect(node)
+      ? node.linkPort
+      : middlebox.port(self.name, node.name);
   const lines = [
     `[node]\nname = "${self.name}"\ndata = ${JSON.stringify(self.directory)}${regionLine(self)}`,
-    `[listen]\nhttp = "127.0.0.1:${self.httpPort}"`,
+    `[listen]\nhttp = "127.0.0.1:${self.httpPort}"${
+      middlebox === null ? "" : `\nlink = "127.0.0.1:${self.linkPort}"`
+    }`,
     `[durability]\nack = "${durability}"`,
     `[link]\ndriver = "${link}"`,
     ...nodes.map((node) =>

@@ -12,6 +12,7 @@ import { DecodeError } from "../../codec/bytes.ts";
 import type { Channel, ChannelListener } from "./channel.ts";
 import type { ClusterGate } from "./cluster_gate.ts";
 import type { Link, LinkCounts, LinkEvents, LinkOptions, PeerStats } from "./link.ts";
+import { PeerAddresses, reviewMs } from "./peer_addresses.ts";
 import type { ReleaseGate } from "./release_gate.ts";
 
 /** Idleness is counted in checks and not in time, so that a stall of this process closes nothing. */
@@ -52,7 +53,7 @@ interface Open {
 export class OnDemandLink implements Link {
   readonly #options: LinkOptions;
   readonly #events: OnDemandEvents;
-  readonly #addresses = new Map<NodeId, string>();
+  readonly #addresses = new PeerAddresses();
   readonly #open = new Map<NodeId, Open>();
   /** The peers that have accepted this node since it started. */
   readonly #introduced = new Set<NodeId>();
@@ -60,6 +61,7 @@ export class OnDemandLink implements Link {
   #isOnDemand = false;
   #cancelCheck: (() => void) | null = null;
   #cancelPoll: (() => void) | null = null;
+  #cancelReview: (() => void) | null = null;
   #isClosed = false;
 
   private constructor(options: LinkOptions, events: OnDemandEvents) {
@@ -90,17 +92,31 @@ export class OnDemandLink implements Link {
   }
 
   /** Replaces the peers and their addresses. Call it whenever the topology has changed. */
-  setPeers(addresses: ReadonlyMap<NodeId, string>): void {
+  setPeers(addresses: ReadonlyMap<NodeId, readonly string[]>): void {
     this.#isOnDemand = isPartial(this.#options.topology);
-    for (const peer of this.#addresses.keys()) if (!addresses.has(peer)) this.forget(peer);
-    for (const [peer, address] of addresses) this.open(peer, address);
+    for (const peer of this.#addresses.peers) if (!addresses.has(peer)) this.forget(peer);
+    for (const [peer, candidates] of addresses) this.open(peer, ...candidates);
     if (this.#cancelCheck === null) this.#checkLater();
   }
 
-  open(peer: NodeId, address: string): void {
-    this.#addresses.set(peer, address);
-    if (this.#open.has(peer)) this.#link.open(peer, address);
+  open(peer: NodeId, ...candidates: readonly string[]): void {
+    const isOpen = this.#open.has(peer);
+    this.#addresses.set(peer, candidates, isOpen && this.#link.carries(peer));
+    if (isOpen) this.#link.open(peer, this.#addresses.of(peer)!);
     else if (this.#isKept(peer)) this.#wake(peer);
+    if (this.#cancelReview === null) this.#reviewLater();
+  }
+
+  #reviewLater(): void {
+    const { clock } = this.#options.runtime;
+    const isDue = this.#addresses.hasAlternatives && !this.#isClosed;
+    this.#cancelReview = !isDue ? null : clock.wakeAt(this.#now() + reviewMs, () => {
+      for (const peer of this.#open.keys()) {
+        const hasChanged = this.#addresses.review(peer, this.#link.carries(peer));
+        if (hasChanged) this.#link.open(peer, this.#addresses.of(peer)!);
+      }
+      this.#reviewLater();
+    });
   }
 
   forget(peer: NodeId): void {
@@ -212,6 +228,7 @@ export class OnDemandLink implements Link {
     this.#isClosed = true;
     this.#cancelCheck?.();
     this.#cancelPoll?.();
+    this.#cancelReview?.();
     return this.#link.close();
   }
 
@@ -227,7 +244,7 @@ export class OnDemandLink implements Link {
   #wake(peer: NodeId): Open | undefined {
     let open = this.#open.get(peer);
     if (open === undefined) {
-      const address = this.#addresses.get(peer);
+      const address = this.#addresses.of(peer);
       if (address === undefined || this.#isClosed) return undefined;
       this.#link.open(peer, address);
       // The first driver that connects should carry them, and not the one that is the default until then.

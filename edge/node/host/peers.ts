@@ -12,6 +12,8 @@ import type { Runtime } from "../../runtime.ts";
 export interface PeerOptions {
   readonly runtime: Runtime;
   readonly topology: Topology;
+  /** That of the configuration file, whose addresses are tried first. */
+  readonly file?: Topology;
   readonly self: NodeId;
   /** Where peers reach this node; port 0 picks one. Null for a node without peers. */
   readonly link: { readonly host: string; readonly port: number } | null;
@@ -51,11 +53,15 @@ export async function connectPeers(
     ...(options.delays === undefined ? {} : { delayMs: options.delays }),
   };
   const link = await OnDemandLink.over((given) => openLink(driver, all, given), all, events);
-  openPeers(link, topology, self);
+  openPeers(link, options);
   return link;
 }
 
 /** Applies new addresses, and drops the peers that have left. */
-export function openPeers(link: OnDemandLink, { nodes }: Topology, self: NodeId): void {
-  link.setPeers(new Map(nodes.flatMap(({ id, link }) => id === self || link === "" ? [] : [[id, link]])));
+export function openPeers(link: OnDemandLink, { topology, file, self }: PeerOptions): void {
+  const listed = new Map(file?.nodes.map(({ name, link }) => [name, link]));
+  const peers = topology.nodes.filter(({ id, link }) => id !== self && link !== "");
+  link.setPeers(
+    new Map(peers.map(({ id, name, link }) => [id, [...new Set([listed.get(name) || link, link])]])),
+  );
 }
