@@ -239,8 +239,7 @@ slow.test("a node without a disk refuses more data, but not its replacement", as
     refused("values"),
   );
   await kv.deleteRange({ prefix: "value/" });
-  await cluster.sleep(400);
-  await kv.put("short", value);
+  await until("there is room again", () => kv.put("short", value).catch(() => false), 2_000);
 });
 
 slow.test("a node that is short of memory drops the data files that it has cached", async () => {
