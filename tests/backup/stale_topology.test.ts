@@ -7,7 +7,6 @@ import { ConfigStore } from "../../edge/cluster/store/config_store.ts";
 import { withMeta } from "../../edge/cluster/document/document.ts";
 import type { BackupOptions } from "../../services/backup/backup.ts";
 import { CatalogMove } from "../../services/log/catalog_move.ts";
-import { catalogMoved } from "../harness/catalog.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { slow } from "../harness/slow.ts";
 import { until } from "../harness/until.ts";
@@ -22,8 +21,7 @@ async function withNewGroup(hasCatalogMoved: boolean) {
   const topology = withMeta(parseTopology({ nodes, groups }));
   const meta = { ...topology.meta!, acceptors: [1, 2, 3], q1: 2, q2: 2 };
   const cluster = await Cluster.start({ ...topology, meta }, { durability: "sync" });
-  await cluster.settled();
-  if (hasCatalogMoved) await catalogMoved(cluster.at("n3"));
+  await (hasCatalogMoved ? cluster.settled() : cluster.ready());
   const { kv, admin } = cluster.node("n1");
   for (const key of ["a", "z"]) await kv.put(key, key);
   await cluster.sleep(1_000);

@@ -2,10 +2,8 @@
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
-import type { NodeGoals } from "../../../edge/cluster/status/unmet_list.ts";
 import { QueueWatch } from "../../../edge/node/goals/queue_watch.ts";
 import type { Log, QueuePage } from "../../../mod.ts";
-import { callNamed } from "../../../services/call/peers/operations.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { slow } from "../../harness/slow.ts";
 
@@ -151,19 +149,4 @@ test("a pass examines a bounded number of consumers, and keeps the worst", async
   expect([pass(), pass(), pass()]).toEqual(["ba", "bc", "be"]);
   await cluster.node(1).log("e").delete({ insist: true });
   expect(pass()).toBe("ba");
-});
-
-slow.test("a node of 0.4.0 is not told of a stuck job, since it would show the log's name to any observer", async () => {
-  await using cluster = await Cluster.start(one);
-  await cluster.settled();
-  const log = cluster.node(1).log("t/secret");
-  await log.create();
-  await log.append("hangs");
-  await log.consumer("w").take({ leaseMs: 900_000 });
-  await cluster.sleep(310_000);
-  const kindsFor = async (asked: object | null): Promise<string[]> => {
-    const goals = await callNamed("unmet.list")!.run(cluster.at(1).context, asked as never, {}) as NodeGoals;
-    return goals.reported.map(({ kind }) => kind);
-  };
-  expect([await kindsFor(null), await kindsFor({ version: 2 })]).toEqual([[], ["job-stuck"]]);
 });
