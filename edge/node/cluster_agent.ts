@@ -164,7 +164,9 @@ export class ClusterAgent {
       after,
       log,
     });
+    this.reports = new PeerReports(services.context, node, options.reporter);
     this.#first = kv && new FirstConfiguration({
+      reports: this.reports,
       context: services.context,
       kv,
       configStore: this.#configStore!,
@@ -247,7 +249,6 @@ export class ClusterAgent {
       force: (group, commands) => node.force(group, commands),
       log,
     });
-    this.reports = new PeerReports(services.context, node, options.reporter);
     this.control = new ClusterControl({
       context: services.context,
       check,
@@ -498,7 +499,7 @@ function otherFounder(name: string, hasDisk: boolean): CarillonError {
     action: `run node "${name}" with its configuration file`,
     text: "the cluster was founded with another merge, or with other names or spans of groups",
     remark: hasDisk
-      ? ". Nothing was written with this file. Start the node again, and it follows the cluster's configuration"
-      : `. Nothing was written with this file. Start the node with the output of "carillon config export"`,
+      ? ". Start the node again, and it follows the cluster's configuration"
+      : `. Start the node with the output of "carillon config export"`,
   });
 }

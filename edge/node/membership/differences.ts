@@ -13,6 +13,8 @@ import {
 } from "../../cluster/document/policy.ts";
 
 const shownMax = 3;
+const otherMerge = "the cluster has another merge";
+const noNode = "the cluster has no node";
 
 /**
  * Null if the file agrees. It may omit nodes, groups and settings, since those may have been added at run time. `input`: the file as
@@ -26,9 +28,14 @@ export function differenceNotice(
   const found = differences(file, input, record);
   if (found.length === 0) return null;
   const more = found.length > shownMax ? `; and ${found.length - shownMax} more` : "";
+  const remedy = found[0] === otherMerge
+    ? "The merge is fixed. To update the file, run"
+    : found[0]!.startsWith(noNode)
+    ? 'To add a node, run "carillon nodes invite NAME"; to update the file,'
+    : 'To apply the file, run "carillon config apply FILE"; to update it,';
   return `The configuration file differs from the cluster's configuration, which applies: ${
     found.slice(0, shownMax).join("; ")
-  }${more}. To apply the file, run "carillon config apply FILE"; to update it, "carillon config export"`;
+  }${more}. ${remedy} "carillon config export"`;
 }
 
 /** Whether a node that has started with `file` cannot adopt `record`, because its merges or its replicas' files would differ. */
@@ -72,9 +79,9 @@ function differences(
     return changed(`group "${group.name}"`, settingsOf(file, group), settingsOf(record, stored), written);
   });
   return [
-    ...JSON.stringify(file.order) === JSON.stringify(record.order) ? [] : ["the cluster has another merge"],
+    ...JSON.stringify(file.order) === JSON.stringify(record.order) ? [] : [otherMerge],
     ...nodes.filter(({ name }) => record.nodes.every((node) => node.name !== name))
-      .map(({ name }) => `the cluster has no node "${name}"`),
+      .map(({ name }) => `${noNode} "${name}"`),
     ...policies,
     ...groups,
   ];

@@ -60,6 +60,8 @@ export interface Membership {
   readonly formerRoles: FormerRoles;
   /** After `save`: nothing shows that the cluster has ever run with this topology. */
   readonly isUnconfirmed: boolean;
+  /** A release before 0.5.0 has used the directory, so edits cannot be undone, and the file applies. */
+  readonly isUnrecorded: boolean;
   /**
    * Call this with every journal record. Without a `members` file, the records show which nodes wrote to the
    * journal.
@@ -103,8 +105,10 @@ export async function checkMembers(
   const writers = new Set<NodeId>();
   const isUnconfirmed = (): boolean =>
     found === null ? file.nodes.length > 1 && writers.size === 0 : !isConfirmed(found);
+  const isUnrecorded = found !== null && found.layout === undefined;
   return {
     topology,
+    isUnrecorded,
     formerRoles: found?.formerRoles ?? {},
     get isUnconfirmed() {
       return isUnconfirmed();
@@ -116,7 +120,8 @@ export async function checkMembers(
       checkWriters(writers, file, disk.root);
       const members: Members = {
         ...membersOf(topology, self),
-        layout: layoutOf(topology),
+        // The file may have an edit that the operator must be able to take back.
+        ...!(isUnrecorded && file.nodes.length > 1) && { layout: layoutOf(topology) },
         ...found?.formerRoles && { formerRoles: found.formerRoles },
         ...isUnconfirmed() && { isUnconfirmed: true },
       };

@@ -1,11 +1,14 @@
 /** The upgrade of a cluster that an earlier release has run from its files. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { layoutKey, objectionTo, readLayout } from "../../../edge/cluster/store/legacy/file_layout.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import { orderAt } from "../../../services/call/ordering/order_at.ts";
 import { kvService } from "../../../services/machines/command.ts";
 import { encodePut } from "../../../services/machines/kv/command.ts";
 import { encodeStep, Moves, opFence } from "../../../services/machines/kv/moves.ts";
+import { PeerReports } from "../../../edge/node/membership/peer_reports.ts";
+import { layoutOf } from "../../../edge/cluster/document/layout.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { wipe } from "../../harness/cluster.ts";
 import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
@@ -276,3 +279,60 @@ slow.test.each([["a proposer", { isStored: true }], ["no member", { proposers: [
     expect(kindsWith(cluster, secret, "n3")).toEqual([]);
   },
 );
+
+slow.test("a directory of 0.4.0 that has missed a new group does not store its file, even if the other nodes are slow to start", async () => {
+  const own = { acceptors: ["n1"], learners: ["n1"], proposers: ["n1", "n2"] };
+  const grown = {
+    groups: [{ name: "main", keys: [{ to: "m" }] }, { name: "third", keys: [{ from: "m" }], ...own }],
+  };
+  await using site = await Site.startFromFiles(3, grown);
+  const { cluster } = site;
+  await cluster.node("n1").kv.put(key, "Ada");
+  cluster.kill("n1", "n2");
+  await site.edit(whole, ["n3"], asOlder);
+  await site.edit(grown, ["n2"], asOlder);
+  await until("n3 objects", () => cluster.notices.some((notice) => notice.includes("a group with id 2")));
+  await cluster.sleep(3_000);
+  expect(site.versionAt("n2")).toBe(0);
+  await site.edit(grown, ["n1"], asOlder);
+  await site.untilStored(...cluster.names);
+  expect(await site.read("n3", key)).toBe("Ada");
+});
+
+slow.test("a directory of 0.4.0 keeps the only replica that its edited file drops", async () => {
+  const file = (learner: string): File => splitAt("m", {}, { acceptors: ["n1"], learners: [learner] });
+  await using site = await Site.startFromFiles(3, file("n1"), { options: () => ({ memoryMb: 128 }) });
+  const { cluster } = site;
+  await cluster.node("n1").kv.put(key, "Ada");
+  while (cluster.running("n1").view().groups.find(({ group }) => group === 2)!.trimmed === 0) {
+    for (let count = 0; count < 8; count++) await cluster.node("n1").kv.put("z", new Uint8Array(500_000));
+    for (const node of cluster.names) await cluster.node(node).components.checkpoints.makeAll();
+    await cluster.sleep(3_000);
+  }
+  // The new learner stops when it finds the log trimmed, which may be after it has answered its peers.
+  using _ = spyOn(PeerReports.prototype, "of").mockImplementation(function (this: PeerReports) {
+    return Promise.resolve(this.own());
+  });
+  await site.edit(file("n2"), cluster.names, asOlder);
+  await cluster.sleep(15_000);
+  expect(site.versionAt("n1")).toBe(0);
+  await site.edit(file("n1"));
+  await site.untilStored(...cluster.names);
+  expect(await site.read("n2", key)).toBe("Ada");
+});
+
+slow.test("a node that has missed the addition of a node does not store its file", async () => {
+  const voters = { acceptors: ["n1", "n2", "n3"] };
+  const file = splitAt("x", voters, voters);
+  await using site = await Site.startFromFiles(4, file);
+  const { cluster, cluster: { topology } } = site;
+  await record(site, fixture("file_layout_1"));
+  const earlier = withMeta(parseCluster({ ...file, nodes: topology.nodes.slice(0, 3) }));
+  Object.assign(cluster, { topology: earlier });
+  await cluster.restart(["n3"], (directory) => rewriteMembers(directory, { layout: layoutOf(earlier) }));
+  await until("n3 objects", () => cluster.notices.some((notice) => notice.includes('with a node "n4"')));
+  await site.edit(file, ["n1"]);
+  await site.untilStored(...cluster.names);
+  expect(cluster.control("n3").config().nodes).toHaveLength(4);
+  expect(site.crashes.size).toBe(0);
+});
