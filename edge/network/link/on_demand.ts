@@ -101,7 +101,7 @@ export class OnDemandLink implements Link {
 
   open(peer: NodeId, ...candidates: readonly string[]): void {
     const isOpen = this.#open.has(peer);
-    this.#addresses.set(peer, candidates, isOpen && this.#link.carries(peer));
+    this.#addresses.set(peer, candidates, isOpen && this.carries(peer));
     if (isOpen) this.#link.open(peer, this.#addresses.of(peer)!);
     else if (this.#isKept(peer)) this.#wake(peer);
     if (this.#cancelReview === null) this.#reviewLater();
@@ -112,7 +112,7 @@ export class OnDemandLink implements Link {
     const isDue = this.#addresses.hasAlternatives && !this.#isClosed;
     this.#cancelReview = !isDue ? null : clock.wakeAt(this.#now() + reviewMs, () => {
       for (const peer of this.#open.keys()) {
-        const hasChanged = this.#addresses.review(peer, this.#link.carries(peer));
+        const hasChanged = this.#addresses.review(peer, this.carries(peer));
         if (hasChanged) this.#link.open(peer, this.#addresses.of(peer)!);
       }
       this.#reviewLater();

@@ -18,10 +18,26 @@ test("the file's address comes first, and then both in turn", () => {
     .toEqual(["file", "stored", "file", "file"]);
 });
 
-test("an address that works is kept when the peer announces another, also through an outage", () => {
-  const { addresses, after } = start("file");
-  addresses.set(2, ["file", "private"], true);
+test("an address that works is kept, also through an outage", () => {
+  const { after } = start("file", "private");
+  after(500, true);
   expect([after(29_500), after(500), after(2_000)]).toEqual(["file", "private", "file"]);
+});
+
+test("an address that is announced while the old connection seems open is tried soon after that closes", () => {
+  const { addresses, after } = start("file");
+  addresses.set(2, ["file", "new"], true);
+  expect([after(60_000, true), after(2_000)]).toEqual(["file", "new"]);
+});
+
+test("attempts get longer, for a handshake that takes more than two seconds", () => {
+  const { after } = start("file", "stored");
+  expect([after(4_000), after(3_500), after(500), after(3_500)]).toEqual([
+    "file",
+    "file",
+    "stored",
+    "stored",
+  ]);
 });
 
 test("a peer that has moved is dialled at its new address immediately", () => {
