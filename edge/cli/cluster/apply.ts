@@ -100,10 +100,7 @@ async function compare(
     if (meant === null) continue;
     refuse(`it adds group "${name}", and lacks "${meant}"`, "Correct the name, or list both groups");
   }
-  // A range without an owner has no keys to move.
-  const move = plan.steps.find(({ commands, differences }) =>
-    !["groups", "regions"].includes(commands[0]![0]!) && differences[0]!.cluster !== "none"
-  );
+  const move = plan.steps.find(({ commands }) => !["groups", "regions", "keys"].includes(commands[0]![0]!));
   if (move !== undefined && config.merge === "rr") {
     refuse(
       `keys cannot move with cluster.merge = "rr": ${valuesOf(move)}`,

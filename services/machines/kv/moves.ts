@@ -18,8 +18,8 @@
  * `open` and `hand over` name the source, so that watches can follow the keys. Entries then expire only
  * in the group that owns them, since a watch must see that as a change.
  *
- * An edit of the configuration files moves no entries. The former owner of an empty range gives it up with `fence`,
- * and takes it back with `unfence`. Their numbers count edits, and not moves.
+ * An empty range can change its owner without a move. The former owner gives it up with `fence`, and takes it back
+ * with `unfence`. Their numbers are not those of moves.
  *
  * In journals up to 0.1.1, `begin` and `yield` stand for `open` and `hand over`. They allow one move at a time, and no cancel.
  */

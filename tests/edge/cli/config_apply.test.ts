@@ -231,13 +231,16 @@ slow.test("what cannot be applied is refused before any step", async () => {
   expect(await site.layout()).toBe(before);
 });
 
-slow.test("no group is added for keys that cannot move", async () => {
+slow.test("with the merge rr, only an empty range gets another owner", async () => {
   await using site = await found(split("m"), "rr");
+  await site.carillon("kv", "put", "n", "stored");
   const before = await site.layout();
-  expect((await site.apply(withThird, "--yes")).stderr).toContain(
+  expect((await site.apply(split("p"), "--yes")).stderr).toContain(
     'keys cannot move with cluster.merge = "rr"',
   );
   expect(await site.layout()).toBe(before);
+  expect(await site.apply(split("k"), "--yes")).toMatchObject({ code: 0 });
+  expect(await site.layout()).not.toBe(before);
 });
 
 slow.test.each(["utf8", "utf16le"] as const)(
