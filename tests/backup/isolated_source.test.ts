@@ -15,7 +15,7 @@ async function keysSaved(
   options: (nowMs: number) => BackupOptions,
 ): Promise<unknown> {
   const peers = new PeerNetwork();
-  await using cluster = await startRegional({ regions: { eu: 1, us, asia: 1 }, peers });
+  await using cluster = await startRegional({ regions: { eu: 1, us }, peers });
   await cluster.node("us1").kv.put("us/a", "1");
   await cluster.sleep(500);
   peers.beforeRequest = (request) => {

@@ -38,12 +38,12 @@ async function start(
 const outcomeOf = (call: Promise<unknown>): Promise<unknown> => call.catch((error) => error);
 
 /** Peers fail the first `count` requests for a report. */
-function failingReports(code: "joining" | "timeout", count: number): Disposable {
+function failingReports(count: number): Disposable {
   const { call } = Peers.prototype;
   return spyOn(Peers.prototype, "call").mockImplementation(
     function (this: Peers, ...given: Parameters<typeof call>) {
       const fails = given[0].name === "recovery.report" && count-- > 0;
-      return fails ? Promise.reject(new CarillonError(code, "Cannot ask")) : call.apply(this, given);
+      return fails ? Promise.reject(new CarillonError("timeout", "Cannot ask")) : call.apply(this, given);
     } as typeof call,
   );
 }
@@ -66,16 +66,11 @@ slow.test(
   }),
 );
 
-slow.test.each(
-  [
-    ["is of an earlier release", "joining", Infinity],
-    ["does not respond at first", "timeout", 2],
-  ] as const,
-)("that also holds if the peer %s", async (_, code, count) => {
+slow.test("that also holds if the peer does not respond at first", async () => {
   await using cluster = await start([], "a-root-token-of-sufficient-length");
   cluster.cut([1], majority);
   await cluster.sleep(4_000);
-  using _spy = failingReports(code, count);
+  using _spy = failingReports(2);
   expect(await outcomeOf(cluster.node(1).admin.forceRecovery(majority))).toMatchObject(refused);
 });
 
@@ -93,7 +88,7 @@ test("a peer that gives no report cannot prevent a recovery", async () => {
   await using cluster = await start();
   cluster.kill(...majority);
   await cluster.sleep(4_000);
-  using _spy = failingReports("timeout", Infinity);
+  using _spy = failingReports(Infinity);
   expect((await cluster.node(1).admin.forceRecovery(majority)).groups).toContain("main");
 });
 

@@ -315,17 +315,3 @@ test("without etcd's clients, only an operator may split its prefix", async () =
   await expect(cluster.node(1).place("etcd/a/", "iad")).rejects.toThrow("must stay in one group");
   expect((await cluster.node(1).admin.moveKeys("iad", { prefix: "etcd/a/" })).moves).toHaveLength(1);
 });
-
-slow.test("a request like that of a restore by 0.3.0 takes only a range without keys into a closed group", async () => {
-  await using cluster = await start();
-  await cluster.node(1).kv.put("t/plan", "pro");
-  await closeSin(cluster, cluster.node(1).admin);
-  const isAccepted = async (range: string, rangesMax: string) =>
-    (await fetch(`${cluster.url(1)}/v1/groups/sin/keys?${range}`, {
-      method: "PUT",
-      headers: { "carillon-ranges-max": rangesMax },
-    })).ok;
-  expect(await isAccepted("from=t&to=u", "0")).toBe(false);
-  expect(await isAccepted("from=a&to=b", "200")).toBe(false);
-  expect(await isAccepted("from=a&to=b", "0")).toBe(true);
-});

@@ -1,10 +1,10 @@
 /** The id of a cluster: how nodes get it, and what keeps a cluster apart from one that was begun from the same files. */
-import { expect, test } from "bun:test";
-import { mkdirSync, renameSync, writeFileSync } from "node:fs";
+import { expect, spyOn, test } from "bun:test";
+import { renameSync } from "node:fs";
 import { reasonOf } from "../../../core/reasons.ts";
 import { parseTopology } from "../../../core/topology.ts";
+import { ClusterIdentity } from "../../../edge/node/membership/cluster_identity.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
-import { holdMarker } from "../../../edge/node/disk/markers.ts";
 import type { NodeOptions } from "../../../mod.ts";
 import { Cluster, wipe } from "../../harness/cluster.ts";
 import { slow } from "../../harness/slow.ts";
@@ -48,13 +48,10 @@ async function write(cluster: Cluster, nodes = cluster.ids): Promise<void> {
   await cluster.sleep(2_000);
 }
 
-/** Begins the cluster anew at command level 4, which has no id. */
-async function hold(cluster: Cluster, nodes = cluster.ids): Promise<void> {
-  await cluster.restart(nodes, (directory) => {
-    wipe(directory);
-    mkdirSync(directory);
-    writeFileSync(`${directory}/${holdMarker.file(4)}`, "");
-  });
+/** Begins the cluster anew, without an id, as releases before 0.4.0 did. */
+async function beginWithoutId(cluster: Cluster, nodes = cluster.ids): Promise<void> {
+  using _ = spyOn(ClusterIdentity.prototype, "start").mockImplementation(() => {});
+  await cluster.restart(nodes, wipe);
   await write(cluster, nodes);
 }
 
@@ -152,7 +149,7 @@ slow.test.each(["udp", "h2"] as const)(
 slow.test("a node that has missed the id stays out of an empty cluster", async () => {
   await using site = await start(4);
   const { cluster, crashes } = site;
-  await hold(cluster);
+  await beginWithoutId(cluster);
   await beginAgain(cluster);
   await cluster.open(4);
   await cluster.sleep(3_000);
@@ -193,9 +190,9 @@ slow.test.each(["udp", "h2"] as const)(
 slow.test("without any id, the first ballots keep a survivor out of an empty cluster", async () => {
   await using site = await start(4);
   const { cluster, crashes } = site;
-  await hold(cluster);
+  await beginWithoutId(cluster);
   cluster.kill(4);
-  await hold(cluster, acceptors);
+  await beginWithoutId(cluster, acceptors);
   await cluster.open(4);
   await cluster.sleep(3_000);
   expect(crashes).toEqual([expect.stringMatching(/^n4: .*have begun an empty cluster/)]);
@@ -205,23 +202,23 @@ slow.test("a survivor does not roll back to a cluster that has no id yet", async
   await using site = await start(4);
   const { cluster, crashes } = site;
   cluster.kill(4);
-  await hold(cluster, acceptors);
+  await beginWithoutId(cluster, acceptors);
   await cluster.node(1).kv.delete("paid");
   await cluster.open(4);
   await cluster.sleep(3_000);
-  await cluster.control(1).finishUpgrade([]);
-  await cluster.sleep(3_000);
+  await cluster.restart(acceptors);
+  await cluster.sleep(6_000);
   expect(crashes).toEqual([expect.stringMatching(/^n4: .*have begun an empty cluster/)]);
   await recoverFromSurvivor(cluster);
 });
 
-slow.test("an upgraded cluster gets its id with level 5, and a recovery from a copy without it keeps it", async () => {
+slow.test("an upgraded cluster gets an id, and a recovery from a copy without it keeps it", async () => {
   await using site = await start(5);
   const { cluster, settings, crashes } = site;
-  await hold(cluster);
+  await beginWithoutId(cluster);
   expect((await cluster.carillon(1, ["config", "export"])).stdout).not.toContain('id = "');
   cluster.kill(4, 5);
-  await cluster.control(1).finishUpgrade(["n4", "n5"]);
+  await cluster.restart(acceptors);
   const id = await idOf(cluster, 1);
   expect((await cluster.carillon(1, ["config", "export"])).stdout).toContain(`\nid = "${id}"\n`);
   await cluster.open(5);
@@ -231,7 +228,6 @@ slow.test("an upgraded cluster gets its id with level 5, and a recovery from a c
   cluster.kill(...acceptors);
   await cluster.restart([5], wipe);
   await recoverFromSurvivor(cluster);
-  await cluster.control(4).finishUpgrade([]);
   expect([await idOf(cluster, 4), await idOf(cluster, 1), crashes]).toEqual([id, id, []]);
   expect(cluster.notices.join()).toContain(`proposes ${id} from cluster.id`);
 });

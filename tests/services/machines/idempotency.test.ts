@@ -90,6 +90,7 @@ test("keys expire after a day with merge ts, and never with merge rr", () => {
 
 slow.test("a full table of the longest keys takes less than 70 bytes for each", () => {
   const table = new IdempotencyTable({ countMax: 20_000, ageMax: Infinity });
+  table.snapshot().close();
   for (let n = 1; n <= 30_000; n++) {
     table.keep(`${n}`.padStart(255), { fingerprint: "f".repeat(16), position: at(n), outcome: "o" });
   }
