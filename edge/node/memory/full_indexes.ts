@@ -2,7 +2,7 @@
  * Tracks which state has used up its share of the memory budget, on this node and its peers. Every replica must apply what
  * is ordered, so a full node tells the nodes that propose for its groups to refuse that growth too.
  */
-import { type AdvisoryOn, type Growth, type Shortfall } from "../../../core/advisory.ts";
+import type { AdvisoryOn, Growth, Shortfall } from "../../../core/advisory.ts";
 import type { GroupId, Millis, NodeId } from "../../../core/ids.ts";
 import { replicates, type Topology } from "../../../core/topology.ts";
 import type { StateBytes } from "../../../services/api/status.ts";

@@ -6,7 +6,7 @@ import { LogMachine } from "../../../services/machines/log/machine.ts";
 import { tableOf } from "../../../services/machines/queue/tables.ts";
 import { clearDead, type DeadJob, findDead, listDead } from "../../../services/queue/dead_jobs.ts";
 import { find } from "../../../services/log/find.ts";
-import { type ClusterOptions } from "../../harness/cluster.ts";
+import type { ClusterOptions } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
 import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";

@@ -13,7 +13,7 @@ import { pendingButMoves } from "../../cluster/cluster.ts";
 import { refuseLastCopies, regionOf, restoreLine } from "../loss.ts";
 import { announceMove, currentBeside } from "../replace.ts";
 import { isMerged, type Roles, rolesToKeep, setSavedRoles } from "../roles.ts";
-import { type Rollout } from "../rollout.ts";
+import type { Rollout } from "../rollout.ts";
 import { isUnreachable, reaches } from "../survey.ts";
 import { namesOf, up } from "../up.ts";
 import { quote } from "../workspace.ts";
