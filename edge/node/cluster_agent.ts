@@ -154,7 +154,7 @@ export class ClusterAgent {
       // The etcd ports may be on other nodes.
       usesEtcd: async (call) => options.servesEtcd || await services.kv.get(counterKey, call) !== null,
       isNew: () => services.context.orderer.startedEmpty && node.standing !== "wiped",
-      found: (call) => this.#first!.found(call),
+      found: (call, actor) => this.#first!.found(call, actor === "operator"),
       complete: (next, before = next) => {
         const lost = next.moveJobs?.length ? lostIn(view()) : [];
         const completed = advanceJobs(withLeaseHolders(withNewGroups(before, next)), lost);

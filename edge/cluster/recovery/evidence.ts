@@ -21,6 +21,8 @@ export interface NodeReport {
   /** The peers that it refuses. */
   readonly ofOtherCluster: readonly string[];
   readonly ofOtherRelease: readonly string[];
+  /** The nodes that it lists, and whether its directory is from before 0.5.0. Only over a link, and not from 0.5.0. */
+  readonly file?: { readonly nodes: readonly string[]; readonly isUnrecorded: boolean };
 }
 
 /** What a recovery at one node would act on. */

@@ -61,7 +61,7 @@ export interface ConfigStoreOptions {
   /** Whether this node began empty, and has not lost a disk. Default false. */
   readonly isNew?: () => boolean;
   /** Called before a change that finds no document. It may store one, or throw. Otherwise the change starts from the topology. */
-  readonly found?: (options: CallOptions) => Promise<void>;
+  readonly found?: (options: CallOptions, actor: Actor) => Promise<void>;
   /** Adds what follows from the rest of a document. Returns the same one if nothing is missing. */
   readonly complete?: (document: ClusterDocument, before?: ClusterDocument) => ClusterDocument;
   /** The node's limit for values. See `checkRoom`. */
@@ -268,8 +268,8 @@ export class ConfigStore {
     // Each change reads for itself, so that without a quorum it fails within its own timeout.
     let entry = await this.#read(signal);
     // A recovery continues with whatever has survived.
-    if (entry === null && actor !== "recovery" && this.#options.found !== undefined) {
-      await this.#options.found(signal ? { signal } : {});
+    if (entry === null && actor !== "recovery" && !dryRun && this.#options.found !== undefined) {
+      await this.#options.found(signal ? { signal } : {}, actor);
       entry = await this.#read(signal);
     }
     if (callers.includes(actor)) await this.#untilInformed(signal ?? this.#closing.signal);

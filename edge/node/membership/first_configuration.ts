@@ -7,7 +7,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { Millis } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import { errorFrom } from "../../../core/reasons.ts";
-import { groupName, hasGroup, metaId, type Topology } from "../../../core/topology.ts";
+import { groupName, metaId, type Topology } from "../../../core/topology.ts";
 import type { CallOptions, Kv } from "../../../services/api.ts";
 import { sleep } from "../../../services/call/activities.ts";
 import type { Context } from "../../../services/call/context.ts";
@@ -15,8 +15,6 @@ import { type Gate, gateOf } from "../../../services/call/gate.ts";
 import { prolongedOutage } from "../../../services/call/outages.ts";
 import { askNodes } from "../../../services/call/peers/ask_nodes.ts";
 import { handledCall } from "../../../services/call/peers/operations.ts";
-import { logHomes } from "../../../services/move/logs/selected_logs.ts";
-import { occupiedCall } from "../../../services/move/keys/holdings.ts";
 import { joinedRoles } from "../../cluster/document/former_roles.ts";
 import { withFirstGroup } from "../../cluster/document/layout.ts";
 import { postpone } from "../../cluster/rules/rule.ts";
@@ -30,6 +28,7 @@ import {
 } from "../../cluster/store/legacy/file_layout.ts";
 import { failureLog } from "../../util/failure_log.ts";
 import type { RunningNode } from "../start_node.ts";
+import { lossBy, outdated } from "./outdated_file.ts";
 import type { PeerReports } from "./peer_reports.ts";
 
 export interface FirstConfigurationOptions {
@@ -45,9 +44,6 @@ export interface FirstConfigurationOptions {
   readonly catchUp: (consistency: "local" | "linearizable", options: CallOptions) => Promise<void>;
   readonly log: (message: string) => void;
 }
-
-/** An operator's change must not wait for nodes and groups that are down. */
-type When = "now" | "when certain";
 
 const pollMsMin: Millis = 2;
 /** While calls wait, and otherwise. */
@@ -100,9 +96,9 @@ export class FirstConfiguration {
   }
 
   /** Stores the configuration, unless the cluster has one, and adopts it. Throws `joining` if this node's must not be stored. */
-  async found(options: CallOptions): Promise<void> {
+  async found(options: CallOptions, isForOperator = false): Promise<void> {
     if (this.#version > 0 || !this.#founds) return;
-    await this.#store(await readLayout(this.#options.kv, options), "now", options);
+    await this.#store(await readLayout(this.#options.kv, options), options, isForOperator);
     await this.#adopt("linearizable", options);
   }
 
@@ -147,7 +143,7 @@ export class FirstConfiguration {
         ? node.cluster.gate.isLatecomer && mono() < this.#metaSince + deferMs
         : !upgraded.isFinished);
     if (defers) return void (layout !== null && this.#choose(layout));
-    await this.#store(layout, "when certain", options);
+    await this.#store(layout, options, false);
     await this.#adopt("linearizable", options);
   }
 
@@ -181,51 +177,20 @@ export class FirstConfiguration {
     }
   }
 
-  async #store(layout: FileLayout | null, when: When, options: CallOptions): Promise<void> {
-    const { context, configStore, node } = this.#options;
+  async #store(layout: FileLayout | null, options: CallOptions, isForOperator: boolean): Promise<void> {
+    const { context, configStore, node, reports } = this.#options;
     const topology = layout === null ? context.orderer.topology : this.#choose(layout);
-    const isUnrecorded = layout === null && node.membership?.isUnrecorded === true;
-    if (!this.#isEmpty) await this.#askForMore(topology, isUnrecorded, when);
-    if (isUnrecorded) await this.#readGroups(topology, when, options);
-    if (layout !== null || isUnrecorded) {
-      // The entry omits a group without keys, which only the files of other nodes may have.
-      const homes = await logHomes(context, { prefix: "" }, options);
-      const lacking = homes.find((id) => !topology.groups.find((group) => group.id === id)?.learners.length);
-      if (lacking !== undefined) this.#object(`logs in a group with id ${lacking}`);
-    }
+    const loss = await lossBy(topology, {
+      context,
+      reports,
+      hasLayout: layout !== null,
+      isEmpty: this.#isEmpty,
+      isForOperator,
+    }, options);
+    if (loss !== null) this.#postpone(loss.text, loss.advice);
     if (layout !== null) await finishFences(context, layout, options);
     const formerRoles = joinedRoles(layout?.formerRoles ?? {}, node.membership?.formerRoles ?? {});
     await configStore.found(topology, formerRoles, options);
-  }
-
-  /** This node may have missed an edit that added a node or a group. Its file would remove those, with their data. */
-  async #askForMore(topology: Topology, isUnrecorded: boolean, when: When): Promise<void> {
-    const { context: { orderer }, reports } = this.#options;
-    const asksAll = isUnrecorded && when !== "now";
-    const asked = topology.nodes.filter(({ id }) =>
-      id !== orderer.self && (asksAll || orderer.heardNodes().includes(id))
-    );
-    const answers = await Promise.all(asked.map(({ id }) => reports.of(id, [])));
-    for (const { reaches, groups } of answers.filter((answer) => answer !== null)) {
-      const node = reaches.find((name) => topology.nodes.every((one) => one.name !== name));
-      if (node !== undefined) this.#object(`a node "${node}"`);
-      const group = groups.find(({ id }) => id !== metaId && !hasGroup(topology, id));
-      if (isUnrecorded && group !== undefined) this.#object(`a group with id ${group.id}`);
-    }
-    if (asksAll && answers.includes(null)) {
-      throw new CarillonError("unreachable", "a node may have another file");
-    }
-  }
-
-  /** Nodes delete the replicas that the stored configuration does not give them, so the listed ones must have the data. */
-  async #readGroups({ groups }: Topology, when: When, options: CallOptions): Promise<void> {
-    const { orderer, peers } = this.#options.context;
-    for (const { id, name, learners, spans } of groups) {
-      if (learners.length === 0 || spans.length > 0) continue;
-      if (when === "now" && orderer.coordinatorOf(id) === 0) continue;
-      const what = (): string => `check the replicas of group "${name}"`;
-      await peers.call(occupiedCall, [id], { group: id, args: [] }, { what, options });
-    }
   }
 
   /** Returns the topology that fits what the cluster has last run with. The node serves only if it runs with that one. */
@@ -239,14 +204,14 @@ export class FirstConfiguration {
     this.#gate.close();
     // The node was down during an edit, and has been given the edited file.
     if (objectionTo(file, self, layout) === null) return withFirstGroup(file, layout.groups);
-    return this.#object(objection);
+    const { text, advice } = outdated(objection);
+    return this.#postpone(text, advice);
   }
 
-  #object(lastRun: string): never {
-    const text = `the cluster has last run with ${lastRun}, so this node's configuration file is not used`;
-    const advice = "Give this node the file of the other nodes and restart it, or upgrade one of them. " +
-      'Then change the cluster with "carillon config apply FILE"';
-    if (this.#objection === null) this.#options.log(`Cannot store the configuration: ${text}. ${advice}`);
+  #postpone(text: string, advice: string): never {
+    if (this.#objection !== `${text}. ${advice}`) {
+      this.#options.log(`Cannot store the configuration: ${text}. ${advice}`);
+    }
     this.#objection = `${text}. ${advice}`;
     postpone({ kind: "edited-file", text, remark: `. Nothing was changed. ${advice}` });
   }

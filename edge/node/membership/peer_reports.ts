@@ -38,7 +38,9 @@ export class PeerReports implements ReportSource {
   }
 
   own(): NodeReport {
-    return reportOf(this.#reporter.status());
+    const status = this.#reporter.status();
+    const isUnrecorded = this.#node.membership?.isUnrecorded === true;
+    return { ...reportOf(status), file: { nodes: status.nodes.map(({ name }) => name), isUnrecorded } };
   }
 
   /** This node may know of the `missing` ones only through the peer that asks, so it contacts them itself. */

@@ -1,12 +1,11 @@
 /** The upgrade of a cluster that an earlier release has run from its files. */
-import { expect, spyOn, test } from "bun:test";
+import { expect, test } from "bun:test";
 import { layoutKey, objectionTo, readLayout } from "../../../edge/cluster/store/legacy/file_layout.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import { orderAt } from "../../../services/call/ordering/order_at.ts";
 import { kvService } from "../../../services/machines/command.ts";
 import { encodePut } from "../../../services/machines/kv/command.ts";
 import { encodeStep, Moves, opFence } from "../../../services/machines/kv/moves.ts";
-import { PeerReports } from "../../../edge/node/membership/peer_reports.ts";
 import { layoutOf } from "../../../edge/cluster/document/layout.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { wipe } from "../../harness/cluster.ts";
@@ -299,26 +298,50 @@ slow.test("a directory of 0.4.0 that has missed a new group does not store its f
   expect(await site.read("n3", key)).toBe("Ada");
 });
 
-slow.test("a directory of 0.4.0 keeps the only replica that its edited file drops", async () => {
-  const file = (learner: string): File => splitAt("m", {}, { acceptors: ["n1"], learners: [learner] });
-  await using site = await Site.startFromFiles(3, file("n1"), { options: () => ({ memoryMb: 128 }) });
-  const { cluster } = site;
-  await cluster.node("n1").kv.put(key, "Ada");
-  while (cluster.running("n1").view().groups.find(({ group }) => group === 2)!.trimmed === 0) {
-    for (let count = 0; count < 8; count++) await cluster.node("n1").kv.put("z", new Uint8Array(500_000));
-    for (const node of cluster.names) await cluster.node(node).components.checkpoints.makeAll();
-    await cluster.sleep(3_000);
-  }
-  // The new learner stops when it finds the log trimmed, which may be after it has answered its peers.
-  using _ = spyOn(PeerReports.prototype, "of").mockImplementation(function (this: PeerReports) {
-    return Promise.resolve(this.own());
+slow.test.each<[string, string[], string[]]>([
+  ["another node", ["n2"], []],
+  ["no node", [], []],
+  ["another node, beside an empty one", ["n2"], ["n5"]],
+])(
+  "a directory of 0.4.0 keeps the only replica, which its edited file gives to %s",
+  async (_, learners, wiped) => {
+    const file = (learners: string[]): File => splitAt("m", {}, { acceptors: ["n1"], learners });
+    await using site = await Site.startFromFiles(5, file(["n1"]), { options: () => ({ memoryMb: 128 }) });
+    const { cluster } = site;
+    await cluster.node("n1").kv.put(key, "Ada");
+    while (cluster.running("n1").view().groups.find(({ group }) => group === 2)!.trimmed === 0) {
+      for (let count = 0; count < 8; count++) await cluster.node("n1").kv.put("z", new Uint8Array(500_000));
+      for (const node of cluster.names) await cluster.node(node).components.checkpoints.makeAll();
+      await cluster.sleep(3_000);
+    }
+    await site.edit(file(learners), cluster.names, (directory) => {
+      (wiped.some((node) => cluster.directory(node) === directory) ? wipe : asOlder)(directory);
+    });
+    await cluster.sleep(15_000);
+    const add = ["groups", "add", "third", "--acceptors", "n3"];
+    await cluster.carillon("n3", [...add, "--dry-run"]);
+    expect((await cluster.carillon("n3", add)).stderr).toContain("If you have edited its learners");
+    expect(site.versionAt("n1")).toBe(0);
+    await site.edit(file(["n1"]));
+    await site.untilStored(...cluster.names);
+    expect(await site.read("n2", key)).toBe("Ada");
+  },
+);
+
+slow.test("a cluster of 0.4.0 says which node it waits for, and can remove that", async () => {
+  const file = { groups: [{ name: "main", keys: [{}], acceptors: ["n1", "n2", "n3"] }] };
+  await using site = await Site.startFromFiles(4, file);
+  const { cluster, cluster: { topology } } = site;
+  cluster.kill(...cluster.names);
+  Object.assign(cluster, {
+    topology: withMeta(parseCluster({ ...file, nodes: topology.nodes.slice(0, 3) })),
   });
-  await site.edit(file("n2"), cluster.names, asOlder);
-  await cluster.sleep(15_000);
+  await cluster.restart(["n3"], asOlder);
+  await site.edit(file, ["n1", "n2"], asOlder);
+  await cluster.sleep(10_000);
+  expect(cluster.notices.join()).toContain('node "n4" has yet to confirm the file');
   expect(site.versionAt("n1")).toBe(0);
-  await site.edit(file("n1"));
-  await site.untilStored(...cluster.names);
-  expect(await site.read("n2", key)).toBe("Ada");
+  expect(await cluster.carillon("n1", ["nodes", "remove", "n4"])).toMatchObject({ code: 0 });
 });
 
 slow.test("a node that has missed the addition of a node does not store its file", async () => {
