@@ -213,7 +213,8 @@ function silent(call: Call, { command, operands, flags }: Parsed): Call {
 
 function rethrown(remark: string): (error: unknown) => never {
   return (error) => {
-    const isSaid = !(error instanceof CarillonError) || partsOf(error).remark?.startsWith(remark);
+    // A refusal's own remark says already that nothing was changed.
+    const isSaid = !(error instanceof CarillonError) || remark === unchanged && partsOf(error).remark;
     throw isSaid ? error : extended(error as CarillonError, { remark });
   };
 }

@@ -71,7 +71,6 @@ export interface CheckpointOptions extends Partial<Pick<LedgerOptions, "machines
   readonly collectGarbage?: (() => void) | undefined;
   /** Whether history has been dropped for disk space. Compaction then proceeds as on a full disk. */
   readonly isReclaiming?: () => boolean;
-  /** As in `Circumstances`. */
   /** A release that cannot read today's checkpoints may still return to the directory, so none becomes due. */
   readonly isUnmarked?: () => boolean;
   /** False while a peer might pass a checkpoint on to such a release. */
@@ -315,12 +314,9 @@ export class Checkpoints {
   /** Checkpoints every replica whose groups have ordered anything since its last checkpoint. */
   makeAll(): Promise<void> {
     if (this.#options.isUnmarked?.()) {
-      return Promise.reject(
-        new CarillonError("joining", "Cannot write checkpoints yet: no peer is upgraded"),
-      );
+      return Promise.reject(new CarillonError("joining", "Cannot checkpoint yet: no peer is upgraded"));
     }
-    this.#round = this.#round.then(() => this.#make(() => true));
-    return this.#round;
+    return this.#round = this.#round.then(() => this.#make(() => true));
   }
 
   /** Removes the files of replicas that this node no longer has. */

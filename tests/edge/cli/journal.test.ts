@@ -53,7 +53,7 @@ test("inspect lists segments, records and groups", async () => {
   expect(code).toBe(0);
   expect(JSON.parse(stdout)).toEqual({
     directory: data,
-    format: 9,
+    format: 8,
     cluster: "test",
     node: 1,
     incarnation: 1,

@@ -1,7 +1,7 @@
 /**
  * Writes the archive of a release, with its own executable and library:
  *
- *   bun tests/upgrade/archives/write.ts DIST RELEASE
+ *   npm run archive -- DIST RELEASE
  *
  * DIST is the folder that `npm run build` makes at the release's commit. The nodes listen on ports 5884 to 5889 and 6884
  * to 6886. First add the release's new commands to `writeEra`. Then copy the newest test of this folder for it.
@@ -18,7 +18,7 @@ import { base64, call, etcd, type Json, keyed, rootToken, settled } from "./http
 import { contents, eras, everything, sites } from "./newest.ts";
 
 const [dist, release] = process.argv.slice(2);
-if (release === undefined) throw new Error("Usage: bun tests/upgrade/archives/write.ts DIST RELEASE");
+if (release === undefined) throw new Error("Usage: npm run archive -- DIST RELEASE");
 const executable = resolve(dist!, "carillon");
 for (const entry of ["mirror", "sqlite", "state-machine"]) {
   Object.assign(library, await import(resolve(dist!, `package/${entry}.js`)));
