@@ -29,7 +29,7 @@ import { LossChecker } from "../cluster/controllers/loss_checker.ts";
 import { PrefixPlacer } from "../cluster/controllers/prefix_placer.ts";
 import type { Stored } from "../cluster/document/range_layers.ts";
 import { Reconciler } from "../cluster/controllers/reconciler.ts";
-import { isListing } from "../cluster/document/refusals.ts";
+import { isInvited, isListing } from "../cluster/document/refusals.ts";
 import { withLeaseHolders } from "../cluster/changes/regions/leases.ts";
 import type { Repair } from "../cluster/controllers/repairer.ts";
 import { RestoreSteps } from "../cluster/controllers/restore_steps.ts";
@@ -346,6 +346,13 @@ export class ClusterAgent {
   /** Why the node's calls wait at the gate, or null. */
   get whyClosed(): string | null {
     return this.#first?.whyClosed ?? null;
+  }
+
+  /** The cluster gives no role to a node that it lists only as invited, so a script must be able to wait for that. */
+  get whyUnready(): string | null {
+    const own = this.#configStore?.document?.nodes.find(({ id }) => id === this.#options.resolved.self);
+    const isJoining = own !== undefined && isInvited(own);
+    return this.whyClosed ?? (isJoining ? "this node has yet to register its key with the cluster" : null);
   }
 
   /** Stores the configuration now if that is possible. Otherwise it is stored later. */

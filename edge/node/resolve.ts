@@ -91,6 +91,13 @@ export function resolveOptions(
         "correct the node's name or its directory",
     );
   }
+  if (configured.nodes.length > 1 && configured.cluster !== topology.cluster) {
+    throw new CarillonError(
+      "config",
+      `Cannot use "${options.data}": it belongs to cluster "${topology.cluster}", not "${configured.cluster}"; ` +
+        "correct cluster.name or the node's directory",
+    );
+  }
   const origins = (options.origins ?? []).map((origin) => asOrigin(origin, "the option origins"));
   const groups = topology.groups.filter(({ members }) => members.includes(own.id)).length;
   const [store, historyMs] = [storeLimits(options.store), historyMsOf(options.store)];

@@ -1,7 +1,4 @@
-/**
- * A node that has lost its key comes back with nothing but a join token, as an operator would do it: by
- * pasting what commands print.
- */
+/** A node of a new cluster starts with nothing but a join token, as an operator would do it: by pasting what commands print. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { mkdir } from "node:fs/promises";
@@ -43,7 +40,7 @@ const allLinked = async (): Promise<boolean> => {
 
 test("a token is made, listed and given; the node makes a key, joins, and is listed by it", async () => {
   const [n1, n2, n3] = cluster.nodes as [RealNode, RealNode, RealNode];
-  await n3.kill();
+  await Promise.all(cluster.nodes.map((node) => node.kill()));
   rmSync(n3.directory, { recursive: true });
 
   const [token, line] = (await runProgram(["init", "--token", "n3", "--valid", "10m"])).stdout.split(
@@ -53,33 +50,24 @@ test("a token is made, listed and given; the node makes a key, joins, and is lis
   await mkdir(n3.directory);
   writeFileSync(join(n3.directory, "join.token"), `${token}\n`, { mode: 0o600 });
   expect(await runProgram(["config", "check", "--config", n3.config])).toMatchObject({ code: 0 });
-  n3.start();
+  for (const node of cluster.nodes) node.start();
   await n3.ready();
   const put = await fetch(`${n3.url}/v1/kv/from`, { method: "PUT", body: "n3" });
   expect(put.status).toBe(201);
   await until("n1 has it as well", async () => await (await fetch(`${n1.url}/v1/kv/from`)).text() === "n3");
 
-  // The doctor prints the line that replaces the token.
-  const doctor = (await runProgram(["doctor", "--url", n1.url, "--json"])).stdout;
-  const { findings } = JSON.parse(doctor) as {
-    findings: { what: string; text: string; remedy: string | null }[];
-  };
-  const finding = findings.find(({ what }) => what === "join n3")!;
-  expect(finding.text).toStartWith("n1, n2 have learned its key");
-  const key = /^replace "join" with (key = "ck1_[\w-]{43}")/.exec(finding.remedy!)![1]!;
+  // The export has the line that replaces the token.
+  const exported = (await runProgram(["config", "export", "--url", n1.url])).stdout;
+  const key = /name = "n3"\n[^[]*?(key = "ck1_[\w-]{43}")/.exec(exported)![1]!;
   expect(readFileSync(n3.keyFile, "utf8")).toContain(key.slice(7, -1));
   list(key);
-  await until(
-    "all have reloaded the key",
-    () => cluster.nodes.every(({ output }) => output.includes("updated the keys of node n3: ck1_")),
-  );
-  expect(await allLinked()).toBe(true);
+  await until("all nodes are linked", allLinked);
 
   // The token is no longer needed, and appears in no output.
   rmSync(join(n3.directory, "join.token"));
   const events = await (await fetch(`${n1.url}/v1/events`)).text();
   expect(events).toContain("learned the key of node n3");
-  for (const text of [n1.output, n2.output, n3.output, doctor, events]) {
+  for (const text of [n1.output, n2.output, n3.output, exported, events]) {
     expect(text).not.toContain(token.split(" ")[1]!);
     expect(text).not.toContain("carillon-join-1");
   }

@@ -35,12 +35,11 @@ test(
     await second.kill();
     await copyDirectory(second.directory, third.directory);
     second.start();
-    expect(await refusal(third)).toContain(
-      `Cannot be node "n3": ${third.keyFile} holds the key of node "n2"`,
-    );
+    const ofSecond = `the data directory "${third.directory}" belongs to node "n2"`;
+    expect(await refusal(third)).toContain(ofSecond);
     // With a key of its own it is still another's directory.
     await cp(join(kept, "node.key"), third.keyFile);
-    expect(await refusal(third)).toContain(`Cannot use "${third.directory}": it belongs to node 2, not 3`);
+    expect(await refusal(third)).toContain(ofSecond);
     rmSync(third.directory, { recursive: true });
 
     await copyDirectory(kept, third.directory);

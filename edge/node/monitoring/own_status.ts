@@ -71,7 +71,7 @@ export class OwnStatus {
       withheld: withheldReplicas(node, services),
       lacksCredentials: !security.tokens.none && node.standing === "wiped" &&
         !agent.isFilled,
-      whyClosed: agent.whyClosed,
+      whyClosed: agent.whyUnready,
       wasReady: this.#wasReady,
     };
   }
