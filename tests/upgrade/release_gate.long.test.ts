@@ -75,6 +75,8 @@ for (const { version, commit } of sample(1, refused)) {
         expect(await refusalOf(n3, node)).toMatch(/before 0\.5\.0.*(Upgrade it|Stop all)/);
       }
       await write(n2, "meanwhile");
+      // Its links start before its HTTP port listens.
+      await until("n3 listens", () => fetch(`${n3.url}/livez`).then(() => true, () => false));
       expect([await ownCopy(n3, "after"), await ownCopy(n3, "meanwhile")]).toEqual([null, null]);
       expect((await statusAt(n1))!.notReady).toEqual([]);
 
