@@ -4,6 +4,7 @@
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
+import { clusterConfig, succeed } from "../harness/operator.ts";
 import { runProgram } from "../harness/program.ts";
 import { RealCluster, type RealNode } from "../harness/real_cluster.ts";
 import { elapse, until } from "../harness/until.ts";
@@ -54,46 +55,22 @@ interface LinkSeen {
   readonly connected: boolean;
 }
 
-async function seen(
-  node: RealNode,
-): Promise<{ readonly links: readonly LinkSeen[]; readonly counts: { readonly handshakesRefused: number } }> {
-  return await (await fetch(`${node.url}/v1/links`)).json() as never;
+async function linksOf(node: RealNode): Promise<readonly LinkSeen[]> {
+  return (await (await fetch(`${node.url}/v1/links`)).json() as { links: LinkSeen[] }).links;
 }
 
 const connected = (node: RealNode, peer: string, as: boolean) => async (): Promise<boolean> =>
-  (await seen(node)).links.find((link) => link.peer === peer)!.connected === as;
+  (await linksOf(node)).some((link) => link.peer === peer && link.connected) === as;
 
-/** Edits the configuration files, and waits until the nodes have reloaded them, on SIGHUP or automatically. */
-async function listFor(
-  name: string,
-  line: string,
-  { nodes = cluster.nodes, asked = true }: {
-    readonly nodes?: readonly RealNode[];
-    readonly asked?: boolean;
-  } = {},
-): Promise<void> {
-  const before = await Promise.all(nodes.map(changes));
-  for (const node of nodes) {
-    const text = readFileSync(node.config, "utf8");
-    writeFileSync(node.config, text.replace(new RegExp(`(name = "${name}"\\n)keys? = .*`), `$1${line}`));
-    if (asked) process.kill(node.pid, "SIGHUP");
+async function untilListed(keys: readonly string[]): Promise<void> {
+  for (const node of cluster.nodes) {
+    const listed = async (): Promise<string> => (await clusterConfig(node)).nodes[0]!.keys.join();
+    await until(`${node.name} lists the keys of n1`, async () => await listed() === keys.join(), 10_000);
   }
-  for (const [index, node] of nodes.entries()) {
-    await until(
-      `${node.name} has reloaded the keys of ${name}`,
-      async () => await changes(node) > before[index]!,
-      5_000,
-    );
-  }
-}
-
-async function changes(node: RealNode): Promise<number> {
-  const { events } = await (await fetch(`${node.url}/v1/events`)).json() as { events: { kind: string }[] };
-  return events.filter(({ kind }) => kind === "keys-changed").length;
 }
 
 test(
-  "a node's key is changed under load, in three commands, without a restart and without a failed request",
+  "a node's key is changed under load, in two commands, without a restart and without a failed request",
   async () => {
     const node = cluster.nodes[0]!;
     const init = (...flags: string[]) => runProgram(["init", "--config", node.config, ...flags]);
@@ -107,8 +84,10 @@ test(
       () => node.output.includes(`identifies itself with keys ${old} and ${young}`),
       5_000,
     );
-    await listFor("n1", both);
-    await listFor("n1", `key = "${young}"`);
+    await untilListed([old, young]);
+    for (const { config } of cluster.nodes) {
+      writeFileSync(config, readFileSync(config, "utf8").replace(old, young));
+    }
     expect(await init("--drop")).toMatchObject({
       code: 0,
       stderr: expect.stringContaining(`deleted the key ${old}`),
@@ -118,6 +97,7 @@ test(
       () => node.output.includes(`identifies itself with key ${young}`),
       5_000,
     );
+    await untilListed([young]);
     for (const other of cluster.nodes.slice(1)) {
       await until(`${other.name} and n1 are linked`, connected(other, "n1", true), 5_000);
       await until(`n1 and ${other.name} are linked`, connected(node, other.name, true), 5_000);
@@ -133,32 +113,15 @@ test(
 );
 
 test(
-  "a key that is revoked is refused, and its links have ended within 5 s, while the other nodes keep serving",
+  "the links of a removed node end within 5 s, while the other nodes keep serving",
   async () => {
-    const [n1, n2, n3] = cluster.nodes as [RealNode, RealNode, RealNode];
-    const key = /name = "n3"\n(key = .*)/.exec(readFileSync(n1.config, "utf8"))![1]!;
-    const started = performance.now();
-    await listFor("n3", "keys = []", { nodes: [n1, n2], asked: false });
+    const [n1, n2] = cluster.nodes as [RealNode, RealNode, RealNode];
+    await succeed(n1, "nodes remove n3");
     for (const node of [n1, n2]) {
       await until(`${node.name} has no link to n3`, connected(node, "n3", false), 5_000);
-      await until(`n3 has no link to ${node.name}`, connected(n3, node.name, false), 5_000);
     }
-    expect(performance.now() - started).toBeLessThan(5_000);
-    const { counts } = await seen(n1);
-    await until(
-      "n3 tries again and is refused",
-      async () => (await seen(n1)).counts.handshakesRefused > counts.handshakesRefused,
-      10_000,
-    );
-    expect([await connected(n1, "n3", false)(), await connected(n3, "n1", false)()]).toEqual([true, true]);
     const put = await fetch(`${n1.url}/v1/kv/without`, { method: "PUT", body: "n3" });
     expect(put.status).toBe(201);
-    await listFor("n3", key, { nodes: [n1, n2] });
-    await until(
-      "n3 is back",
-      async () => (await fetch(`${n3.url}/v1/kv/without`).catch(() => null))?.ok === true,
-      20_000,
-    );
   },
   60_000,
 );

@@ -26,7 +26,10 @@ export const nodeCommands: readonly Command[] = [
     flags: [
       config,
       { name: "rotate", help: "add a new node key, keeping the existing ones" },
-      { name: "drop", help: "delete the node's keys that the configuration file no longer lists" },
+      {
+        name: "drop",
+        help: "delete the node's old keys; without a stored configuration, those that the file does not list",
+      },
       {
         name: "token",
         value: "NODE",
