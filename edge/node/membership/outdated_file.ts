@@ -31,7 +31,8 @@ const restore = "restore the files that the cluster has last run with, and resta
 export function outdated(lastRun: string): Loss {
   return {
     text: `the cluster has last run with ${lastRun}, so this node's configuration file is not used`,
-    advice: `Give this node the file of the other nodes and restart it, or upgrade one of them. If you have edited all, ${restore}. ` +
+    advice:
+      `Give this node the file of the other nodes and restart it, or upgrade one of them. If you have edited all, ${restore}. ` +
       'Then change the cluster with "carillon config apply FILE"',
   };
 }
@@ -76,7 +77,11 @@ export async function lossBy(
 }
 
 /** A read shows that a replica which the file lists has the group's data. */
-async function unreadGroup({ groups }: Topology, { peers }: Context, options: CallOptions): Promise<Loss | null> {
+async function unreadGroup(
+  { groups }: Topology,
+  { peers }: Context,
+  options: CallOptions,
+): Promise<Loss | null> {
   for (const { id, name, learners, keys, spans } of groups) {
     if (spans.length > 0 || learners.length === 0 && keys.length === 0) continue;
     const what = (): string => `check the replicas of group "${name}"`;
@@ -86,7 +91,8 @@ async function unreadGroup({ groups }: Topology, { peers }: Context, options: Ca
       if (!(error instanceof CarillonError)) throw error;
       return {
         text: `no replica of group "${name}" has answered yet`,
-        advice: `Start its nodes. If you have edited its learners, ${restore}. If its nodes are lost, run "carillon recover"`,
+        advice:
+          `Start its nodes. If you have edited its learners, ${restore}. If its nodes are lost, run "carillon recover"`,
       };
     }
   }
