@@ -25,6 +25,7 @@ export async function twoSites(
     withMeta(parseTopology({ nodes: names.map((name) => ({ name })), groups })),
     options,
   );
+  await cluster.ready();
   await until(
     "both nodes know the command level",
     () => names.every((name) => cluster.at(name).commandLevel() >= level),

@@ -259,7 +259,9 @@ describe("when a node that has the data fails", () => {
     const late = await cluster.ask("/v1/kv/k?timeout=50ms", slowPut());
     // 408 if the node looks for late bodies, as it does four times a second, before this one is complete.
     expect([408, 504]).toContain(late.status);
-    expect([await late.json(), peers.requests]).toMatchObject([{ code: "timeout", outcome: "none" }, []]);
+    // The nodes compare their files when they found the cluster.
+    const sent = peers.requests.filter((request) => !request.endsWith("recovery.report"));
+    expect([await late.json(), sent]).toMatchObject([{ code: "timeout", outcome: "none" }, []]);
   });
 
   test("a silent node is abandoned after the deadline, and leaves time to read from the next one", async () => {

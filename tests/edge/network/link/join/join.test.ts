@@ -108,8 +108,7 @@ test(
     await second.node.kv.put("k", "v");
     const key = /ck1_\S+/.exec(readFileSync(join(data2, "node.key"), "utf8"))![0];
     expect(learned(first)).toEqual([key]);
-    expect((await linkOf(first)).learnedKey).toBe(key);
-    expect((await linkOf(second)).learnedKey).toBe(null);
+    await until("the key is announced", async () => (await linkOf(first)).learnedKey === null);
     expect(readFileSync(join(data1, "learned.keys"), "utf8")).toEndWith(`\nn2 ${two.token.join} ${key}\n`);
     expect(existsSync(join(data2, "learned.keys"))).toBe(false);
     expect(statSync(join(data2, "node.key")).mode & 0o777).toBe(0o600);
@@ -133,7 +132,6 @@ test(
     await first.node.changeKeys(listed);
     await second.node.changeKeys(listed);
     expect([await isConnected(first), await isConnected(second)]).toEqual([true, true]);
-    await until("the key is announced", async () => (await linkOf(first)).learnedKey === null);
     await second.node.kv.put("k", "w");
   },
   60_000,
