@@ -224,10 +224,10 @@ slow.test("calls for other nodes are served by those nodes", async () => {
   await using cluster: TestCluster = await startNodes({ nodes, groups }, undefined, { peers });
   const node = cluster.nodes[0]!;
   const calls = ["a", "y", "z"].map((put) => ({ put, text: put }));
-  expect([await codesOf(post(node, calls)), peers.requests]).toEqual([["ok", "ok", "ok"], [
-    "1>2 method",
-    "1>2 method",
-  ]]);
+  expect(await codesOf(post(node, calls))).toEqual(["ok", "ok", "ok"]);
+  // The nodes compare their files when they found the cluster.
+  const sent = peers.requests.filter((request) => !request.endsWith("recovery.report"));
+  expect(sent).toEqual(["1>2 method", "1>2 method"]);
   expect((await cluster.nodes[1]!.services.kv.get("z"))!.text()).toBe("z");
   const again = { method: "POST", headers: { "carillon-hop": "n2" }, body: JSON.stringify({ calls }) };
   expect(await codesOf(node.request("/v1/batch", again))).toEqual(["ok", "ok", "ok"]);
