@@ -82,6 +82,12 @@ function shapeOf(
   };
 }
 
+test("a third recover from a lost quorum", () => {
+  for (const plans of ranges) {
+    expect(plans.filter(({ wipe, loss }) => wipe ?? loss).length).toBeWithin(31, 39);
+  }
+});
+
 test("five have local groups, and nothing but a long outage of one region", () => {
   for (const plans of ranges) {
     const calm = having(plans, "local-groups", "region-outage");

@@ -31,6 +31,8 @@ const large = (names: readonly string[], without: readonly string[]): PlanOption
   with: names,
   without: [...without, ...costly.filter((name) => !names.includes(name))],
 });
+/** Layouts with shards cost several times as much, so they have a row of their own. */
+const recovery = (...names: string[]): PlanOptions => ({ with: names, without: ["shards"] });
 /** The outage begins in the first 40 % of the time, and lasts to its end. */
 const calmOutage = (...names: string[]): PlanOptions => ({
   only: [...names, "pipelines", "local-groups", "region-outage"],
@@ -72,11 +74,15 @@ const rows: readonly Row[] = [
   [2, { with: ["async", "crash"] }],
   [1, { with: ["rot"] }],
   [2, { with: ["wipe"] }],
-  [1, { with: ["region-loss"] }],
-  [1, { with: ["closed-restore"] }],
-  [1, { with: ["stalled-recovery"] }],
   [1, large(["at-step", "upgrade"], ["hosts-in-regions"])],
   [1, large(["at-step", "lost-members"], ["hosts-in-regions", "upgrade"])],
+  // Recoveries from a lost quorum fail most often, so they get a third of the seeds, with those of the free draws.
+  [11, recovery("region-loss")],
+  [4, recovery("region-loss", "key-moves")],
+  [2, recovery("region-loss", "growth")],
+  [3, recovery("closed-restore")],
+  [3, recovery("stalled-recovery")],
+  [7, { with: ["quorum-loss"] }],
   [1, large(["at-step", "shards", "region-loss"], [...unchanged, "balancing", "long-silences"])],
 ];
 
