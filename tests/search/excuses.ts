@@ -134,7 +134,7 @@ export const excuses = {
   },
   "abandoned-call": {
     covers:
-      "`in-progress`, for 4 s after a caller has stopped waiting. That call itself may find its log deleted or replaced.",
+      "`in-progress`, for 4 s after a caller has stopped waiting, or a process has ended during a call on the same key. An abandoned call itself may find its log deleted or replaced.",
     page: "reference/http.md",
     sentence: "A retry gets 409 `in-progress` while the same node is still processing the first request.",
   },

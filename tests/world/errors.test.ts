@@ -2,7 +2,8 @@
 import { expect, test } from "bun:test";
 import { CarillonError, type ErrorCode } from "../../core/errors.ts";
 import type { Millis } from "../../core/ids.ts";
-import type { Expected } from "./check/errors.ts";
+import { inProgress } from "../../services/call/idempotency/idempotency.ts";
+import type { Expected, Failure } from "./check/errors.ts";
 import { Client } from "./client.ts";
 import { drawPlan } from "./plan.ts";
 import { follow } from "./work/kit.ts";
@@ -90,4 +91,17 @@ test("an operator's error and an exception that a node survives are violations",
     await unexplained(({ operator }) => operator.at(1).components.node.orderer.report(new Error("A bug"))),
   )
     .toBe("internal");
+});
+
+test("a retry may find its first attempt running after the node that forwarded it has ended", async () => {
+  const fail = (key: string, failure: Failure): Story => ({ errors, loop }) =>
+    errors.judge({ who: "a client", calledAt: loop.queue.now, key, expects: ["reset"] }, failure);
+  const reset = fail("a", { code: "reset", message: "no response" });
+  const running = inProgress("put", "w1");
+  const other = new CarillonError("in-progress", "Cannot do it");
+
+  expect(await unexplained(reset, fail("a", running))).toBeNull();
+  expect(await unexplained(reset, fail("b", running))).toBe("in-progress");
+  expect(await unexplained(reset, fail("a", other))).toBe("in-progress");
+  expect(await unexplained(reset, wait(4_500), fail("a", running))).toBe("in-progress");
 });

@@ -33,7 +33,9 @@ export interface Attempt extends Scope {
 
 export interface Failure {
   readonly code: Code;
+  /** Only for the report. */
   readonly message: string;
+  readonly facts?: CarillonError["facts"];
 }
 
 /**
@@ -41,6 +43,7 @@ export interface Failure {
  * `haste`: the caller has waited for less than a call may take.
  * `a recovery`: one of its groups has lost writes, and the cluster has not settled since.
  * `an earlier change`: at any time, since the first attempt of a resend may be of any age.
+ * `a forwarded attempt`: a process has ended during a call on the same key, which it may have passed to another node.
  */
 type Explanation =
   | Exclude<Cause, "a disturbance">
@@ -50,7 +53,8 @@ type Explanation =
   | "haste"
   | "lost writes"
   | "a recovery"
-  | "an earlier change";
+  | "an earlier change"
+  | "a forwarded attempt";
 type Table = Partial<Record<Code, readonly Explanation[]>>;
 
 const excuseOf: Readonly<Record<Explanation, ExcuseName>> = {
@@ -77,6 +81,7 @@ const excuseOf: Readonly<Record<Explanation, ExcuseName>> = {
   "few idempotency keys": "late-resend",
   "an earlier change": "resend-after-move",
   "an abandoned call": "abandoned-call",
+  "a forwarded attempt": "abandoned-call",
 };
 
 /** What can keep a group from deciding for a moment, or a replica from following it. */
@@ -193,6 +198,8 @@ export function isExpected(expects: Expected, { code, message }: Failure): boole
 export class Errors {
   readonly causes: Causes;
   readonly #world: World;
+  /** When a call on each key was last reset. Calls that have no single key share one entry. */
+  readonly #resetAt = new Map<string | undefined, Millis>();
 
   constructor(world: World) {
     this.#world = world;
@@ -203,6 +210,7 @@ export class Errors {
   judge(attempt: Attempt, failure: Failure): void {
     const isExplained = isExpected(attempt.expects ?? [], failure) || this.#explain(attempt, failure);
     if (["timeout", "patience", "cancelled"].includes(failure.code)) this.causes.abandoned();
+    if (failure.code === "reset") this.#resetAt.set(attempt.key, this.#world.loop.queue.now);
     if (isExplained) return;
     const { loop } = this.#world;
     const { who, calledAt, kind = "call" } = attempt;
@@ -251,12 +259,15 @@ export class Errors {
     return find();
   }
 
-  #fitting(attempt: Attempt, { code, message }: Failure): readonly Explanation[] {
+  #fitting(attempt: Attempt, { code, message, facts }: Failure): readonly Explanation[] {
     const { kind = "call" } = attempt;
     const table: Table = explanations[kind];
     if (kind === "established stream" && unknownYet.test(message)) return [...table[code] ?? [], "a restart"];
     if (!kind.endsWith("call")) return table[code] ?? [];
     if (refusedResend.test(message)) return lostRecords;
+    if (code === "in-progress" && facts?.["idempotencyKey"] !== undefined) {
+      return [...table[code] ?? [], "a forwarded attempt"];
+    }
     const isBlocked = message.includes(blocked) && this.#mayBeBlocked(attempt, message);
     const special = isBlocked ? slowness : byMessage.find(([pattern]) => pattern.test(message))?.[1];
     return [...table[code] ?? [], ...special ?? []];
@@ -310,6 +321,8 @@ export class Errors {
         return isRecent(explanation) && availability.meetsChange(scope);
       case "a restart":
         return isRecent(explanation, scope.nodes);
+      case "a forwarded attempt":
+        return calledAt <= (this.#resetAt.get(attempt.key) ?? -Infinity) + lingerMs;
       case "an earlier change":
         return causes.lastAt("a change") > -Infinity;
       case "a cut to the clients":
