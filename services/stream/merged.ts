@@ -32,7 +32,7 @@ import { type Filter, type Notice, type Positioned, Source, type StartPoint } fr
 export interface MergedOptions {
   readonly after?: Version | "start";
   readonly signal?: AbortSignal;
-  /** Called immediately with a position to resume from, in case the caller stops before the first event. */
+  /** Called before the first event with a position to resume from, in case the caller stops before that event. */
   readonly onBegin?: (position: Version) => void;
 }
 
@@ -109,6 +109,8 @@ class Merged<E extends Positioned> implements Subscriber {
   readonly #merging: Merging<E>;
   readonly #feed: Feed<E | Notice>;
   readonly #onBegin: (position: Version) => void;
+  /** The stream begins now, and has yet to report where that is. */
+  #isUnplaced = false;
   /** The stream's own source, or else the shared one. Both are null before it starts. */
   #own: Source<E> | null = null;
   #shared: Shared<E> | null = null;
@@ -169,8 +171,20 @@ class Merged<E extends Positioned> implements Subscriber {
       const stop = this.#context.lagPoll.listen(this.#feed.guard(() => this.#checkLag(onLag)));
       this.#unlisten = [...this.#unlisten, stop];
     }
-    this.#onBegin(formatPosition(this.#floor));
+    if (after === "now") {
+      this.#isUnplaced = true;
+      const source = this.#shared?.source ?? this.#own!;
+      source.whenPlaced((position) => this.#place(position, source.filter));
+    } else this.#onBegin(formatPosition(this.#floor));
     return this.#feed;
+  }
+
+  /** Reports where a stream from now begins. Only its source can tell, since the replicas may have applied less. */
+  #place(position: Position, filter?: Filter<E>): void {
+    if (!this.#isUnplaced) return;
+    this.#isUnplaced = false;
+    this.#reported = this.#floor = latest(this.#floor, position);
+    this.#onBegin(formatPosition(filter?.resumeFrom?.(this.#floor) ?? this.#floor));
   }
 
   advance(position: Position): void {
@@ -181,11 +195,7 @@ class Merged<E extends Positioned> implements Subscriber {
     if (this.#droppedAfter === null) this.#ask(this.#shared?.source ?? this.#own!);
   }
 
-  /**
-   * "Now" is a separate position in each group. A reader may resume from `caught-up` without having received
-   * anything, and must miss nothing. So this returns the earliest of those positions, even if some commands
-   * are then delivered twice.
-   */
+  /** A position that "now" has passed in all groups. A stream begins there if its source ends before it is placed. */
   #behindNow(groups: readonly GroupId[]): Position {
     const positions = groups.map((id) => this.#context.replicas.messages(id).replica.applied);
     return positions.reduce((least, position) => comparePositions(position, least) < 0 ? position : least);
@@ -427,6 +437,8 @@ class Merged<E extends Positioned> implements Subscriber {
   /** Continues with a source that begins where the journal does. Its filter recalls the events before that. */
   #cross(upTo: Position): void {
     MARK: mark?.("deliveries: cross a trimmed part of the journal");
+    this.#place(start);
+    if (this.#stopped) return;
     const { groups, filter } = this.#merging;
     const [own, shared] = [this.#own, this.#shared];
     const after = latest(this.#passed, own?.filter.isEmpty ? own.position ?? start : start);
@@ -465,6 +477,7 @@ class Merged<E extends Positioned> implements Subscriber {
     this.#cancelConfirm();
     this.#own?.close();
     this.#shared?.leave(this);
+    this.#place(start);
   }
 }
 

@@ -4,7 +4,7 @@
  */
 import type { Delivery } from "../../core/effects.ts";
 import type { GroupId } from "../../core/ids.ts";
-import { commandPosition, comparePositions, type Position } from "../../core/position.ts";
+import { before, commandPosition, comparePositions, type Position } from "../../core/position.ts";
 import { groupName } from "../../core/topology.ts";
 import type { DeliveryEvent, Version } from "../api.ts";
 import type { Subscription } from "../replica/orderer.ts";
@@ -85,6 +85,7 @@ export class Source<E extends Positioned> {
   #asked: number;
   /** Every relevant command up to this position has been delivered; null while that is unknown. */
   #position: Position | null;
+  readonly #onPlaced: ((position: Position) => void)[] = [];
   #follows = false;
   #cancelWatch = () => {};
   /** How long the filter has been blocked, at least. */
@@ -122,6 +123,12 @@ export class Source<E extends Positioned> {
   /** Whether every available command has been delivered, or will be in this tick. */
   get isCaughtUp(): boolean {
     return this.#asked > 0;
+  }
+
+  /** Calls back once the position is known, and before any later command is delivered. */
+  whenPlaced(placed: (position: Position) => void): void {
+    if (this.#position === null) this.#onPlaced.push(placed);
+    else placed(this.#position);
   }
 
   take(): E | null {
@@ -179,12 +186,17 @@ export class Source<E extends Positioned> {
 
   #reach(position: Position): void {
     if (this.#position === null || comparePositions(position, this.#position) > 0) this.#position = position;
+    for (const placed of this.#onPlaced.splice(0)) placed(position);
   }
 
   #pass(delivery: Delivery): void {
     const { group, entry, from, to } = delivery;
+    const { order } = this.#context.orderer.topology;
+    // The core confirms "now" only after the deliveries of its tick.
+    if (this.#position === null) this.#reach(before(commandPosition(order, group, entry, from)));
+    if (this.#closed) return;
     this.#asked -= to - from;
-    this.#position = commandPosition(this.#context.orderer.topology.order, group, entry, to - 1);
+    this.#position = commandPosition(order, group, entry, to - 1);
     this.filter.pass(delivery);
     this.#sink.wake();
     this.#more();

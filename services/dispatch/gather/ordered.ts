@@ -317,10 +317,10 @@ function served<E extends Event>(
   sizeOf: (event: E) => number,
 ): Served<GroupReply<E>, Version> {
   const { after, takesStalls } = request;
-  let begun: Version | null = null;
-  const feed = open(after === undefined ? { onBegin: (position) => begun = position } : { after });
+  const begun = Promise.withResolvers<Version>();
+  const feed = open(after === undefined ? { onBegin: begun.resolve } : { after });
   async function* items(): AsyncGenerator<GroupReply<E>> {
-    if (begun !== null) yield { kind: "begun", position: begun };
+    if (after === undefined && !feed.hasEnded) yield { kind: "begun", position: await begun.promise };
     let mayBeginLater = after === "start";
     const listOf = (items: GroupItem<E>[]): GroupItem<E>[] => {
       if (!mayBeginLater || items.every(({ kind }) => kind === "stalled")) return items;

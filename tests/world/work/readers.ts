@@ -168,11 +168,7 @@ export class Readers implements Users {
       const options = subject === "tail" || reading.from === null
         ? { signal }
         : { signal, after: reading.upTo };
-      const onBegin = (position: string): void => {
-        // With a spanning group, this is the earliest "now" of the groups. Only a resumed stream begins right after it.
-        if (world.plan.topology.groups.some(({ spans }) => spans.length > 0)) reading.upTo = position;
-        else this.#pass(reading, position);
-      };
+      const onBegin = (position: string): void => this.#pass(reading, position);
       const open = (api: Api): AsyncIterable<LogRecord | Change | DeliveryEvent> =>
         subject === "tail"
           ? api.log(log).tail({ signal, from: reading.places.size })
