@@ -89,6 +89,8 @@ export class Decider implements TxnDecider {
       const { machine, replica } = this.#participants.get(group)!;
       // This takes precedence over failed checks: had that replica been first, it would not have evaluated them.
       if (keyed !== null && replica.idempotency.find(keyed, position).length > 0) return { kind: "repeated" };
+      // Each group has its own horizon. That replica will pass over the command, and report the refusal.
+      if (keyed !== null && replica.idempotency.refusal(keyed, position) !== null) return { kind: "stale" };
       const part = operations.filter((operation) => operation.group === group);
       // It cannot be parked, so its proposer has to try again.
       const { parking } = replica;
