@@ -9,12 +9,14 @@ import { peerCall } from "../../call/peers/operations.ts";
 import { followingRedirects, keysMoving } from "../../call/peers/redirects.ts";
 import { measureUsage, regionOfUsage } from "../../call/quotas/measure.ts";
 import { parsePattern } from "../../call/quotas/rules.ts";
+import { readable } from "../../call/reads/blocked.ts";
 import { ready } from "../../call/ready.ts";
 import { areShards } from "../../erasure/residency.ts";
 import { stepwise } from "../../call/pacing/stepwise.ts";
 import { haveLeft, owns } from "../../kv/owner.ts";
 import { type Share, sharesOf } from "../../kv/shares.ts";
 import { parseRange, prefixEnd } from "../../machines/keys.ts";
+import { logsClaim, rangeClaim } from "../../machines/parking/claims.ts";
 import { binaryText, textBinary } from "../../memory/text.ts";
 import { headOf } from "../../operations/tenants.ts";
 import {
@@ -200,11 +202,17 @@ const prefixCall = peerCall(
     { group, prefix, shares, moves, withLogs, isLocal }: Asked,
     options,
   ) => {
-    const consistency = isLocal ? "local" : "linearizable";
+    const reading = { ...options, consistency: isLocal ? "local" : "linearizable" } as const;
+    const claims = [
+      rangeClaim({ from: prefix, to: prefixEnd(prefix) }),
+      ...withLogs ? [logsClaim(prefix)] : [],
+    ];
     for (
       const replica of new Set([context.replicas.kv(group).replica, context.replicas.log(group).replica])
     ) {
-      await ready(context, replica, { ...options, consistency }, measuring);
+      await ready(context, replica, reading, measuring);
+      // A multi-group command is acknowledged before it is executed.
+      for (const claim of claims) await readable(context, replica, claim, reading, measuring);
     }
     const amounts = await measureUsage(context, group, prefix, withLogs, pausing(context, options));
     if (!owns(context, group, shares) || haveLeft(context, group, shares)) throw keysMoving(measuring());

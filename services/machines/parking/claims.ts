@@ -40,6 +40,11 @@ export function logClaim(name: string, writes: boolean = false): Claim {
   return { from: `l${name}`, to: null, writes };
 }
 
+/** For a read of all logs with this prefix. */
+export function logsClaim(prefix: string): Claim {
+  return { from: `l${prefix}`, to: `l${prefix}\xff`, writes: false };
+}
+
 /** For a write that neither deletes nor moves the log. */
 export function logUpdateClaim(name: string): Claim {
   return { from: `l${name}`, to: null, writes: true, adds: 0 };

@@ -3,8 +3,9 @@ import { expect, spyOn, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
-import type { Carillon, Largest } from "../../../mod.ts";
+import type { Carillon, Largest, Usage } from "../../../mod.ts";
 import { keysPerStep } from "../../../services/call/quotas/measure.ts";
+import { parkingService } from "../../../services/machines/command.ts";
 import { nodesIn } from "../../edge/cluster/regional.ts";
 import { Cluster } from "../../harness/cluster.ts";
 
@@ -148,4 +149,39 @@ test("a long walk ends when its caller leaves", async () => {
     },
   );
   expect(await codeOf(cluster.node(1).usage("t/", { signal: stop.signal }))).toBe("cancelled");
+});
+
+test("usage includes a multi-group write that is acknowledged, and still parked", async () => {
+  const groups = [{ name: "a", keys: [{ to: "m" }] }, { name: "z", keys: [{ from: "m" }] }];
+  const nodes = [{ name: "n1" }, { name: "n2" }, { name: "n3" }];
+  await using cluster = await Cluster.start(withMeta(parseTopology({ nodes, groups })), {
+    delayMs: () => 20,
+  });
+  await cluster.settled();
+  const node = cluster.node(1);
+  for (const group of ["a", "z"]) await node.log(`log/${group}`).create({ group });
+  // No decision is logged until `release`.
+  const held: (() => void)[] = [];
+  for (const id of cluster.ids) {
+    const { orderer } = cluster.at(id).context;
+    const propose = orderer.propose.bind(orderer);
+    spyOn(orderer, "propose").mockImplementation((group, bytes, ...rest) =>
+      bytes[0] === parkingService
+        ? void held.push(() => propose(group, bytes, ...rest))
+        : propose(group, bytes, ...rest)
+    );
+  }
+  const measured = async (prefix: string): Promise<Usage> => {
+    const usage = node.usage(prefix);
+    await cluster.sleep(300);
+    for (const release of held.splice(0)) release();
+    return await usage;
+  };
+
+  await node.txn().put("a/1", "").put("z/1", "").commit();
+  expect(await node.usage("a/", { local: true })).toMatchObject({ keys: 0 });
+  expect(await measured("a/")).toMatchObject({ keys: 1 });
+
+  await node.append(["log/a", "log/z"], ["x".repeat(1_000)]);
+  expect((await measured("log/")).bytes).toBeGreaterThan(2_000);
 });
