@@ -2,6 +2,7 @@
 import type { Micros, Millis } from "../../../core/ids.ts";
 import { parsePosition } from "../../../core/position.ts";
 import type { JobState } from "../../../services/api.ts";
+import { lastBefore } from "../../../services/call/time.ts";
 import { timeOfMajor } from "../../../services/machines/log/time.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Reply } from "../client.ts";
@@ -10,11 +11,13 @@ import {
   delivered,
   findJobViolation,
   type JobEvent,
+  leapt,
   missed,
   settled,
   type Span,
   type Step,
 } from "./job_model.ts";
+import { observeLeaps } from "./leaps.ts";
 import { observeDeliveries } from "./takes.ts";
 
 /** Null stands for every job of the consumer. A job's text is unique, and unlike its offset, known before its append. */
@@ -63,6 +66,14 @@ export class JobHistory {
       if (this.#deliveries.has(name)) return;
       const times = { appliedAt: world.loop.queue.now, answeredAt: Number.MAX_VALUE };
       this.#deliveries.set(name, { consumer, offset, lease, tries, ...times, isReceived: false });
+    });
+    observeLeaps((leap) => {
+      const { now } = world.loop.queue;
+      const what = `a leap of ${Math.ceil((leap.to - leap.from) / 1_000)} ms`;
+      // The replica may take this long to reach the leap.
+      const answeredAt = now + (lastBefore(leap) - leap.from) / 1_000;
+      const event = { what, calledAt: now, answeredAt, step: leapt(leap) };
+      for (const consumer of leasesMs.keys()) this.#add([consumer, null], event);
     });
   }
 

@@ -1,5 +1,6 @@
 /** The model of a job accepts what concurrency explains, and nothing else. */
 import { expect, test } from "bun:test";
+import type { JobInfo } from "../../../services/api.ts";
 import { timeOfMajor } from "../../../services/machines/log/time.ts";
 import * as model from "./job_model.ts";
 
@@ -35,4 +36,20 @@ test("a listing may miss only a job that changes meanwhile", () => {
   const missedSince = (calledAt: number) => event(model.missed(undefined, calledAt, now), 9, 9);
   expect(fits(plain, delivery, missedSince(4))).toBe(true);
   expect(fits(plain, delivery, missedSince(7))).toBe(false);
+});
+
+test("a delay is extended by at most the leaps that occur while it runs", () => {
+  const leapFrom = (from: number, at: number): model.JobEvent =>
+    event(model.leapt({ from, to: from + 1_035_000 }), at, at);
+  const listedLate = (ms: number): model.JobEvent => {
+    const info = { state: "delayed", tries: 0, dueAtMs: now[0] + 1_000 + ms } as JobInfo;
+    return event(model.listed(info, now, [0, 0]), 8, 9);
+  };
+  expect(fits(delayed, listedLate(1_035))).toBe(false);
+  expect(fits(delayed, leapFrom(lease, 3), listedLate(0))).toBe(true);
+  expect(fits(delayed, leapFrom(lease, 3), listedLate(1_035))).toBe(true);
+  expect(fits(delayed, leapFrom(lease, 3), listedLate(1_040))).toBe(false);
+  expect(fits(delayed, leapFrom(lease, 3), listedLate(-5))).toBe(false);
+  expect(fits(delayed, leapFrom(lease, -1), listedLate(1_035))).toBe(false);
+  expect(fits(delayed, leapFrom(lease + 2_000_000, 3), listedLate(1_035))).toBe(false);
 });

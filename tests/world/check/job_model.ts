@@ -3,6 +3,7 @@
  * its call and its response. Times are those of positions, in Unix milliseconds, so no clock has to be right.
  */
 import type { Micros, Millis } from "../../../core/ids.ts";
+import type { Leap } from "../../../core/timekeeper.ts";
 import type { JobInfo, JobState } from "../../../services/api.ts";
 import { timeOfMajor } from "../../../services/machines/log/time.ts";
 
@@ -95,6 +96,14 @@ export function changed(change: Change, at: Span): Step {
     if (!statesOf(job, at).some((state) => allows(change, state))) return [];
     return [change === "cancel" ? ended : change === "replay" ? queued : { ...job, due: null }];
   };
+}
+
+/** A node's time has leapt. If it coordinates the group, it extends what is still running by the skipped time. */
+export function leapt({ from, to }: Pick<Leap, "from" | "to">): Step {
+  return (job) =>
+    job.due === null || job.due[1] < timeOfMajor(from)
+      ? [job]
+      : [{ ...job, due: [job.due[0], job.due[1] + Math.ceil((to - from) / 1_000)] }];
 }
 
 /** A replay of all dead letters. */
