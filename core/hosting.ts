@@ -147,7 +147,9 @@ export class Hosting {
     if (acceptors.includes(self)) return true;
     // Until a quorum of the new acceptors has the log, this node may hold one of the few copies of its end.
     const isChanging = !isSettled || epoch < (groupById(topology, id).epoch?.number ?? 0);
-    return isChanging && log.last > log.trimmed;
+    // Without a coordinator, it may hold the only copy. The part that a wiped node has fetched would then pass for the whole log.
+    const isStopped = this.#parts.directory.ballotOf(id) === 0;
+    return (isChanging || isStopped) && log.last > log.trimmed;
   }
 
   #leave({ id, epochs, log, acceptor, learner, trimmer, restart, rejoins }: Group): void {

@@ -1,6 +1,7 @@
 /** A group loses its only replica while a node that has just lost its role still hosts the end of the log. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
+import type { GroupView } from "../../../core/view.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster, wipe } from "../../harness/cluster.ts";
 import { reaching } from "../../harness/marks.ts";
@@ -80,3 +81,61 @@ slow.test(
       }),
   ),
 );
+
+const keys = 200;
+
+/** Returns shortly before n2 drops its replica of `own`. Its log is whole, and n3 needs longer than that to fetch it. */
+async function startLeaving(): Promise<Cluster> {
+  const topology = parseTopology({
+    nodes: ["n1", "n2", "n3"].map((name) => ({ name })),
+    groups: [
+      { name: "wide", keys: [{ to: "m" }] },
+      { name: "own", acceptors: ["n3"], learners: ["n2", "n3"], keys: [{ from: "m" }] },
+    ],
+  });
+  const cluster = await Cluster.start(withMeta(topology), {
+    delayMs: () => 20,
+    durability: "sync",
+    segmentBytes: 1 << 18,
+    limits: { fetchBytes: 1_024 },
+  });
+  await cluster.settled();
+  for (let key = 0; key < keys; key++) await cluster.node("n3").kv.put(`z${key}`, "x".repeat(500));
+  await cluster.carillon("n1", "groups set own --acceptors n3 --learners n3".split(" "));
+  await cluster.sleep(1_400);
+  return cluster;
+}
+
+function logAt(cluster: Cluster, node: string): GroupView | undefined {
+  return cluster.running(node).view().groups.find(({ group }) => group === 2);
+}
+
+for (const restarted of [null, "n2", "n3"]) {
+  slow.test(`a former replica keeps the last copy while a wiped node fetches it, and ${restarted ?? "no node"} restarts`, async () => {
+    await using cluster = await startLeaving();
+    await cluster.restart(["n3"], wipe);
+    await until(
+      "n2 has dropped its replica",
+      () => cluster.at("n2").replicas.every(({ home }) => home !== 2),
+    );
+    expect(logAt(cluster, "n3")!.last).toBeWithin(1, keys);
+    if (restarted !== null) await cluster.restart([restarted], () => cluster.sleep(3_000));
+    await cluster.sleep(10_000);
+
+    expect((await cluster.carillon("n1", ["recover"])).stderr).toContain("recover --lose n3 --url");
+    expect(await cluster.carillon("n1", "recover --lose n3".split(" "))).toMatchObject({ code: 0 });
+    expect(await cluster.node("n1").kv.count({ prefix: "z" })).toMatchObject({ count: keys });
+    await until("n2 has left the group", () => logAt(cluster, "n2") === undefined);
+  });
+}
+
+slow.test("the log that a former replica keeps does not prevent a give-up, and is then dropped", async () => {
+  await using cluster = await startLeaving();
+  cluster.kill("n3");
+  await cluster.sleep(5_000);
+  const command = "recover --lose n3 --give-up own";
+  expect((await cluster.carillon("n1", ["recover"])).stderr).toContain(command);
+  expect(await cluster.carillon("n1", command.split(" "))).toMatchObject({ code: 0 });
+  expect((await cluster.node("n2").kv.put("z", "new")).ok).toBe(true);
+  await until("n2 has left the group", () => logAt(cluster, "n2") === undefined);
+});

@@ -40,23 +40,11 @@ export async function useClosedData(world: World, node: NodeId, isOver: () => bo
       if ("restoring" in facts) coverage.add("recoveries: calls for closed data");
       isRight = code !== "not-found";
     }
-    demand(
-      isRight,
-      "closed-data",
-      () => `${name} at n${node} misses data of the backup${causeAt(world, node)}`,
-    );
+    demand(isRight, "closed-data", () => `${name} at n${node} misses data of the backup`);
   };
   for (let turn = node; !isOver(); turn++) {
     // Calls overlap, so that some are waiting at every step of the recovery.
     use(calls[turn % calls.length]!).catch((error) => loop.fail(error));
     await loop.sleep(thinkMs);
   }
-}
-
-/** Tells a recovery from the outdated copy of a former replica from a closed group that serves calls. */
-function causeAt({ plan, operator }: World, node: NodeId): string {
-  const [before, now] = [plan.topology, operator.at(node).components.topology]
-    .map(({ groups }) => groups.find(({ name }) => name === plan.wipe!.region));
-  const hasDropped = before?.learners.some((learner) => now?.learners.includes(learner) === false);
-  return hasDropped && now?.restoring === undefined ? "; its group has dropped replicas, and is open" : "";
 }
