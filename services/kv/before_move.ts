@@ -3,11 +3,12 @@
  * replaced. If no former owner made one, the entry is the one that arrived.
  */
 import { comparePositions, type Position } from "../../core/position.ts";
-import { hasGroup } from "../../core/topology.ts";
+import { hasGroup, nextGroupOf } from "../../core/topology.ts";
 import type { CallOptions } from "../api.ts";
 import type { KeySpan, Replaced, Replacement } from "../call/anywhere.ts";
 import { executed } from "../call/reads/blocked.ts";
 import type { Context } from "../call/context.ts";
+import { polled } from "../call/pacing/polled.ts";
 import { passed } from "../call/ready.ts";
 import type { Arrival } from "../machines/kv/arrivals.ts";
 import { compactedError } from "../machines/kv/historical_entries.ts";
@@ -62,6 +63,18 @@ export async function firstChange(
   return await firstChange(context, machine, { ...lookup, after: arrival.at }, options);
 }
 
+/** A replica may be ahead of this node's configuration. A former owner that is missing from it would pass for a removed one. */
+export async function untilSourcesKnown(
+  context: Context,
+  arrivals: readonly Arrival[],
+  what: () => string,
+  options: CallOptions,
+): Promise<void> {
+  const newest = arrivals.reduce((id, { source }) => Math.max(id, source ?? 0), 0);
+  const isKnown = (): boolean => newest < nextGroupOf(context.orderer.topology);
+  if (!isKnown()) await polled(context, what, options, isKnown);
+}
+
 function firstChangeIn({ history }: KvMachine, key: string, after: Position): Replacement | null {
   const found = history.changes.find(key, after);
   return found &&
@@ -74,10 +87,12 @@ function firstArrival({ moves, history }: KvMachine, { key, after }: Lookup): Ar
 
 async function replacedBefore(
   context: Context,
-  { source: group, at: until }: Arrival,
+  arrival: Arrival,
   lookup: Lookup,
   options: CallOptions,
 ): Promise<Replaced> {
+  const { source: group, at: until } = arrival;
+  await untilSourcesKnown(context, [arrival], readingBeforeMove, options);
   if (group === null || !hasGroup(context.orderer.topology, group)) {
     throw compactedError(lookup.after, until, true);
   }

@@ -14,6 +14,7 @@ import type { Context } from "../../call/context.ts";
 import { peerCall } from "../../call/peers/operations.ts";
 import { keysMoving } from "../../call/peers/redirects.ts";
 import { passed } from "../../call/ready.ts";
+import { untilSourcesKnown } from "../../kv/before_move.ts";
 import { readingBeforeMoves } from "../../kv/moved_past.ts";
 import { OwnedKeys, partsAmong } from "../../kv/owned_keys.ts";
 import { haveLeft } from "../../kv/owner.ts";
@@ -56,6 +57,7 @@ export async function formerOwners(
     const calling = { what, options, avoidsLag: true };
     const arrivals = (await context.peers.call(arrivalsCall, [group], asked, calling))
       .flatMap((arrival) => partsAmong(ranges, arrival).map((range) => ({ ...arrival, ...range })));
+    await untilSourcesKnown(context, arrivals, what, options);
     for (const { source, at } of arrivals) {
       if (source === null || !hasGroup(context.orderer.topology, source)) throw notFollowed(at);
       moves.push({ target: group, at });
@@ -89,6 +91,7 @@ export async function formerParts(
 ): Promise<FormerPart[]> {
   const traced: (readonly Arrival[])[] = [];
   for (let round = arrivals; round.length > 0;) {
+    await untilSourcesKnown(context, round, readingBeforeMoves, options);
     const lost = round.findLast(({ source }) =>
       source === null || !hasGroup(context.orderer.topology, source)
     );
