@@ -49,3 +49,21 @@ slow.test("recover does not take a running node's failure to respond for a lost 
   expect((await recovering).stderr).toContain("Cannot recover yet: n5 was running a moment ago");
   expect((await cluster.carillon(survivor!, ["recover"])).stderr).toContain("recover --lose n5,n6");
 });
+
+slow.test("recover does not advise the loss of a node that connects while it waits for another", async () => {
+  await using cluster = await Cluster.start(regionalTopology(1), {
+    durability: "sync",
+    segmentBytes: 1 << 18,
+  });
+  await cluster.settled();
+  // It neither responds nor refuses the connection, so the command waits for it.
+  cluster.pause("n3");
+  await cluster.stop("n2");
+  await cluster.sleep(6_000);
+  const recovering = cluster.carillon("n1", ["recover"]);
+  await cluster.sleep(300);
+  await cluster.open("n2");
+  const { stderr } = await recovering;
+  expect(stderr).not.toContain("--lose");
+  expect(stderr).toContain("Diagnosis: lost-minority");
+});

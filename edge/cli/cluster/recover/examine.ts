@@ -41,7 +41,10 @@ export async function examine(
       (stopped === undefined ? null : stoppedResponding(stopped));
     // A node that has just started is silent until its links are up, and a recovery would remove it.
     const isStarting = running.some((name) => !seen.has(name));
-    if (!isStarting && (objection === null || call.clock.mono() >= end)) {
+    // Waiting for the silent nodes takes seconds, in which one of them may have connected.
+    const now = silent.length === 0 ? evidence.missing : await node.admin.recoveryStatus(timeoutOf(call));
+    const hasReturned = silent.some((name) => !now.silent.includes(name));
+    if (!isStarting && (objection === null && !hasReturned || call.clock.mono() >= end)) {
       return { ...evidence, running, objection };
     }
     for (const name of running) seen.add(name);
