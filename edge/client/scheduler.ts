@@ -575,6 +575,7 @@ export class Scheduler {
   #overloaded(now: number): CarillonError {
     if (this.#refusal === null || now > this.#refusal.until) {
       const error = errorFrom("overloaded", {
+        kind: "client-busy",
         action: "send this request in time",
         text: `${this.#pending.size} calls of this client are waiting for the cluster`,
         remark: "; nothing was sent, so reduce the load, or retry later",

@@ -191,7 +191,7 @@ export class ClusterControl {
   ): Promise<ClusterConfig> {
     const homes = await this.#options.homesOf?.(selection);
     if ("name" in selection && homes?.length === 0) {
-      refuse(`there is no log ${quote(selection.name)}`, "log ls");
+      refuse(`there is no log ${quote(selection.name)}`, "log ls", { kind: "unknown-log" });
     }
     return await this.change(
       (document) => {

@@ -503,17 +503,13 @@ export class LocalNode implements LocalCarillon, Extensions {
   }
 
   #newApp(access: Access, more: HttpOptions = {}): App {
-    const { onNotice } = this.#options;
     return createApp(access, {
       ...more,
       origins: this.#resolved.origins,
       denoKv: this.#options.denoKv ?? true,
       ...this.#shared,
       onCut: (path) => this.#events.tell({ kind: "slow-reader", path }),
-      report: (error, route) =>
-        onNotice?.(
-          `Cannot serve ${route}: ${error instanceof Error ? error.stack ?? error.message : String(error)}`,
-        ),
+      report: (error, route) => this.#node.orderer.report(error, `serve ${route}`),
     });
   }
 

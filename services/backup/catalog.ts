@@ -8,7 +8,7 @@ import { ready } from "../call/ready.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { BackupOptions } from "./backup.ts";
 import type { MovingEntries } from "./copies.ts";
-import { partialAdvice, what } from "./errors.ts";
+import { incomplete, partialAdvice, what } from "./errors.ts";
 import { listedIn, type ListedLogs } from "./logs.ts";
 import { reach } from "./reach.ts";
 import type { GroupView } from "./view.ts";
@@ -59,11 +59,8 @@ export async function confirmGroups(
   );
   if (absence !== null) {
     if (partial) return false;
-    throw new CarillonError(
-      "no-quorum",
-      `Cannot make a whole backup: the configuration group, which lists the ${listed}, does not respond; ${partialAdvice}`,
-      { retryable: true, facts: { partial: true } },
-    );
+    const text = `the configuration group, which lists the ${listed}, does not respond`;
+    throw incomplete("no-quorum", { kind: "backup-waits", text });
   }
   try {
     // The topology follows that replica late, for example after a restart. Keys may have moved to a group that it lacks.

@@ -1,6 +1,6 @@
 /** Why a backup fails. */
-import { CarillonError } from "../../core/errors.ts";
-import { extended } from "../../core/reasons.ts";
+import { CarillonError, type ErrorCode } from "../../core/errors.ts";
+import { errorFrom, extended, type Parts } from "../../core/reasons.ts";
 import type { Undecided } from "./missing.ts";
 import type { Absence } from "./reach.ts";
 
@@ -24,20 +24,24 @@ export function unavailable(absences: readonly Absence[], hasRest: boolean): Car
   const why = `${who} ${groups.map((name) => `"${name}"`).join(", ")} ${has} ${
     down.length > 0 ? "no quorum" : "not responded in time"
   }`;
-  return new CarillonError(
-    down.length > 0 ? "no-quorum" : "timeout",
-    hasRest ? `Cannot make a whole backup: ${why}; ${partialAdvice}` : `Cannot make a backup: ${why}`,
-    { retryable: true, facts: { groups, ...hasRest && { partial: true } } },
-  );
+  const [code, reason] = [down.length > 0 ? "no-quorum" : "timeout", {
+    kind: "unsaved-group",
+    text: why,
+  }] as const;
+  return hasRest
+    ? incomplete(code, reason, { groups })
+    : errorFrom(code, { ...reason, action: what() }, { retryable: true, facts: { groups } });
 }
 
 export function awaitingVotes({ by }: Undecided): CarillonError {
-  const groups = by.map((name) => `group "${name}"`).join(" and ");
-  return new CarillonError(
-    "no-quorum",
-    `Cannot make a whole backup: a command waits for the vote of ${groups}; ${partialAdvice}`,
-    { retryable: true, facts: { groups: by, partial: true } },
-  );
+  const text = `a command waits for the vote of ${by.map((name) => `group "${name}"`).join(" and ")}`;
+  return incomplete("no-quorum", { kind: "backup-waits", text }, { groups: by });
+}
+
+/** A partial backup may still succeed. */
+export function incomplete(code: ErrorCode, reason: Parts, facts: object = {}): CarillonError {
+  const parts = { ...reason, action: "make a whole backup", remark: `; ${partialAdvice}` };
+  return errorFrom(code, parts, { retryable: true, facts: { ...facts, partial: true } });
 }
 
 export function invalidated(why: string): CarillonError {

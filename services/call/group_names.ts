@@ -1,7 +1,7 @@
 /** Resolves the names of groups that a call addresses. Only nodes need this, so it stays out of a page's download. */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
-import { extended } from "../../core/reasons.ts";
+import { errorFrom, extended } from "../../core/reasons.ts";
 import type { GroupSpec } from "../../core/topology.ts";
 import type { Context } from "./context.ts";
 
@@ -41,22 +41,20 @@ export function parseGroup(context: Context, name: string): GroupSpec {
   const { groups } = context.orderer.topology;
   const group = groups.find((candidate) => candidate.name === name);
   if (group !== undefined) return group;
+  const [about, action] = [
+    { kind: "unknown-group", subject: name } as const,
+    `find group ${JSON.stringify(name)}`,
+  ];
   if (context.orderer.mayLackGroups?.()) {
-    throw new CarillonError(
-      "joining",
-      `Cannot find group ${
-        JSON.stringify(name)
-      } yet: this node is still catching up with the cluster's configuration`,
-      { retryable: true, facts: { group: name } },
-    );
+    const text = "this node is still catching up with the cluster's configuration";
+    throw errorFrom("joining", { ...about, action: `${action} yet`, text }, {
+      retryable: true,
+      facts: { group: name },
+    });
   }
-  throw new CarillonError(
-    "not-found",
-    `Cannot find group ${JSON.stringify(name)}: it does not exist`,
-    {
-      facts: { group: name, groups: groups.map((candidate) => candidate.name) },
-    },
-  );
+  throw errorFrom("not-found", { ...about, action, text: "it does not exist" }, {
+    facts: { group: name, groups: groups.map((candidate) => candidate.name) },
+  });
 }
 
 /** The error for groups that no group spans. Its facts list the groups that span others. */

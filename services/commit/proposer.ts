@@ -407,13 +407,11 @@ export class Proposer {
     const now = this.#now();
     for (const command of queued) {
       const { what, sinceMs } = command;
-      let error = closed === undefined ? null : new CarillonError(
-        "joining",
-        `Cannot ${what()}: group ${groupName(topology, closed)} is being removed`,
-        {
-          retryable: true,
-        },
-      );
+      let error = closed === undefined ? null : errorFrom("joining", {
+        kind: "being-removed",
+        action: what(),
+        text: `group ${groupName(topology, closed)} is being removed`,
+      }, { retryable: true });
       // The group may have returned since the last probe.
       if (now - sinceMs > probeMs) {
         for (const group of groups) error ??= this.#contacts.outage(group, what);

@@ -1,5 +1,6 @@
 /** A large `deleteRange` as several calls, so that none outlasts its timeout and a failure can say how far it got. */
-import { CarillonError, restated } from "../../core/errors.ts";
+import { CarillonError } from "../../core/errors.ts";
+import { extended } from "../../core/reasons.ts";
 import type { RangeDeleted } from "../api.ts";
 
 /** `page` gets the number of entries that are deleted so far. */
@@ -15,18 +16,11 @@ export async function deleteInPages(page: (deleted: number) => Promise<RangeDele
 }
 
 /** `earlier`: the entries that were deleted before those that the error counts. */
-export function partlyDeleted(
-  error: CarillonError,
-  earlier: number,
-  why: string = error.message,
-): CarillonError {
+export function partlyDeleted(error: CarillonError, earlier: number): CarillonError {
   const counted = error.facts["deleted"] as number | undefined;
   const deleted = earlier + (counted ?? 0);
-  return restated(
-    error,
-    counted === undefined
-      ? `${why}; at least ${deleted} entries have been deleted; delete the range again for the rest`
-      : `${why}. With those of the earlier requests, at least ${deleted} are deleted`,
-    { outcome: "unknown", facts: { deleted } },
-  );
+  const remark = counted === undefined
+    ? `; at least ${deleted} entries have been deleted; delete the range again for the rest`
+    : `. With those of the earlier requests, at least ${deleted} are deleted`;
+  return extended(error, { remark }, { outcome: "unknown", facts: { deleted } });
 }

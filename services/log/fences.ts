@@ -30,8 +30,11 @@ export async function pastFence<Result extends CatalogResult>(
     const { group, rank } = result;
     if (rank >= rankOf(topology) || !isOpen(topology, group)) {
       MARK: mark?.("group removal: the catalog refuses a late log");
-      const why = `group "${groupName(topology, group)}" is being removed`;
-      throw errorFrom("joining", { action: what(), text: why, remark: "; nothing was written" }, {
+      const [text, remark] = [
+        `group "${groupName(topology, group)}" is being removed`,
+        "; nothing was written",
+      ];
+      throw errorFrom("joining", { kind: "being-removed", action: what(), text, remark }, {
         retryable: true,
       });
     }

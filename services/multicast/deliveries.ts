@@ -4,10 +4,10 @@
  * reads the messages that the replicas retain.
  */
 import type { Delivery } from "../../core/effects.ts";
-import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { hasCommitVotes, multiGroupBatch } from "../../core/multi_group.ts";
 import { comparePositions, formatPosition, latest, type Position } from "../../core/position.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import { groupById, groupName } from "../../core/topology.ts";
 import type { Delivered, DeliveryEvent } from "../api.ts";
 import { Reader } from "../memory/bytes.ts";
@@ -168,11 +168,10 @@ class Messages implements Filter<Arrived> {
     if (comparePositions(position, repeats.forgotten) > 0) return repeats.has(position);
     if (comparePositions(position, retained.evictedUpTo) > 0) return !retained.has(position);
     const oldest = formatPosition(unknownUpTo(this.#context, group));
-    throw new CarillonError(
-      "compacted",
-      `Cannot continue these deliveries: it is unknown which messages up to ${oldest} are duplicates`,
-      { facts: { oldest } },
-    );
+    const text = `it is unknown which messages up to ${oldest} are duplicates`;
+    throw errorFrom("compacted", { kind: "messages-evicted", action: "continue these deliveries", text }, {
+      facts: { oldest },
+    });
   }
 
   /** Buffers the messages addressed to the subscriber, and discards all other commands. */

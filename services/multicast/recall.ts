@@ -1,8 +1,9 @@
 /** Reads the messages of a trimmed part of the order from the replicas that retain them, merged by position. */
-import { CarillonError } from "../../core/errors.ts";
+import type { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { mark } from "../../core/mark.ts";
 import { comparePositions, formatPosition, latest, type Position } from "../../core/position.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import type { Context } from "../call/context.ts";
 import { boundary } from "../call/peers/positions.ts";
 import type { Message } from "../machines/multicast/command.ts";
@@ -117,10 +118,10 @@ export class Recall {
 
 function evicted(context: Context, upTo: Position): CarillonError {
   const oldest = boundary(context, formatPosition(upTo));
-  return new CarillonError(
-    "compacted",
-    `Cannot continue these deliveries: messages up to ${oldest} are no longer retained, so some may have been missed; ` +
-      'continue after that position, or from "start"',
-    { facts: { oldest } },
-  );
+  return errorFrom("compacted", {
+    kind: "messages-evicted",
+    action: "continue these deliveries",
+    text: `messages up to ${oldest} are no longer retained, so some may have been missed`,
+    remark: '; continue after that position, or from "start"',
+  }, { facts: { oldest } });
 }

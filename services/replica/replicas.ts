@@ -6,6 +6,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { comparePositions, type Position, start } from "../../core/position.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import {
   allGroups,
   groupById,
@@ -224,10 +225,8 @@ export class Replicas {
     // A log created here now would be lost with the group.
     const { topology } = this.#orderer;
     if (!isOpen(topology, group)) {
-      const name = groupName(topology, group);
-      throw new CarillonError("joining", `Cannot use logs of group "${name}": it is being removed`, {
-        retryable: true,
-      });
+      const [action, text] = [`use logs of group "${groupName(topology, group)}"`, "it is being removed"];
+      throw errorFrom("joining", { kind: "being-removed", action, text }, { retryable: true });
     }
     return this.#hosted(this.logs, group);
   }

@@ -81,6 +81,7 @@ export function leaseLost({ id, log }: JobRef): CarillonError {
 /** `replayed`: the first request was applied. */
 export function forgotten(): CarillonError {
   return errorFrom("key-reused", {
+    kind: "outcome-forgotten",
     action: what(),
     text: "its idempotency key has been used before, and not all groups remember the outcome",
     remark: "; nothing was done now",

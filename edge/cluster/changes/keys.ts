@@ -114,7 +114,8 @@ export function startMove(from: string, to: string | null, targetName: string): 
     const target = checkMovable(document, { from, to }, targetName);
     const source = document.groups.find(({ keys }) => covers(keys, { from, to }));
     if (source === undefined) {
-      refuse("these keys belong to several groups; move the range of each group separately", "keys ls");
+      const text = "these keys belong to several groups; move the range of each group separately";
+      refuse(text, "keys ls", { kind: "several-groups" });
     }
     const moves = movesOf(document);
     const wanted = { from, to, source: source.id, target: target.id };
@@ -129,12 +130,10 @@ export function startMove(from: string, to: string | null, targetName: string): 
     // A group finishes all steps of one move before it starts another move of the same keys.
     const busy = overlapping.flatMap(groupsLeft).find((group) => group === source.id || group === target.id);
     if (busy !== undefined) {
-      refuse(
-        `group ${
-          nameOf(document, busy)
-        } has yet to clean up after an earlier move of these keys; retry when it has`,
-        "keys ls",
-      );
+      const subject = nameOf(document, busy);
+      const text =
+        `group ${subject} has yet to clean up after an earlier move of these keys; retry when it has`;
+      refuse(text, "keys ls", { kind: "cleanup-pending", subject });
     }
     return withNewMove(document, wanted);
   };
@@ -191,7 +190,7 @@ export function refuseMoving(document: ClusterDocument, move: KeyMove): never {
   refuse(
     `${rangeText(move)} are still moving to group ${target}`,
     move.stage === "copying" ? keysCommand("cancel", target, move) : "keys ls",
-    { kind: "move-in-progress" },
+    { kind: "move-in-progress", facts: { keysTo: target } },
   );
 }
 
@@ -232,11 +231,14 @@ export function cancelMoves(from: string, to: string | null, targetName: string)
           rangeText(late)
         } to group ${targetName} ${why}. It completes when both groups have a quorum`,
         cancellable.length === 0 ? "doctor" : keysCommand("cancel", targetName, cancellable[0]!),
+        { kind: "already-moved" },
       );
     }
     const moved = moves.find(({ isOver }) => isOver);
     if (moved !== undefined && cancellable.length === 0) {
-      refuse(`${rangeText(moved)} have already moved to group ${targetName}`, "keys ls");
+      refuse(`${rangeText(moved)} have already moved to group ${targetName}`, "keys ls", {
+        kind: "already-moved",
+      });
     }
     return withCancelled(document, cancellable);
   };
@@ -293,7 +295,7 @@ function nameOf({ groups }: ClusterDocument, id: GroupId): string {
 
 function checkRange(from: string, to: string | null): void {
   if (to !== null && isBefore(to, from, true)) {
-    refuse(`the range from ${quote(from)} to ${quote(to)} is empty`, "keys ls");
+    refuse(`the range from ${quote(from)} to ${quote(to)} is empty`, "keys ls", { kind: "invalid-value" });
   }
 }
 

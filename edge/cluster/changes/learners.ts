@@ -104,7 +104,7 @@ export function withoutNext(
       names === ""
         ? `nodes invite ${freeName(document.nodes)}`
         : `groups set ${group.name} --learners ${names},${name}`,
-      { kind: "still-needed", subject: name },
+      { kind: "still-needed", subject: name, facts: { group: group.name, role: "learner" } },
     );
   }
   const { next } = group;

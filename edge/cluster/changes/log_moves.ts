@@ -84,7 +84,8 @@ function started(
   if (target.spans.length > 0) refuse(`group ${target.name} spans others, and cannot have logs`, "groups ls");
   const spanned = [source, target].find(({ id }) => isSpanned(document, id));
   if (spanned !== undefined) {
-    refuse(`another group spans group ${spanned.name}, so logs cannot move from or to it`, "groups ls");
+    const text = `another group spans group ${spanned.name}, so logs cannot move from or to it`;
+    refuse(text, "groups ls", { kind: "spanned-group", subject: spanned.name });
   }
   const { logMoves = [], logBatches = 0 } = document;
   for (const move of logMoves.filter(continues)) {
@@ -96,7 +97,7 @@ function started(
       refuse(
         `${logsText(move.selection)} are still moving to group ${other}`,
         cancelCommand(other, move.selection),
-        { kind: "move-in-progress" },
+        { kind: "move-in-progress", facts: { logsTo: other } },
       );
     }
   }

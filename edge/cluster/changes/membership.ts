@@ -238,7 +238,7 @@ export function removeNode(names: string): Change {
         others.length === 0
           ? invitation
           : `groups set ${name} --${role}s ${[...others, ...namesOf(document, kept)]}`,
-        about,
+        { ...about, facts: { group: name, role } },
       );
     const without = (given: GroupSpec): GroupSpec => {
       if (learnersOf(given).every((id) => ids.includes(id))) refuseLast(given, "learner", learnersOf(given));
@@ -263,7 +263,7 @@ function checkNotLastAtHome(document: ClusterDocument, node: ClusterNode): void 
   refuse(
     `${node.name} is the last node of region ${quote(node.region)}, which has a group`,
     `regions remove ${quoted(node.region)}`,
-    { kind: "still-needed", subject: node.name },
+    { kind: "still-needed", subject: node.name, facts: { region: node.region } },
   );
 }
 

@@ -61,6 +61,7 @@ export const startJob: StartMoves = (request) => (document) => {
     // The request may have a wider range, and cancelling that would end other jobs too.
     refuse(`some of these keys are still moving to group ${group}`, keysCommand("cancel", group, rival), {
       kind: "move-in-progress",
+      facts: { keysTo: group },
     });
   }
   const next = withJob(document, wanted, request);
@@ -74,7 +75,7 @@ export const startJob: StartMoves = (request) => (document) => {
         groupName(document, blocker.target)
       }; retry when that move is complete`,
       "keys ls",
-      { kind: "move-in-progress" },
+      { kind: "move-in-progress", facts: { logsTo: groupName(document, blocker.target) } },
     );
   }
   // Known logs are announced immediately, so that a move that cannot take them is refused.

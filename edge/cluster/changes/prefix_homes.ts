@@ -43,7 +43,8 @@ export function planPlacement(
   const locate = `locate ${prefix.startsWith("-") ? "-- " : ""}${quoted(prefix)}`;
   const global = document.groups.find(({ id }) => id === globalGroupOf(document));
   if (global !== undefined && covers(global.keys, range)) {
-    refuse(`the keys with prefix ${quote(prefix)} are global, which only an operator can undo`, "global ls");
+    const text = `the keys with prefix ${quote(prefix)} are global, which only an operator can undo`;
+    refuse(text, "global ls", { kind: "global-prefix" });
   }
   const sources = sourcesOf(document, request);
   const fixed = sources.find(({ id, restoring }) =>
@@ -196,7 +197,7 @@ function targetOf(document: ClusterDocument, name: string): GroupSpec {
   refuse(
     `${quote(name)} cannot be the home of a prefix; the choices are ${names.join(", ")}`,
     "regions ls",
-    successor === undefined ? undefined : { kind: "leaving-target", subject: name },
+    successor === undefined ? { kind: "not-a-home" } : { kind: "leaving-target", subject: name },
   );
 }
 

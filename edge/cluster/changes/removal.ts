@@ -35,12 +35,13 @@ export function removeGroup(name: string, logs: readonly string[] = []): Change 
       refuse(
         `keys are moving from or to group ${quote(name)}; retry when that move is complete`,
         "keys ls",
-        { kind: "move-in-progress" },
+        { kind: "move-in-progress", subject: name },
       );
     }
     if (isMoving(document, group.id)) {
       refuse(`logs are moving from or to group ${quote(name)}; retry when that move is complete`, "keys ls", {
         kind: "move-in-progress",
+        subject: name,
       });
     }
     const [range] = group.keys;
@@ -58,7 +59,7 @@ export function removeGroup(name: string, logs: readonly string[] = []): Change 
           logs.length === 1 ? "" : ` and ${logs.length - 1} more`
         }, which ${logs.length === 1 ? "has" : "have"} to move first`,
         `log move ${other.name} --source ${name}`,
-        { kind: "not-empty", subject: name },
+        { kind: "not-empty", subject: name, facts: { logs: logs.length } },
       );
     }
     return withGroupReplaced(document, { ...group, closed: [] });

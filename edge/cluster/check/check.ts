@@ -135,7 +135,7 @@ export class ClusterCheck {
           `Cannot finish the recovery: the cluster continues without the lost nodes, but is damaged. ${
             finding!.message
           }. ${silent}Run: ${finding!.command}`,
-          { outcome: "applied" },
+          { outcome: "applied", facts: { command: finding!.command } },
         );
       }
       await this.#pause(tries * betweenPassesMs);
@@ -170,7 +170,12 @@ export class ClusterCheck {
     if (failure !== undefined && inspection.found.length > 0) {
       const { code, message, retryable } = failure;
       const text = `Cannot finish the repair: ${message}. It is safe to repeat: ${repairCommand}`;
-      throw new CarillonError(code, text, { outcome: "unknown", retryable, cause: failure });
+      throw new CarillonError(code, text, {
+        outcome: "unknown",
+        retryable,
+        facts: { command: repairCommand },
+        cause: failure,
+      });
     }
     if (inspection.unchecked.silent.size === 0) {
       // After a failure, the `LossChecker` tries again.

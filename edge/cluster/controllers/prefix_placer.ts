@@ -138,13 +138,14 @@ export class PrefixPlacer {
           facts: { prefix },
         });
       }
-      throw new CarillonError(
-        "exists-differently",
-        `Cannot ${what}: the move was cancelled, or another one has followed it. Its keys and logs are in ${
+      throw errorFrom("exists-differently", {
+        kind: "move-cancelled",
+        action: what,
+        text: "the move was cancelled, or another one has followed it",
+        remark: `. Its keys and logs are in ${
           located.homes.map(({ group }) => `group ${group}`).join(" and ") || "the group for global data"
         }, and all are intact; repeat the call to try again`,
-        { outcome: "unknown", facts: { prefix } },
-      );
+      }, { outcome: "unknown", facts: { prefix } });
     });
   }
 

@@ -1,4 +1,5 @@
 /** Validation shared by the configuration changes. Every refusal names a helpful command that works when pasted. */
+import type { ErrorDetails } from "../../../core/errors.ts";
 import type { NodeId } from "../../../core/ids.ts";
 import { errorFrom, type Parts } from "../../../core/reasons.ts";
 import type { GroupSpec } from "../../../core/topology.ts";
@@ -10,7 +11,9 @@ import { isGlobal, openShards, policyOf } from "./policy.ts";
 export function refuse(
   reason: string,
   command: string,
-  about: Pick<Parts, "kind" | "subject"> = { kind: "invalid-change" },
+  { facts = {}, ...about }: Pick<Parts, "kind" | "subject"> & Pick<ErrorDetails, "facts"> = {
+    kind: "invalid-change",
+  },
 ): never {
   throw errorFrom("bad-request", {
     ...about,
@@ -18,7 +21,7 @@ export function refuse(
     text: reason,
     remark: `${reason.endsWith("?") ? "" : "."} Nothing was changed`,
     next: `carillon ${command}`,
-  });
+  }, { facts });
 }
 
 export function nodeNamed({ nodes }: ClusterDocument, name: string): ClusterNode {
@@ -60,17 +63,22 @@ export function checkNotPlaced(document: ClusterDocument, group: GroupSpec, verb
       verb === "remove" ? "global remove" : "global remove --keep-group",
     );
   }
-  const region = quoted(policy.name);
+  const [region, about] = [quoted(policy.name), { kind: "placed-group", subject: group.name } as const];
   const owned = `group ${quote(group.name)} belongs to region ${quote(policy.name)}`;
   if (verb === "remove" && policy.moreGroups?.includes(group.id)) {
     const shards = Math.max(1, openShards(document, policy).length - 1);
-    refuse(`${owned}, which empties and removes shards itself`, `regions set ${region} --shards ${shards}`);
+    refuse(
+      `${owned}, which empties and removes shards itself`,
+      `regions set ${region} --shards ${shards}`,
+      about,
+    );
   }
-  if (verb === "remove") refuse(owned, `regions remove ${region}`);
+  if (verb === "remove") refuse(owned, `regions remove ${region}`, about);
   refuse(
     `${owned}, whose policy chooses its acceptors, learners and quorums. To choose them yourself, first run ` +
       `"carillon regions remove ${region} --keep-group"`,
     "regions set --help",
+    about,
   );
 }
 

@@ -139,7 +139,7 @@ function groupsToForce(self: NodeId, lost: readonly string[], situation: Situati
       text: `the data of ${names.join(", ")} is lost too`,
       condition: ". Nothing was changed; to continue without it",
       next: `carillon ${recoverCommand([...lost, ...names], giveUp)}`,
-    }, { facts: { nodes: names } });
+    }, { facts: { nodes: names, isEmptied: true } });
   }
   checkSurvivors(topology, lost, giveUp, emptied);
   const name = topology.nodes.find(({ id }) => id === self)!.name;

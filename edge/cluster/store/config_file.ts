@@ -3,8 +3,8 @@
  * group holds the original. Each layer of key ranges is a file that never changes, and is written before the
  * document that names it. Each of these files has a second copy.
  */
-import { CarillonError } from "../../../core/errors.ts";
 import type { NodeId } from "../../../core/ids.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import type { Crc32 } from "../../../services/integrity/crc.ts";
 import { checkedText, readCheckedText } from "../../formats/checked_text.ts";
 import type { Disk } from "../../runtime.ts";
@@ -111,10 +111,9 @@ async function load(
     return null;
   }
   const refuse = (file: string, why: string): never => {
-    throw new CarillonError(
-      "config",
-      `Cannot use "${disk.root}": its "${file}" file, which holds the cluster configuration, ${why}`,
-    );
+    const text = `its "${file}" file, which holds the cluster configuration, ${why}`;
+    const kind = why === damaged ? "damaged-file" : undefined;
+    throw errorFrom("config", { kind, action: `use "${disk.root}"`, text });
   };
   const damaged =
     'is damaged; replace this node with an empty one, unless it has the only copy of a group: run "carillon recover" at another node first';

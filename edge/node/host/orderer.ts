@@ -22,7 +22,7 @@ import { groupById, hasGroup, isPartial, metaId, replicates, type Topology } fro
 import type { Undelivered } from "../../../core/group/read_leases/holding.ts";
 import { lanesOf } from "../../../core/lanes.ts";
 import type { Position } from "../../../core/position.ts";
-import { errorFrom } from "../../../core/reasons.ts";
+import { errorFrom, type Parts } from "../../../core/reasons.ts";
 import { everyGroup, type NodeView } from "../../../core/view.ts";
 import type {
   GroupOutage,
@@ -92,7 +92,7 @@ export class HostOrderer implements Orderer {
   /** Decides which commands are ordered while a disk is full. Without it, none are. */
   disks: FullDisks | null = null;
   /** The reason for backpressure, as a clause for an error message, or null while new commands are accepted. */
-  throttled: string | null = null;
+  throttled: Parts | null = null;
   /** Whether too much waits in memory for this node's disk. */
   isBacklogged: () => boolean = () => false;
   readonly #renewals = new Bucket(backloggedRenewals);
@@ -225,7 +225,9 @@ export class HostOrderer implements Orderer {
   #backlog(): CarillonError | null {
     // On a full disk, the awaited checkpoint may itself be waiting for a command that frees space.
     if (this.throttled !== null && !this.full) return overloaded(this.throttled);
-    return this.isBacklogged() ? overloaded("the disk of this node is behind with its writes", 100) : null;
+    return this.isBacklogged()
+      ? overloaded({ text: "the disk of this node is behind with its writes" }, 100)
+      : null;
   }
 
   /** The writes of other clients must not cost a lock. Renewals store no data, and only these few add to the journal. */
@@ -381,10 +383,10 @@ export class HostOrderer implements Orderer {
     return this.view().peers.filter(({ lastSeenAt }) => lastSeenAt !== -Infinity).map(({ node }) => node);
   }
 
-  report(error: unknown): void {
+  report(error: unknown, what = "finish a request, which fails or times out; the node continues"): void {
     if (this.#log === undefined) throw error;
     const text = error instanceof Error ? error.stack ?? error.message : String(error);
-    this.#log(`Cannot finish a request, which fails or times out; the node continues: ${text}`);
+    this.#log(`Cannot ${what}: ${text}`);
   }
 
   tell(nodes: readonly NodeId[], bytes: Uint8Array): void {
@@ -485,9 +487,6 @@ function whenToRetry(code: ErrorCode): ErrorDetails {
   return code === "overloaded" || code === "no-quorum" ? { retryable: true, retryAfterMs: 100 } : {};
 }
 
-function overloaded(state: string, retryAfterMs = 1_000): CarillonError {
-  return new CarillonError("overloaded", `Cannot order a command: ${state}`, {
-    retryable: true,
-    retryAfterMs,
-  });
+function overloaded(state: Parts, retryAfterMs = 1_000): CarillonError {
+  return errorFrom("overloaded", { ...state, action: "order a command" }, { retryable: true, retryAfterMs });
 }

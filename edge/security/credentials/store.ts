@@ -3,7 +3,7 @@
  * stored ones are one JSON value, so that a change is atomic and one read is enough to catch up (docs/design/security.md).
  */
 import { CarillonError } from "../../../core/errors.ts";
-import { reworded } from "../../../core/reasons.ts";
+import { errorFrom, reworded } from "../../../core/reasons.ts";
 import type { Entry, Kv, Version } from "../../../services/api.ts";
 import { sleep } from "../../../services/call/activities.ts";
 import { carrying, type Effects } from "../../../services/call/effects.ts";
@@ -300,7 +300,8 @@ export class CredentialStore {
     const details = { retryable: true, retryAfterMs: 1_000, cause };
     if (this.#version !== undefined && this.#isReadable) {
       const why = "this node does not know it, and cannot ask the configuration group whether it is new";
-      throw new CarillonError("no-quorum", `Cannot verify the token: ${why}; ${advice}`, details);
+      const parts = { kind: "unknown-token", action: "verify the token", text: why } as const;
+      throw errorFrom("no-quorum", { ...parts, remark: `; ${advice}` }, details);
     }
     const why = "this node has not loaded the cluster's credentials";
     throw new CarillonError("joining", `Cannot verify the token: ${why}; ${advice}`, details);

@@ -4,6 +4,7 @@ import type { Departure } from "../../../core/hosting.ts";
 import type { Note } from "../../../core/message.ts";
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import type { Offer, Piece, Pull, Seek } from "../../../core/message.ts";
+import type { Parts } from "../../../core/reasons.ts";
 import type { NodeView } from "../../../core/view.ts";
 import type { JournalStats } from "../journal/stats.ts";
 import type { Disk } from "../../runtime.ts";
@@ -47,7 +48,7 @@ export interface Checkpointing {
   reserve(bytes: number): void;
   makeRoom(): Promise<boolean>;
   /** Applies backpressure: rejects new commands with this reason, or accepts them again if it is null. */
-  throttle(reason: string | null): void;
+  throttle(reason: Parts | null): void;
   /** Registers the listener for the node's events. */
   listen(events: CheckpointEvents): void;
 }

@@ -1,5 +1,6 @@
 /** Repairs a damaged data file, and tells damage that is final from damage that another node can still repair. */
-import { CarillonError } from "../../../core/errors.ts";
+import type { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import type { Topology } from "../../../core/topology.ts";
 import type { DataFile } from "../../../services/machines/store/data_file.ts";
 import type { Repair } from "../data/store.ts";
@@ -39,7 +40,6 @@ export async function repairFile(
 }
 
 function notYet(code: "unreachable" | "behind", why: string): CarillonError {
-  return new CarillonError(code, `Cannot repair a damaged data file yet: ${why}; try again later`, {
-    retryable: true,
-  });
+  const [action, text] = ["repair a damaged data file yet", `${why}; try again later`];
+  return errorFrom(code, { kind: "damaged-file", action, text }, { retryable: true });
 }

@@ -1,5 +1,6 @@
 /** Keeps the journal as short as checkpoints allow, and applies backpressure when it grows too long. */
 import type { Millis } from "../../../core/ids.ts";
+import type { Parts } from "../../../core/reasons.ts";
 import type { Clock } from "../../runtime.ts";
 import type { Checkpointing } from "./checkpointing.ts";
 import { type CheckpointLimits, dueBytes, journalBytesMax } from "./limits.ts";
@@ -29,7 +30,7 @@ export class JournalWatch {
   #isLong = false;
   #askAt: Millis = Infinity;
   /** Why new commands are rejected, or null if they are accepted. */
-  #reason: string | null = null;
+  #reason: Parts | null = null;
   /** Bytes written to the journal when the current checkpoint started, or null if none is being written. */
   #begunAt: number | null = null;
   /** How much of that checkpoint has been written. */
@@ -153,9 +154,9 @@ export class JournalWatch {
     this.#report(this.#inherited + grown);
     if ((throttled || late || isBacklogged) !== (this.#reason !== null)) {
       this.#reason = throttled || late
-        ? `${size}, and a checkpoint has to be written first`
+        ? { kind: "checkpoint-due", text: `${size}, and a checkpoint has to be written first` }
         : isBacklogged
-        ? "this node has to write its data files first"
+        ? { text: "this node has to write its data files first" }
         : null;
       node.throttle(this.#reason);
     }

@@ -3,6 +3,7 @@
  * The newest stay in memory as space allows, and reads of the others are cached.
  */
 import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import type { DataFile } from "../../../services/machines/store/data_file.ts";
 import type { DataFiles, Storage } from "../../../services/machines/store/data_files.ts";
 import { isDead } from "../../../services/machines/store/snapshot.ts";
@@ -285,13 +286,18 @@ function failRepair(cause: unknown): never {
   // A raw EIO would count as damage that no peer can repair.
   const isOfSystem = /^E[A-Z]+$/.test((cause as { readonly code?: string } | null)?.code ?? "");
   if (!isDiskFull(cause) && !isOfSystem) throw cause;
-  throw new CarillonError(
+  throw errorFrom(
     "behind",
     isDiskFull(cause)
-      ? "Cannot repair a damaged data file: the disk is full; free some space, or ask another node"
-      : `Cannot repair a damaged data file yet: ${
-        describeSystemError(cause)
-      }; try again, or ask another node`,
+      ? {
+        action: "repair a damaged data file",
+        text: "the disk is full; free some space, or ask another node",
+      }
+      : {
+        kind: "damaged-file",
+        action: "repair a damaged data file yet",
+        text: `${describeSystemError(cause)}; try again, or ask another node`,
+      },
     { retryable: true, cause },
   );
 }

@@ -5,6 +5,7 @@
 import { CarillonError, factsWithoutReason, type Outcome } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import type { Position } from "../../../core/position.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import { allGroups, type GroupSpec, metaId } from "../../../core/topology.ts";
 import type { CallOptions } from "../../api.ts";
 import type { Context } from "../context.ts";
@@ -59,9 +60,10 @@ export async function passedByAll(
     if (outcome === "none" || !(error instanceof CarillonError)) throw error;
     const { code, retryAfterMs } = error;
     const facts = factsWithoutReason(error);
-    throw new CarillonError(
+    const text = "it was applied, but not every group has passed its position in time";
+    throw errorFrom(
       code,
-      `Cannot ${what()} strictly: it was applied, but not every group has passed its position in time`,
+      { kind: "not-passed", action: `${what()} strictly`, text },
       { outcome, facts, cause: error, ...(retryAfterMs === undefined ? {} : { retryAfterMs }) },
     );
   }

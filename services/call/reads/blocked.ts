@@ -146,6 +146,7 @@ export function blockedError(
     ? `group ${groups[0]}, which does`
     : `groups ${groups.join(", ")}, which do`;
   return errorFrom("no-quorum", {
+    kind: "blocked",
     action: what,
     text: `an earlier command on the same data waits for ${who} not respond`,
     remark: "; nothing was written, so try again later",

@@ -12,6 +12,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import { comparePositions, formatPosition, type Position } from "../../../core/position.ts";
 import type { GroupId } from "../../../core/ids.ts";
+import { reworded } from "../../../core/reasons.ts";
 import { hasGroup, metaId } from "../../../core/topology.ts";
 import type { CallOptions } from "../../api.ts";
 import { peerCall } from "../peers/operations.ts";
@@ -78,7 +79,9 @@ async function checkBorrowed(
     if (!await peers.call(borrowedCall, [group], { group, position }, calling)) throw unknown;
   })).catch(({ errors }: AggregateError) => {
     // A group that does not respond may have it.
-    throw errors.find((error) => error !== unknown) ?? unknown;
+    const failure = errors.find((error) => error !== unknown);
+    if (!(failure instanceof CarillonError)) throw failure ?? unknown;
+    throw reworded(failure, { kind: "unchecked-position" });
   });
 }
 

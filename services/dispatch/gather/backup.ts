@@ -11,6 +11,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import { type GroupId, wallBeginsAtMs } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import { latest, type Position } from "../../../core/position.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import { groupById, type GroupSpec, groupsReaching, metaId, type Topology } from "../../../core/topology.ts";
 import type { Context } from "../../call/context.ts";
 import type { PeerConnection } from "../../call/peers/peers.ts";
@@ -180,8 +181,13 @@ function selected(groups: readonly GroupSpec[], names: readonly string[] | undef
   if (names.length > 0 && names.every((name) => known.includes(name))) {
     return groups.filter(({ name }) => names.includes(name));
   }
-  const why = `the groups that have data are ${known.join(", ")}`;
-  throw new CarillonError("bad-request", `Cannot back up ${JSON.stringify(names.join())}: ${why}`);
+  const [subject, text] = [names.join(), `the groups that have data are ${known.join(", ")}`];
+  throw errorFrom("bad-request", {
+    kind: "unknown-group",
+    subject,
+    action: `back up ${JSON.stringify(subject)}`,
+    text,
+  });
 }
 
 /** After every command with this timestamp, so that a multi-group command is on one side of it in all groups. */

@@ -1,6 +1,7 @@
 /** `kv.deleteRange`: one command per group, or several if the range has many entries. */
 import { CarillonError } from "../../../core/errors.ts";
 import { comparePositions, formatPosition, type Position, start } from "../../../core/position.ts";
+import { reworded } from "../../../core/reasons.ts";
 import { metaId } from "../../../core/topology.ts";
 import type { CallOptions, DeletedRange, DeleteRangeOptions, RangeDeleted } from "../../api.ts";
 import { refuseNeighbours } from "../../call/arguments/neighbours.ts";
@@ -14,7 +15,7 @@ import { partlyDeleted } from "../../kv/deletion_pages.ts";
 import { coveringShares } from "../../kv/shares.ts";
 import { deletingRange as what, erase, type Erasing } from "../../kv/delete_range.ts";
 
-const notPassed = `Cannot ${what()} strictly: not every group has passed its position in time`;
+const notPassed = { action: `${what()} strictly`, text: "not every group has passed its position in time" };
 const pageMsMax = 1_000;
 const pageEntriesMin = 1_000;
 
@@ -42,7 +43,7 @@ export async function deleteRange(
   } catch (error) {
     // "applied" refers to one step of a strict call. The later steps were not run.
     if (!(error instanceof CarillonError) || done.deleted === 0 && error.outcome !== "applied") throw error;
-    throw partlyDeleted(error, done.deleted, error.outcome === "applied" ? notPassed : error.message);
+    throw partlyDeleted(error.outcome === "applied" ? reworded(error, notPassed) : error, done.deleted);
   }
   return {
     deleted: done.deleted,

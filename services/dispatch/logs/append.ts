@@ -94,6 +94,7 @@ async function appendTo(
   // With a stale catalog, a repeated request misses the group that has the other offsets.
   if (!isConfirmed) return "incomplete";
   throw errorFrom("key-reused", {
+    kind: "outcome-forgotten",
     action: what(),
     text: "it was applied with this idempotency key, but not all groups remember the offsets",
     remark: "; nothing was done now",

@@ -68,7 +68,7 @@ export function mayBeEvicted(
   rememberedMs: Millis,
   isFirst = false,
 ): CarillonError {
-  return errorFrom("compacted", isFirst ? lateFirstAttempt : lateResend, {
+  return errorFrom("compacted", { kind: "records-evicted", ...isFirst ? lateFirstAttempt : lateResend }, {
     outcome: "unknown",
     facts: {
       checked: formatPosition(position) + tagOf(key),

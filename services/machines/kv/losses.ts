@@ -4,8 +4,9 @@
  *
  *   op u8 · 0 u8 · cause u8 · epoch u32 · since 10 bytes · until 10 bytes, or zeros · revision u53
  */
-import { CarillonError } from "../../../core/errors.ts";
+import type { CarillonError } from "../../../core/errors.ts";
 import { comparePositions, formatPosition, latest, type Position, start } from "../../../core/position.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import type { LostGroup } from "../../../core/topology.ts";
 import { positionBytes, Reader, Writer } from "../../memory/bytes.ts";
 import { headerBytes } from "../command.ts";
@@ -149,8 +150,9 @@ export function lostError(what: string, { cause, until }: Loss, retained: Positi
     "give-up": "was lost when the group was given up",
     "restore": "is not part of the backup that this cluster was restored from",
   }[cause];
-  const why = `history before ${formatPosition(until)} ${how}`;
-  return new CarillonError("compacted", `Cannot ${what}: ${why}; start again from the current state`, {
+  const text = `history before ${formatPosition(until)} ${how}; start again from the current state`;
+  const kind = cause === "restore" ? undefined : "history-lost";
+  return errorFrom("compacted", { kind, action: what, text }, {
     facts: { oldest: formatPosition(latest(until, retained)), lost: cause },
   });
 }

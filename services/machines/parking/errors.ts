@@ -14,6 +14,7 @@ export class KeyInUse extends CarillonError {
 
 export function tooMany(count: number): CarillonError {
   return errorFrom("overloaded", {
+    kind: "too-many-parked",
     action: "accept this command",
     text: `${count} others are waiting for the votes of other groups`,
     remark: "; nothing was written",
@@ -33,8 +34,7 @@ export function fenced({ group, rank }: Fence, by: GroupId): CarillonError {
 }
 
 export function lostVote(position: Position): Error {
-  return new Error(
-    `Cannot apply the command at ${formatPosition(position)}, which other groups have committed: ` +
-      "this group has lost writes that it depends on",
-  );
+  const action = `apply the command at ${formatPosition(position)}, which other groups have committed`;
+  const text = "this group has lost writes that it depends on";
+  return errorFrom("internal", { kind: "history-lost", action, text });
 }

@@ -26,10 +26,11 @@ export async function noteDiagnosis({ output }: Call, { kind, text }: Diagnosis)
 
 export async function showLosses({ output }: Call, evidence: Evidence, diagnosis: Diagnosis): Promise<void> {
   const { losses, silent, emptied } = evidence.missing;
-  const uncopied = planOf(evidence)?.uncopied ?? [];
+  const { lose = [], giveUp = [], uncopied = [] } = planOf(evidence) ?? {};
   if (output.format !== "text") {
     await output.json({
       diagnosis,
+      ...lose.length + giveUp.length > 0 && { proposal: { lose, giveUp } },
       losses,
       silent,
       ...emptied && { emptied },

@@ -356,6 +356,7 @@ function updated<Policy extends Omit<RegionPolicy, "group">>(
     refuse(
       `region ${quote(known.name)} can turn shards off only once it has one left`,
       `${command} --shards 1`,
+      { kind: "several-shards", subject: known.name },
     );
   }
   return localReads === "none" ? policy : { ...policy, localReads };

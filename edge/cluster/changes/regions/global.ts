@@ -68,6 +68,7 @@ export function removeGlobal(
     if (isMoving(document, group.id) && isLast && policy.successor === undefined) {
       refuse("global keys or logs are still moving; retry when that move is complete", "keys ls", {
         kind: "move-in-progress",
+        subject: group.name,
       });
     }
     if (!isLast && !group.keys.some((owned) => overlap(owned, range))) return document;

@@ -1,5 +1,6 @@
 /** etcd's errors. Clients recognise them by their exact text, so Carillon's own explanation travels beside it. */
 import { CarillonError, type ErrorCode } from "../../../../core/errors.ts";
+import { reasonOf } from "../../../../core/reasons.ts";
 
 /** gRPC's status codes. */
 export const codes = {
@@ -23,6 +24,8 @@ export class RpcError extends Error {
   readonly code: number;
   /** Carillon's message, if the text is etcd's. */
   readonly reason: string | undefined;
+  /** The kind of Carillon's reason, if it has one. */
+  kind: string | undefined;
 
   constructor(code: number, message: string, reason?: string) {
     super(message);
@@ -100,5 +103,8 @@ export function toRpcError(error: unknown): RpcError {
   }
   // This is etcd's error for a write that may have been applied.
   const known = error.outcome === "none" ? translations[error.code] ?? codes.internal : "timedOut";
-  return typeof known === "number" ? new RpcError(known, error.message) : etcdError(known, error.message);
+  const translated = typeof known === "number"
+    ? new RpcError(known, error.message)
+    : etcdError(known, error.message);
+  return Object.assign(translated, { kind: reasonOf(error)?.kind });
 }

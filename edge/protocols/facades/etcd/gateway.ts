@@ -87,12 +87,12 @@ export class GatewayWire implements Wire {
     if (error === null) {
       return this.#outbox !== null ? this.#outbox.end() : this.#exchange.respond(200, head, true);
     }
-    const { code, message, reason } = error;
+    const { code, message, reason, kind } = error;
     const status = httpStatuses[code] ?? 500;
     if (this.#outbox === null) {
-      return respondJson(this.#exchange, status, { error: message, code, message, reason });
+      return respondJson(this.#exchange, status, { error: message, code, message, reason, kind });
     }
-    const last = { error: { grpc_code: code, http_code: status, message, reason } };
+    const last = { error: { grpc_code: code, http_code: status, message, reason, kind } };
     this.#outbox.end(utf8.encode(`${JSON.stringify(last)}\n`));
   }
 }

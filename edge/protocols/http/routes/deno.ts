@@ -1,5 +1,6 @@
 /** /v1/deno/{database}: carries Deno KV Connect. The adapter is loaded with the first request. */
 import { AbandonedBody } from "../../../access/admission.ts";
+import { reasonOf } from "../../../../core/reasons.ts";
 import type { Service } from "../../../access/service.ts";
 import { pathOf } from "../../../formats/path.ts";
 import { asCarillonError } from "../../../formats/problems.ts";
@@ -63,7 +64,10 @@ async function serve(server: ServerContext, request: Request, service: Service):
     }
     return {
       status: statusOf(error),
-      headers: { "content-type": "text/plain; charset=utf-8" },
+      headers: {
+        "content-type": "text/plain; charset=utf-8",
+        "carillon-kind": reasonOf(error)?.kind ?? error.code,
+      },
       body: error.message,
     };
   }
