@@ -9,6 +9,7 @@
 import process from "node:process";
 import { CarillonError } from "../../core/errors.ts";
 import { comparePositions, formatPosition, parsePosition } from "../../core/position.ts";
+import { reasonOf } from "../../core/reasons.ts";
 import { groupById } from "../../core/topology.ts";
 import { decodeCbor, encodeCbor } from "../../edge/codec/cbor.ts";
 import type { Txn } from "../../services/api.ts";
@@ -410,7 +411,7 @@ class Run implements Stage {
         }
       })().catch((error: CarillonError) => {
         // Only a group across a cut may know whether `after` is a real position.
-        const isUnchecked = this.counts.cuts > 0 && error.message.startsWith("Cannot continue after") &&
+        const isUnchecked = this.counts.cuts > 0 && reasonOf(error)?.kind === "unchecked-position" &&
           error.retryable;
         const isEvicted = error.code === "compacted" && !this.#isRoomy;
         if (!isEvicted && !isUnchecked || this.#isWitness(node)) throw error;

@@ -361,15 +361,12 @@ export const excuses = {
       "One host may get a quorum in the version in which an operator changes the members or a policy, or gives up a group.",
     finding: "change-ignores-unknown-hosts",
   },
-  "long-erase": {
-    covers: "A timeout of `erase` after it has been recorded. It must still end after healing.",
-    page: "building/erasure.md",
-    sentence: "The cluster records the erase before it deletes anything, and finishes it",
-  },
-  "long-placement": {
-    covers: "A timeout of `place` after its move has begun. The move must still end after healing.",
-    page: "building/tenants.md",
-    sentence: "The cluster carries out the move, and `place` only waits for it",
+  "recorded-work": {
+    covers:
+      "A timeout of `place` or `erase` after the cluster has recorded its work. That must still end after healing.",
+    page: "reference/reasons.md",
+    sentence:
+      "`place` or `erase` has stopped waiting. With `isMoving` or `isErasing`, the cluster continues the work",
   },
   "unheard-acceptor": {
     covers:

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { CarillonError, type ErrorCode } from "../../core/errors.ts";
 import type { Millis } from "../../core/ids.ts";
 import { inProgress } from "../../services/call/idempotency/idempotency.ts";
-import type { Expected, Failure } from "./check/errors.ts";
+import type { Expected, Failure } from "./check/facts.ts";
 import { Client } from "./client.ts";
 import { drawPlan } from "./plan.ts";
 import { follow } from "./work/kit.ts";

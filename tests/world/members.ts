@@ -1,4 +1,5 @@
 /** An operator who invites and removes machines: to grow one node into regions, to replace one, or to resize a region. */
+import type { CarillonError } from "../../core/errors.ts";
 import type { Millis, NodeId } from "../../core/ids.ts";
 import type { Topology } from "../../core/topology.ts";
 import type { Change } from "../../edge/cluster/document/change.ts";
@@ -8,6 +9,7 @@ import { canVote, isInvited } from "../../edge/cluster/document/refusals.ts";
 import { setRegion } from "../../edge/cluster/changes/regions/changes.ts";
 import { excused } from "../search/excusing.ts";
 import { owedChanges } from "./check/changes.ts";
+import { factsOfThrown } from "./check/facts.ts";
 import { shardedRegion, type Sharding } from "./features/shards.ts";
 import { insist } from "./orders.ts";
 import { remembers } from "./superblock.ts";
@@ -235,8 +237,9 @@ function removeOrReplace({ operator }: World, name: string, successor: string): 
     try {
       return removeNode(name)(document, down);
     } catch (error) {
-      if (!/is the only (acceptor|learner)/.test(String(error))) throw error;
-      operator.orders.judge(`${name} is removed`, String(error), document);
+      const { kind, details } = factsOfThrown(error);
+      if (kind !== "still-needed" || !("role" in details)) throw error;
+      operator.orders.judge(`${name} is removed`, error as CarillonError, document);
       return replaceNode(name, successor)(document, down);
     }
   };

@@ -9,6 +9,7 @@ import { recover } from "../../edge/cli/cluster/recover.ts";
 import { Call, type Command, exits } from "../../edge/cli/command.ts";
 import { Output } from "../../edge/cli/io/output.ts";
 import { ownSystem, type System } from "../../edge/cli/system.ts";
+import { repairCommand } from "../../edge/cluster/check/report.ts";
 import { withMeta } from "../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../edge/cluster/regions/input.ts";
 import { readGlobal, readGroups, readNodes, readRegions } from "../../edge/config/tables.ts";
@@ -16,7 +17,7 @@ import { parseToml } from "../../edge/config/toml.ts";
 import type { ClusterAgent } from "../../edge/node/cluster_agent.ts";
 import type { LocalNode } from "../../edge/node/node.ts";
 import type { Prng } from "../sim/prng.ts";
-import type { Expected } from "./check/errors.ts";
+import { because, type Expected, type Facts } from "./check/facts.ts";
 import { Orders } from "./check/orders.ts";
 import { urlOf } from "./fronts.ts";
 import { outsideClock } from "./runtime.ts";
@@ -25,13 +26,59 @@ import type { World } from "./world.ts";
 
 export type Flags = Readonly<Record<string, string | boolean>>;
 
+/** The nodes that `carillon recover` proposes to lose, and the regions or groups to give up. */
+export interface Proposal {
+  readonly lose: readonly string[];
+  readonly giveUp: readonly string[];
+}
+
+const isObjection = because(
+  "not-connected",
+  "still-connected",
+  "has-quorum",
+  "disputed",
+  "stopped-responding",
+);
+const isMisjudged = because(
+  "unnamed-node",
+  "reachable",
+  "nothing-lost",
+  "damaged",
+  "no-coordinator",
+  "no-copy",
+  "has-copy",
+);
+
 /** The operator tries to recover without waiting until the nodes can tell who is lost. */
 export const earlyRecovery: Expected = [
-  /^Cannot recover yet: .*Nothing was changed/,
-  /^Cannot recover: .*(cannot be reached either|is lost too|is reachable|every group has a quorum|is known to be lost yet)/,
-  /^Cannot recover: .*(no other node has a copy|whose copies are all lost)/,
-  /but then a node refused \(Cannot recover: /,
+  ({ code, outcome, details }) => code === "timeout" && outcome === "none" && "awaited" in details,
+  // Only the refusal of a group with two histories names no command.
+  (facts) => isObjection(facts) && facts.outcome === "none" && facts.next !== undefined,
+  (facts) => isMisjudged(facts) && facts.code === "bad-request",
 ];
+
+export function needsRepair({ next, details }: Facts): boolean {
+  return String(details["command"] ?? next).startsWith(repairCommand);
+}
+
+/** What the repetition of a successful recovery finds. A reachable node comes with a command only if it may be recovered. */
+export function hasNothingLeft({ kind, outcome, next }: Facts): boolean {
+  return kind === "nothing-lost" || kind === "reachable" && outcome === "none" && next !== undefined;
+}
+
+/** Further nodes have lost their data, which they may have reported only during the recovery. */
+export function findsMoreLosses(facts: Facts): boolean {
+  return facts.details["isEmptied"] === true ||
+    facts.code === "no-quorum" && because("no-copy", "unnamed-node")(facts);
+}
+
+/** Reads the command that an error proposes. */
+export function proposalIn({ next = "" }: Facts): Proposal {
+  const words = next.split(" ");
+  const values = (flag: string): string[] =>
+    words.includes(flag) ? words[words.indexOf(flag) + 1]!.split(",") : [];
+  return { lose: values("--lose"), giveUp: values("--give-up") };
+}
 
 export const pollMs: Millis = 100;
 
@@ -73,9 +120,9 @@ export class Operator {
     throw new CarillonError("unreachable", `Cannot reach n${node}: it is down`);
   }
 
-  /** What `carillon recover` prints without flags. */
-  advice(node: NodeId): Promise<string> {
-    return this.#run(node, "recover", {}, recover, exits.precondition);
+  /** What `carillon recover --json` proposes. */
+  async advice(node: NodeId): Promise<Proposal> {
+    return JSON.parse(await this.#run(node, "recover", { json: true }, recover, exits.precondition)).proposal;
   }
 
   recover(node: NodeId, flags: Flags): Promise<string> {
@@ -103,6 +150,7 @@ export class Operator {
     );
   }
 
+  /** Resolves to the standard output. */
   async #run(
     node: NodeId,
     name: string,
@@ -111,7 +159,7 @@ export class Operator {
     expected: number = exits.fine,
   ): Promise<string> {
     const { loop, fronts } = this.#world;
-    let printed = "";
+    let [printed, stdout] = ["", ""];
     const system: System = {
       ...ownSystem,
       runtime: {
@@ -120,7 +168,11 @@ export class Operator {
         entropy: () => this.#prng.next(),
         request: fronts.pass(),
       },
-      write: (_, text) => Promise.resolve(void (printed += text)),
+      write(stream, text): Promise<void> {
+        printed += text;
+        if (stream === "stdout") stdout += text;
+        return Promise.resolve();
+      },
       isTerminal: () => false,
       onSignals: () => () => {},
     };
@@ -129,14 +181,14 @@ export class Operator {
       command: { words: name.split(" "), summary: "", examples: [], run },
       operands: [],
       flags: new Map(Object.entries(flags)),
-      output: new Output("text", "never", environment, system),
+      output: new Output(flags["json"] ? "json" : "text", "never", environment, system),
       environment,
       system,
     });
     this.#world.say(() => `an operator runs ${name} ${JSON.stringify(flags)} at n${node}`);
     const code = await run(call);
     this.#world.say(() => `${name} exits with ${code}: ${printed.trimEnd()}`);
-    if (code === expected) return printed;
+    if (code === expected) return stdout;
     throw new CarillonError("internal", `Cannot run ${name}: it exits with ${code}: ${printed}`);
   }
 }

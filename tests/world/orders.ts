@@ -1,5 +1,4 @@
 /** An operator who changes the cluster through the real administration code. check/orders.ts judges the responses. */
-import { CarillonError } from "../../core/errors.ts";
 import type { Millis, NodeId } from "../../core/ids.ts";
 import type { KeyRange, Shape } from "../../core/topology.ts";
 import type { Change } from "../../edge/cluster/document/change.ts";
@@ -13,6 +12,7 @@ import { canVote, groupNamed, namesOf } from "../../edge/cluster/document/refusa
 import type { RegionUpdate } from "../../edge/cluster/regions/arguments.ts";
 import { setRegion } from "../../edge/cluster/changes/regions/changes.ts";
 import type { LogSelection } from "../../services/log/selection.ts";
+import { factsOfThrown } from "./check/facts.ts";
 import type { Give } from "./check/orders.ts";
 import { secondShard } from "./features/changes.ts";
 import type { Plan } from "./plan.ts";
@@ -171,7 +171,7 @@ async function moveKeys(
   try {
     return await control.change(startMove(range.from, range.to, group), false);
   } catch (error) {
-    if (!isRefusal(error, /belong to several groups/)) throw error;
+    if (factsOfThrown(error).kind !== "several-groups") throw error;
     return control.moveKeys(range, group, false, false);
   }
 }
@@ -197,11 +197,8 @@ async function retire(control: ClusterControl, group: string): ReturnType<Cluste
   try {
     return await control.removeGroup(group, false);
   } catch (error) {
-    if (!isRefusal(error, /has the log/)) throw error;
+    const { kind, details } = factsOfThrown(error);
+    if (kind !== "not-empty" || !("logs" in details)) throw error;
     return control.moveLogs({ prefix: "" }, group, groups[0]!.name, false);
   }
-}
-
-function isRefusal(error: unknown, reason: RegExp): boolean {
-  return error instanceof CarillonError && reason.test(error.message);
 }

@@ -14,6 +14,7 @@ import type { Consistency } from "../../services/api/common.ts";
 import { hasCatalog } from "../harness/catalog.ts";
 import { excused } from "../search/excusing.ts";
 import { demand, Violation } from "../sim/oracle/violation.ts";
+import { type Facts, factsOfThrown } from "./check/facts.ts";
 import { judgeFailedRecovery } from "./check/refused_recovery.ts";
 import { ownerOf } from "./check/residency.ts";
 import { shardsIn } from "./check/shards.ts";
@@ -21,7 +22,16 @@ import { pathsOf } from "./fault.ts";
 import { has } from "./features/feature.ts";
 import { shardedRegion } from "./features/shards.ts";
 import { type LossEvent, withoutQuorum } from "./losses.ts";
-import { earlyRecovery, type Flags, pollMs } from "./operator.ts";
+import {
+  earlyRecovery,
+  findsMoreLosses,
+  type Flags,
+  hasNothingLeft,
+  needsRepair,
+  pollMs,
+  type Proposal,
+  proposalIn,
+} from "./operator.ts";
 import { useClosedData, writeKeptLog } from "./work/closed_data.ts";
 import { type BackupFile, read, save } from "./work/saved.ts";
 import { Survivals } from "./work/survivals.ts";
@@ -202,7 +212,9 @@ export class Wipes {
     // A restart closes the node, so every attempt looks it up again.
     const node = () => operator.at(this.#survivor);
     // The balancer may have begun to move the same keys.
-    const busy = has(this.#world.plan, "shards") ? [/are still moving to group/] : [];
+    const busy = has(this.#world.plan, "shards")
+      ? [({ details }: Facts) => "keysTo" in details || "logsTo" in details]
+      : [];
     await operator.until("the logs", () => Survivals.createLogs(node(), this.#world.topology));
     if (this.#closes) {
       await operator.until("the kept log", () => writeKeptLog(node().components.services, this.#plan.region));
@@ -420,8 +432,7 @@ export class Wipes {
     if (silent.toSorted().join() !== gone.sort().join() || silent.length === 0 && !emptied?.nodes.length) {
       return;
     }
-    const advice = await operator.advice(this.#survivor);
-    const flags = this.#follow(advice);
+    const flags = this.#follow(await operator.advice(this.#survivor));
     const interruption = interruptMs === undefined || accepted.any
       ? null
       : loop.sleep(interruptMs).then(() => this.#restart(this.#survivor));
@@ -432,14 +443,14 @@ export class Wipes {
     await interruption;
   }
 
-  /** Checks the command in the advice, and returns its flags. */
-  #follow(advice: string): Flags {
+  /** Checks the proposal, and returns its flags. */
+  #follow(proposal: Proposal): Flags {
     const { nodes, fate } = this.#plan;
-    const [, lose = "", giveUp] = /carillon recover --lose (\S+)(?: --give-up (\S+))?/.exec(advice) ?? [];
+    const [lose, giveUp] = [proposal.lose.join(), proposal.giveUp.join() || undefined];
     demand(
       lose.split(",").every((name) => nodes.includes(Number(name.slice(1)))),
       "recovery",
-      () => `the advice is to lose a healthy node: ${advice}`,
+      () => `the advice is to lose a healthy node: ${lose}`,
     );
     demand(!this.#keepsQuorums, "recovery", () => `${lose} count as lost, although every group has a quorum`);
     demand(
@@ -459,7 +470,7 @@ export class Wipes {
     // The repetition of a step whose response was lost finds the wiped nodes healthy again.
     const interrupted = this.#plan.interruptMs === undefined
       ? []
-      : [/it may have been applied, but then a node refused/];
+      : [({ code, outcome }: Facts) => code === "bad-request" && outcome === "unknown"];
     const { operator, coverage } = this.#world;
     await operator.until(
       "the recovery",
@@ -468,26 +479,19 @@ export class Wipes {
         const calledAt = this.#world.loop.queue.now;
         return operator.recover(this.#survivor, flags).catch((error: CarillonError) => {
           coverage.add("recoveries: commands that fail");
-          if (error.message.includes("recover --repair")) flags = { repair: true };
+          const facts = factsOfThrown(error);
+          if (needsRepair(facts)) flags = { repair: true };
           // An earlier attempt has been applied. If another shard's loss was reported later, the next advice names it.
-          else if (
-            isRepeat &&
-            /nothing (is lost|to force)|so it is not lost.*(try: carillon recover$|An earlier request)/.test(
-              error.message,
-            )
-          ) return;
+          else if (isRepeat && hasNothingLeft(facts)) return;
           // Right after the restart of its nodes, the loss of a group may not have been reported yet.
-          else if (
-            !flags["give-up"] && /--lose \S+ --give-up/.test(error.message) ||
-            /is lost too/.test(error.message)
-          ) {
-            flags = this.#follow(error.message);
+          else if (!flags["give-up"] && proposalIn(facts).giveUp.length > 0 || findsMoreLosses(facts)) {
+            flags = this.#follow(proposalIn(facts));
           }
           judgeFailedRecovery(error, calledAt - this.#disturbedUntil);
           throw error;
         });
       },
-      [...earlyRecovery, /recover --repair/, ...interrupted],
+      [...earlyRecovery, needsRepair, ...interrupted],
     );
   }
 

@@ -1,4 +1,5 @@
 /** Every change that the cluster has accepted must complete after healing. */
+import type { Reason } from "../../../core/reasons.ts";
 import { allGroups } from "../../../core/topology.ts";
 import { excused } from "../../search/excusing.ts";
 import type { World } from "../world.ts";
@@ -14,7 +15,7 @@ export function owedChanges(world: World): string[] {
       state !== "invited" && !world.faults.broken.has(id)
     ).map(({ id }) => id);
     return [
-      ...config.pending.filter((sentence) => !needsBroken(world, sentence)),
+      ...config.pendingReasons.filter((reason) => !needsBroken(world, reason)).map(({ text }) => text),
       ...members.join() === staying.join() ? [] : [`the members are ${members}`],
       ...configs.some((other) => other && other.version > config.version) ? ["the configuration is old"] : [],
     ].map((sentence) => `n${node}, where ${sentence}`);
@@ -33,13 +34,13 @@ export function describeHang(world: World): string {
 }
 
 /** Whether the run must continue without this pending change. */
-function needsBroken(world: World, sentence: string): boolean {
+function needsBroken(world: World, { kind, subject }: Reason): boolean {
   const { broken } = world.faults;
-  if (broken.size === 0) return false;
-  const group = allGroups(world.topology).find(({ name }) => sentence.includes(`group ${name} waits until`));
+  if (broken.size === 0 || kind !== "acceptors-changing" && kind !== "learners-changing") return false;
+  const group = allGroups(world.topology).find(({ name }) => name === subject);
   if (group === undefined) return false;
   const { acceptors, learners, next } = group;
-  const awaited = sentence.includes("online")
+  const awaited = kind === "acceptors-changing"
     ? acceptors
     : next?.learners.filter((node) =>
       !next.ready.includes(node) && (!learners.includes(node) || next.learners.length < 3)

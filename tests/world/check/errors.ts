@@ -2,8 +2,9 @@
  * Every error needs an explanation: the caller has asked for it, or a cause that fits its code has reached the call's
  * nodes or groups, during the call or shortly before. All failed calls and ended streams of clients, adapters and operators come here.
  */
-import { CarillonError, type ErrorCode } from "../../../core/errors.ts";
+import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, Millis, NodeId } from "../../../core/ids.ts";
+import type { ErrorKind } from "../../../core/reason_kinds.ts";
 import { groupName } from "../../../core/topology.ts";
 import type { ExcuseName } from "../../search/excuses.ts";
 import { excused } from "../../search/excusing.ts";
@@ -12,15 +13,9 @@ import type { World } from "../world.ts";
 import type { Scope } from "./availability.ts";
 import { type Cause, Causes } from "./causes.ts";
 import { settleMs } from "./disturbances.ts";
+import { type Code, type Expected, type Facts, factsOf, type Failure, isExpected } from "./facts.ts";
 
-/**
- * An embedded client also finds its process down (`refused`), sees it end (`reset`), or stops waiting (`patience`).
- * `unavailable` is an adapter's error that stands for several codes. `ended`: an endless stream has ended without an error.
- */
-export type Code = ErrorCode | "refused" | "reset" | "patience" | "unavailable" | "ended";
-
-/** The errors that a caller asks for, by code or by message. */
-export type Expected = readonly (Code | RegExp)[];
+export { type Code, type Expected, isExpected };
 
 export interface Attempt extends Scope {
   readonly who: string;
@@ -29,13 +24,6 @@ export interface Attempt extends Scope {
   /** The node in whose process the caller runs. */
   readonly embeddedIn?: NodeId | undefined;
   readonly expects?: Expected | undefined;
-}
-
-export interface Failure {
-  readonly code: Code;
-  /** Only for the report. */
-  readonly message: string;
-  readonly facts?: CarillonError["facts"];
 }
 
 /**
@@ -148,52 +136,37 @@ const explanations = {
   },
 } as const satisfies Record<string, Table>;
 
-/** A node that has just started may not know a group that was added later. It cannot open a stream of that group either. */
-const unknownYet = /yet: this node is still catching up with the cluster's configuration/;
-
-/** It has the code `compacted`, but does not depend on the history of keys. */
-const refusedResend = /no longer has all idempotency records/;
+/** `records-evicted` has the code `compacted`, but does not depend on the history of keys. */
 const lostRecords: readonly Explanation[] = [
   "few idempotency keys",
   "an earlier change",
   "lost writes",
 ];
 
-/** Further explanations for errors that say more than their code, also through an adapter. */
-const byMessage: readonly (readonly [RegExp, readonly Explanation[]])[] = [
-  [/others are waiting for the votes of other groups/, ["few parked commands"]],
-  [unknownYet, ["a restart"]],
-  [/^Cannot repair a damaged data file yet/, ["a damaged file"]],
-  // A replica that a full disk has left behind refuses the read immediately.
-  [/cannot ask the configuration group whether it is new/, ["a full disk"]],
-  [/a checkpoint has to be written first/, ["frequent checkpoints"]],
-  // A backup names a missing quorum as soon as its own timeout ends, or no replica accepts its call.
-  [/^Cannot make a (whole )?backup: groups? .* no quorum/, ["no quorum"]],
-  // These are timeouts that name what they waited for.
-  [
-    /not every group has passed its position in time|^Cannot make a whole backup: (a command waits|the conf)/,
-    delay,
-  ],
+/** Further explanations for errors whose reason says more than their code, also through an adapter. */
+const byReason: Partial<Record<ErrorKind, readonly Explanation[]>> = {
+  "too-many-parked": ["few parked commands"],
+  "checkpoint-due": ["frequent checkpoints"],
   // The real client throttles itself after nodes have refused its calls as overloaded.
-  [/calls of this client are waiting for the cluster/, ["frequent checkpoints", "few parked commands"]],
-  [/this group has lost writes that it depends on/, ["lost writes"]],
+  "client-busy": ["frequent checkpoints", "few parked commands"],
+  "damaged-file": ["a damaged file"],
+  // A replica that a full disk has left behind refuses the read immediately.
+  "unknown-token": ["a full disk"],
+  // A backup names a missing quorum as soon as its own timeout ends, or no replica accepts its call.
+  "unsaved-group": ["no quorum"],
+  // These are timeouts that name what they waited for.
+  "backup-waits": delay,
+  "not-passed": delay,
   // One group has lost its record of the idempotency key. Or it has none yet, since a retry without votes cannot be
   // parked behind the first attempt. No supported node sends such a retry.
-  [/not all groups remember the/, ["lost writes", "the older protocol"]],
-  // Like `compacted`, for an etcd call that looks up its revision while a loss is announced.
-  [/revision has been compacted.*(lost when the group was given up|lost in a recovery)/, ["lost writes"]],
-];
+  "outcome-forgotten": ["lost writes", "the older protocol"],
+};
 
-/** With the code `no-quorum`, after a multi-group command has been undecided for 1.25 s, whatever has delayed it. */
-const blocked = "an earlier command on the same data waits for";
+const blocked: Facts = factsOf({ code: "no-quorum", message: "", facts: { because: { kind: "blocked" } } });
 /** Nodes refuse calls after 1.6 s of silence, counted from a heartbeat that may be 250 ms old, by a clock that may be fast. */
 const outageMsMin: Millis = 1_000;
 /** A node reports a full disk for 3 s, and checks it once a second. */
 const lingerMs: Millis = settleMs + 1_000;
-
-export function isExpected(expects: Expected, { code, message }: Failure): boolean {
-  return expects.some((one) => typeof one === "string" ? one === code : one.test(message));
-}
 
 export class Errors {
   readonly causes: Causes;
@@ -224,7 +197,7 @@ export class Errors {
   ended(attempt: Attempt, hasSucceeded: boolean, beganInFaults: boolean): void {
     const { coverage } = this.#world;
     if (beganInFaults) {
-      const isExcusable = this.#fitting(attempt, { code: "no-quorum", message: blocked })
+      const isExcusable = this.#fitting(attempt, blocked)
         .some((one) => this.#applies(one, attempt));
       coverage.add(
         `calls before healing: ${isExcusable ? "no-quorum is excusable" : "no-quorum is a violation"}`,
@@ -243,34 +216,51 @@ export class Errors {
   }
 
   /** A node logs the stack of an exception that it survives. The caller may see only a timeout. */
+  started(node: NodeId, orderer: { report(error: unknown, what?: string): void }): void {
+    const report = orderer.report.bind(orderer);
+    orderer.report = (error, what) => {
+      report(error, what);
+      const message = error instanceof Error ? error.stack ?? error.message : String(error);
+      const facts = error instanceof CarillonError && error.code === "internal" ? error.facts : {};
+      const attempt = { who: `a client of n${node}`, calledAt: this.#world.loop.queue.now };
+      this.judge(attempt, { code: "internal", message, facts });
+    };
+  }
+
   noticed(node: NodeId, message: string): void {
     if (!/^Cannot (finish a request, which|serve [A-Z]+ \/)/.test(message)) return;
-    this.judge({ who: `a client of n${node}`, calledAt: this.#world.loop.queue.now }, {
-      code: "internal",
-      message,
-    });
+    const facts = message.includes("has lost writes that") ? { because: { kind: "history-lost" } } : {};
+    const attempt = { who: `a client of n${node}`, calledAt: this.#world.loop.queue.now };
+    this.judge(attempt, { code: "internal", message, facts });
   }
 
   #explain(attempt: Attempt, failure: Failure): boolean {
-    const fitting = this.#fitting(attempt, failure);
+    const fitting = this.#fitting(attempt, factsOf(failure));
     const find = (): boolean => fitting.some((one) => this.#applies(one, attempt) && excused(excuseOf[one]));
     if (find()) return true;
     this.causes.observe(true);
     return find();
   }
 
-  #fitting(attempt: Attempt, { code, message, facts }: Failure): readonly Explanation[] {
+  #fitting(attempt: Attempt, facts: Facts): readonly Explanation[] {
     const { kind = "call" } = attempt;
     const table: Table = explanations[kind];
-    if (kind === "established stream" && unknownYet.test(message)) return [...table[code] ?? [], "a restart"];
-    if (!kind.endsWith("call")) return table[code] ?? [];
-    if (refusedResend.test(message)) return lostRecords;
-    if (code === "in-progress" && facts?.["idempotencyKey"] !== undefined) {
-      return [...table[code] ?? [], "a forwarded attempt"];
+    const usual = table[facts.code] ?? [];
+    // A node that has just started may not know a group that was added later. It cannot open a stream of that group either.
+    if (facts.code === "joining" && facts.kind === "unknown-group" && kind !== "final read") {
+      return [...usual, "a restart"];
     }
-    const isBlocked = message.includes(blocked) && this.#mayBeBlocked(attempt, message);
-    const special = isBlocked ? slowness : byMessage.find(([pattern]) => pattern.test(message))?.[1];
-    return [...table[code] ?? [], ...special ?? []];
+    if (!kind.endsWith("call")) return usual;
+    return facts.kind === "records-evicted" ? lostRecords : [...usual, ...this.#further(attempt, facts)];
+  }
+
+  #further(attempt: Attempt, { code, kind, details }: Facts): readonly Explanation[] {
+    if (code === "in-progress" && details["idempotencyKey"] !== undefined) return ["a forwarded attempt"];
+    // A replica has lost its vote, or an etcd call looks up its revision while a loss is announced.
+    if (code === "internal" && kind === "history-lost") return ["lost writes"];
+    // It has the code `no-quorum` once a multi-group command has been undecided for 1.25 s, whatever has delayed it.
+    if (kind === "blocked") return this.#mayBeBlocked(attempt, details["groups"]) ? slowness : [];
+    return (kind && byReason[kind]) ?? [];
   }
 
   /** The time since the first multi-group command; -Infinity before it. */
@@ -279,15 +269,14 @@ export class Errors {
     return loop.queue.now - Math.min(...coverage.firstMultiGroupAt.values());
   }
 
-  #mayBeBlocked(attempt: Attempt, message: string): boolean {
+  #mayBeBlocked(attempt: Attempt, awaited: unknown): boolean {
     // Without a coordinator, a replica also takes a command's age from timestamps, which jump with the clocks.
     const ageMs = this.#applies("a wrong clock", attempt) && pause.some((one) => this.#applies(one, attempt))
       ? 0
       : outageMsMin;
     const { availability } = this.causes;
     // A scan's read lock can cover any key. Only the key's own group is needed to release it.
-    const isNamed = (id: GroupId): boolean =>
-      message.includes(`${blocked} group ${groupName(this.#world.topology, id)},`);
+    const isNamed = (id: GroupId): boolean => String(awaited) === groupName(this.#world.topology, id);
     return (!availability.isLocal(attempt) || availability.groupsOf(attempt).some(isNamed)) &&
       this.#multiGroupMs >= ageMs;
   }

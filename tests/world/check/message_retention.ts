@@ -5,6 +5,7 @@ import { defaultServiceLimits } from "../../../services/limits.ts";
 import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { World } from "../world.ts";
+import { factsOf } from "./facts.ts";
 
 interface Listener {
   readonly who: string;
@@ -21,7 +22,7 @@ export function judgeCompacted(world: World, listener: Listener, error: Carillon
   if (groupsOf(world, listener).some((group) => losses.reaches(group)) && excused("lost-history")) {
     return "lost";
   }
-  const isEviction = error.message.includes("no longer retained") || error.message.includes("duplicates");
+  const isEviction = factsOf(error).kind === "messages-evicted";
   const why = (): string =>
     `${who} gets \`compacted\` after ${upTo || (from === null ? "now" : "start")}: ${error.message}`;
   demand(isEviction && (upTo !== "" || from === null), "retention", why);

@@ -1,7 +1,8 @@
 /** The oracle of orders, against the product's refusals and against wrong ones. */
 import { expect, spyOn, test } from "bun:test";
 import { readFileSync } from "node:fs";
-import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
+import type { KeyRange } from "../../../core/topology.ts";
 import type { Change } from "../../../edge/cluster/document/change.ts";
 import { removeNode } from "../../../edge/cluster/changes/membership.ts";
 import { ClusterControl } from "../../../edge/cluster/control.ts";
@@ -12,12 +13,17 @@ import { removeGroup } from "../../../edge/cluster/changes/removal.ts";
 import { written } from "../features/layouts.ts";
 import { drawPlan } from "../plan.ts";
 import { runPlan } from "../run.ts";
+import { type Facts, factsOfThrown } from "./facts.ts";
 import { reasons, validReason } from "./refusals.ts";
 
 const documentWith = (...groups: { acceptors?: string[] }[]): ClusterDocument =>
   initialDocument(written(["local", "local", "local"], groups), {});
 const calm = documentWith({}, {}, {});
 const moving = startMove("a", "c", "g2")(calm);
+const owning = (keys: readonly KeyRange[]): ClusterDocument => ({
+  ...calm,
+  groups: calm.groups.map((group) => ({ ...group, keys })),
+});
 const elsewhere = startMove("c", "d", "g2")(calm);
 const movingLogs = (prefix: string): ClusterDocument => startLogMoves({ prefix }, [1], "g2")(calm);
 const subject = { kind: "cancel-keys", from: "b", to: "c", group: "g2", selection: { name: "orders" } };
@@ -41,31 +47,31 @@ test.each<[string, Change, ClusterDocument, ClusterDocument]>([
     moving,
   ],
   ["moving logs", startLogMoves(subject.selection, [1], "g3"), movingLogs("o"), movingLogs("p")],
+  ["group with keys", removeGroup("g2"), owning([{ from: "a", to: "c" }]), owning([])],
   ["busy group", removeGroup("g2"), moving, calm],
   ["only acceptor", removeNode("n1"), documentWith({ acceptors: ["n1"] }), calm],
 ])("the reason %p is valid only where it holds", (reason, change, refusing, other) => {
-  let message = "";
+  let refusal: Facts;
   try {
     change(refusing);
   } catch (error) {
-    message = String(error);
+    refusal = factsOfThrown(error);
   }
-  expect([refusing, other].map((document) => validReason(message, document, subject))).toEqual([
+  expect([refusing, other].map((document) => validReason(refusal, document, subject))).toEqual([
     reason,
     undefined,
   ]);
 });
 
-test.each([
-  ['there is no node "n1"', /gives no reason to refuse/],
-  ["it is Friday", /gives no reason to refuse/],
+test.each(
   [
-    "n1 cannot be reached, and a new group needs all its acceptors to be up",
-    /no node accepts .* after healing/,
-  ],
-])("a run fails if its order is always refused because %s", async (reason, message) => {
+    ["unknown-node", /gives no reason to refuse/],
+    ["invalid-change", /gives no reason to refuse/],
+    ["absent-acceptor", /no node accepts .* after healing/],
+  ] as const,
+)("a run fails if its order is always refused as %s", async (kind, message) => {
   using _ = spyOn(ClusterControl.prototype, "change").mockImplementation(() =>
-    Promise.reject(new CarillonError("bad-request", `Cannot change the cluster: ${reason}`))
+    Promise.reject(errorFrom("bad-request", { kind, subject: "n1", text: "it is Friday" }))
   );
   const plan = drawPlan(1, { only: ["single-node"], seconds: 0.1 });
   const { failure } = await runPlan({

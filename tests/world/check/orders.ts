@@ -10,6 +10,7 @@ import { excused } from "../../search/excusing.ts";
 import { demand, Violation } from "../../sim/oracle/violation.ts";
 import type { Incarnation } from "../machine.ts";
 import type { World } from "../world.ts";
+import { because, factsOf } from "./facts.ts";
 import { type Subject, validReason } from "./refusals.ts";
 
 /** Returns what the change waits for. */
@@ -34,8 +35,7 @@ const acceptMsMax: Millis = 15_000;
 /** The recovery from a lost quorum may come first. */
 const recoverMsMax: Millis = 20_000;
 /** These rest on which peers one node hears, and not on the configuration. */
-const unheard =
-  /a new group needs all its acceptors to be up|cannot be reached, or are drained|has no quorum, and may need its copy/;
+const isUnheard = because("absent-acceptor", "last-copy");
 
 export class Orders {
   /** Those that are neither accepted nor validly refused yet. */
@@ -59,12 +59,12 @@ export class Orders {
   }
 
   /** Throws unless the manual gives the refusal's reason, and that holds in `document`. */
-  judge(what: string, message: string, document: ClusterDocument, subject: Subject = {}): void {
-    const reason = validReason(message, document, subject);
+  judge(what: string, refusal: CarillonError, document: ClusterDocument, subject: Subject = {}): void {
+    const reason = validReason(factsOf(refusal), document, subject);
     demand(
       reason !== undefined,
       "orders",
-      () => `version ${document.version} gives no reason to refuse ${what}: ${message}`,
+      () => `version ${document.version} gives no reason to refuse ${what}: ${refusal.message}`,
     );
     this.#world.coverage.add(`refusals: ${reason}`);
   }
@@ -114,10 +114,10 @@ export class Orders {
       if (!(error instanceof CarillonError)) throw error;
       const { code, message } = error;
       world.say(() => `an operator cannot order ${what}: ${message}`);
-      if (unheard.test(message) && excused("unheard-acceptor")) {
+      if (isUnheard(factsOf(error)) && excused("unheard-acceptor")) {
         return { kind: "failed", message };
       }
-      if (code === "bad-request") this.judge(what, message, document, subject);
+      if (code === "bad-request") this.judge(what, error, document, subject);
       else world.errors.judge({ who: `an operator (${what})`, calledAt: given.at }, error);
       return { kind: code === "bad-request" ? "refused" : "failed", message };
     } finally {

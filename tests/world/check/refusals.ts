@@ -1,9 +1,11 @@
 /** The reasons for which the manual lets a node refuse a change, and whether each holds. It shares no code with the product's checks. */
 import type { GroupId } from "../../../core/ids.ts";
+import type { ErrorKind } from "../../../core/reason_kinds.ts";
 import type { GroupSpec, KeyRange } from "../../../core/topology.ts";
 import type { ClusterDocument, ClusterNode, KeyMove } from "../../../edge/cluster/document/document.ts";
 import type { LogSelection } from "../../../services/log/selection.ts";
 import { policyOf } from "../../../edge/cluster/document/policy.ts";
+import { because, type Facts } from "./facts.ts";
 
 /** What an order names. One without keys or logs may affect any. */
 export interface Subject extends Partial<KeyRange> {
@@ -12,11 +14,12 @@ export interface Subject extends Partial<KeyRange> {
   readonly selection?: LogSelection;
 }
 
-interface Facts {
+interface Situation {
   /** The configuration to which the node has applied the order. */
   readonly document: ClusterDocument;
   readonly subject: Subject;
-  /** Those that the message names. */
+  readonly refusal: Facts;
+  /** The group or node that is the refusal's subject. */
   readonly group: GroupSpec | undefined;
   readonly node: ClusterNode | undefined;
 }
@@ -24,8 +27,8 @@ interface Facts {
 interface Reason {
   /** From docs/operating/cluster-changes.md. */
   readonly manual: string;
-  readonly message: RegExp;
-  readonly holds: (facts: Facts) => boolean | undefined;
+  readonly kinds: readonly ErrorKind[];
+  readonly holds: (situation: Situation) => boolean | undefined;
 }
 
 const unknown = "a command that names an unknown node, group or log, or an empty range";
@@ -39,75 +42,82 @@ const needed =
 export const reasons: Readonly<Record<string, Reason>> = {
   "unknown group": {
     manual: unknown,
-    message: /there is no group "(?<group>.+?)"/,
-    holds: ({ group }) => !group,
+    kinds: ["unknown-group"],
+    holds: ({ refusal, group }) => refusal.subject !== undefined && !group,
   },
-  "unknown node": { manual: unknown, message: /there is no node "(?<node>.+?)"/, holds: ({ node }) => !node },
+  "unknown node": {
+    manual: unknown,
+    kinds: ["unknown-node"],
+    holds: ({ refusal, node }) => refusal.subject !== undefined && !node,
+  },
   // The configuration does not list logs. work/catalog.ts checks the catalog's responses.
   "unknown log": {
     manual: unknown,
-    message: /there is no log/,
+    kinds: ["unknown-log"],
     holds: ({ subject: { selection } }) => selection && "name" in selection,
   },
   "empty range": {
     manual: unknown,
-    message: /the range from .* is empty/,
+    kinds: ["invalid-value"],
     holds: ({ subject }) => !overlaps(subject, subject),
   },
   "closed group": {
     manual: closing,
-    message: /group "(?<group>.+?)" is being removed/,
+    kinds: ["being-removed", "leaving-target"],
     holds: ({ document, group }) =>
       group && (group.closed ?? policyOf(document, group.id)?.successor) !== undefined,
   },
   "closed global data": {
     manual: closing,
-    message: /the group for (?<group>global) data is being removed/,
-    holds: ({ document, group }) =>
-      document.regions?.some((one) => one.group === group?.id && one.successor !== undefined),
+    kinds: ["being-removed"],
+    holds: ({ document, refusal }) =>
+      refusal.subject === undefined &&
+      document.regions?.some((one) =>
+        one.group === groupIn(document, "global")?.id && one.successor !== undefined
+      ),
   },
   "emptied shard": {
     manual: "moves into the shard are refused",
-    message: /shard "(?<group>.+?)" is being emptied/,
+    kinds: ["leaving-target"],
     holds: ({ document, group }) => group && document.regions?.some(({ emptying }) => emptying === group.id),
   },
   "several shards": {
     manual: "`1`, and then `off`",
-    message: /region "(?<group>.+?)" can turn shards off only/,
+    kinds: ["several-shards"],
     holds: ({ document, group }) =>
       document.regions?.some((one) => one.group === group?.id && one.moreGroups?.length),
   },
   "group of a policy": {
     manual: "An adopted group may later be removed like any shard",
-    message: /group "(?<group>.+?)" belongs to region/,
+    kinds: ["placed-group"],
     holds: ({ document, group }) =>
       group && document.regions?.some(({ moreGroups }) => moreGroups?.includes(group.id)),
   },
   "taken name": {
     manual: "a new group whose name is taken",
-    message: /group (?<group>\S+) already exists/,
-    holds: ({ group }) => group !== undefined,
+    kinds: ["already-exists"],
+    holds: ({ group, subject }) => group && group.name === subject.group,
   },
   "leaving node": {
     manual: unfit,
-    message: /(?<node>\S+) is leaving the cluster/,
+    kinds: ["being-removed"],
     holds: ({ node }) => node?.isLeaving,
   },
   "invited node": {
     manual: unfit,
-    message: /(?<node>\S+) has not joined yet/,
+    kinds: ["not-joined"],
     holds: ({ node }) => node && isInvited(node),
   },
   "moving keys": {
     manual: unfinished,
-    message: /(all|these) keys .*are still moving to group (?<group>\S+)\. /,
-    holds: ({ document, subject, group }) =>
+    kinds: ["move-in-progress"],
+    holds: ({ document, subject, refusal: { details } }) =>
       [...keyMoves(document).filter(isUnderWay), ...document.moveJobs ?? []]
-        .some((move) => move.target === group?.id && overlaps(move, subject)),
+        .some((move) => move.target === groupIn(document, details["keysTo"])?.id && overlaps(move, subject)),
   },
   "cleanup": {
     manual: unfinished,
-    message: /group (?<group>\S+) has yet to clean up/,
+    kinds: ["cleanup-pending"],
     holds: ({ document, subject, group }) =>
       keyMoves(document).some((move) =>
         !isUnderWay(move) && involves(move, group) && overlaps(move, subject)
@@ -115,16 +125,19 @@ export const reasons: Readonly<Record<string, Reason>> = {
   },
   "moving logs": {
     manual: unfinished,
-    message: / logs? .*are still moving to group (?<group>\S+)[.;] /,
-    holds: ({ document: { logMoves = [], moveJobs = [] }, subject: { selection = { prefix: "" } }, group }) =>
-      logMoves.some((move) =>
+    kinds: ["move-in-progress"],
+    holds({ document, subject: { selection = { prefix: "" } }, refusal: { details } }): boolean {
+      const { logMoves = [], moveJobs = [] } = document;
+      const group = groupIn(document, details["logsTo"]);
+      return logMoves.some((move) =>
         move.target === group?.id && !move.isLast && overlaps(namesIn(move.selection), namesIn(selection))
       ) ||
-      moveJobs.some(({ target, logs }) => target === group?.id && logs !== undefined),
+        moveJobs.some(({ target, logs }) => target === group?.id && logs !== undefined);
+    },
   },
   "late cancellation": {
     manual: "A move cannot be cancelled after its final copy",
-    message: /has finished copying|have already moved/,
+    kinds: ["already-moved"],
     holds: ({ document, subject }) =>
       subject.kind === "cancel-keys" &&
       keyMoves(document).some((move) =>
@@ -134,65 +147,60 @@ export const reasons: Readonly<Record<string, Reason>> = {
   },
   "spanned logs": {
     manual: "a move of logs from or to a spanned group",
-    message: /another group spans group (?<group>\S+), so logs/,
+    kinds: ["spanned-group"],
     holds: ({ document, group }) => group && document.groups.some(({ spans }) => spans.includes(group.id)),
   },
   "restore": {
     manual: "a move out of a group that is closed for a restore",
-    message: /group "(?<group>.+?)" is closed for a restore/,
+    kinds: ["closed-source", "closed-target"],
     holds: ({ group }) => group?.restoring !== undefined,
   },
-  "busy group": { manual: busy, message: /are moving from or to group "(?<group>.+?)"/, holds: isBusy },
-  "busy global data": {
-    manual: busy,
-    message: /(?<group>global) keys or logs are still moving/,
-    holds: isBusy,
-  },
+  "busy group": { manual: busy, kinds: ["move-in-progress"], holds: isBusy },
   "group with keys": {
     manual: "The command refuses one that still has keys or logs",
-    message: /group "(?<group>.+?)" has keys/,
-    holds: ({ group }) => group && group.keys.length > 0,
+    kinds: ["not-empty"],
+    holds: ({ group, refusal }) => group && group.keys.length > 0 && !("logs" in refusal.details),
   },
   "only acceptor": {
     manual: needed,
-    message: /(?<node>\S+) is the only acceptor of group "(?<group>.+?)"/,
-    holds: ({ group, node }) => group?.acceptors.every((id) => id === node?.id),
+    kinds: ["still-needed"],
+    holds: ({ document, refusal: { details }, node }) =>
+      details["role"] === "acceptor" &&
+      groupIn(document, details["group"])?.acceptors.every((id) => id === node?.id),
   },
   "only learner": {
     manual: needed,
-    message: /(?<node>\S+) is the only learner of group "(?<group>.+?)"/,
-    holds: ({ group, node }) => (group?.next ?? group)?.learners.every((id) => id === node?.id),
+    kinds: ["still-needed"],
+    holds({ document, refusal: { details }, node }): boolean | undefined {
+      const group = groupIn(document, details["group"]);
+      return details["role"] === "learner" && (group?.next ?? group)?.learners.every((id) => id === node?.id);
+    },
   },
   "last node of a region": {
     manual: needed,
-    message: /(?<node>\S+) is the last node of region/,
-    holds: ({ document, node }) =>
-      node &&
+    kinds: ["still-needed"],
+    holds: ({ document, refusal, node }) =>
+      node && node.region === refusal.details["region"] &&
       document.nodes.every((one) =>
         one === node || one.region !== node.region || one.isLeaving || isInvited(one)
       ),
   },
 };
 
-/** The name of the reason that the message gives, if the manual has it and it holds. */
-export function validReason(
-  message: string,
-  document: ClusterDocument,
-  subject: Subject,
-): string | undefined {
-  return Object.entries(reasons).find(([, reason]) => {
-    const match = reason.message.exec(message);
-    const node = document.nodes.find(({ name }) => name === match?.groups?.node);
-    return match !== null &&
-      reason.holds({ document, subject, node, group: groupIn(document, match.groups?.group) });
-  })?.[0];
+/** The name of the reason that the refusal gives, if the manual has it and it holds. */
+export function validReason(refusal: Facts, document: ClusterDocument, subject: Subject): string | undefined {
+  const node = document.nodes.find(({ name }) => name === refusal.subject);
+  const situation = { document, subject, refusal, node, group: groupIn(document, refusal.subject) };
+  return Object.entries(reasons).find(([, { kinds, holds }]) =>
+    because(...kinds)(refusal) && holds(situation)
+  )?.[0];
 }
 
 export function isInvited({ keys }: ClusterNode): boolean {
   return keys.some((key) => key.startsWith("cj1_"));
 }
 
-function groupIn({ groups }: ClusterDocument, name: string | undefined): GroupSpec | undefined {
+function groupIn({ groups }: ClusterDocument, name: unknown): GroupSpec | undefined {
   return groups.find((group) => group.name === name);
 }
 
@@ -204,7 +212,7 @@ function isUnderWay({ isOver, stage = "copying" }: KeyMove): boolean {
   return !isOver && (stage === "copying" || stage === "committed");
 }
 
-function isBusy({ document, group }: Facts): boolean {
+function isBusy({ document, group }: Situation): boolean {
   return [...keyMoves(document), ...document.logMoves ?? [], ...document.moveJobs ?? []].some((move) =>
     involves(move, group)
   );

@@ -8,7 +8,7 @@ import { neverSent } from "../../../edge/requests/failure.ts";
 import type { Pass } from "../../../edge/requests/send.ts";
 import type { RegisterOperation, RegisterRequest } from "../../harness/register.ts";
 import { demandLinearizable } from "../check/linearizable.ts";
-import type { Code } from "../check/errors.ts";
+import type { Code } from "../check/facts.ts";
 import type { Client } from "../client.ts";
 import { urlOf } from "../fronts.ts";
 import type { Kit, Users } from "./kit.ts";
@@ -40,12 +40,15 @@ export interface Protocol {
   isUnknown(status: number, response: Uint8Array): boolean;
   /** `internal` for an error that these clients should never get. */
   codeOf(status: number, response: Uint8Array): Code;
+  /** The kind of Carillon's reason. */
+  kindOf(headers: Headers, response: Uint8Array): string | null | undefined;
 }
 
 const textOf = (bytes: Uint8Array): string => new TextDecoder().decode(bytes);
 const etcdKey = btoa("register");
 const denoKey = new TextEncoder().encode("\x02register\0");
 
+/** In etcd's protocol, these exact texts are the error codes. */
 const etcdCodes: Readonly<Record<string, Code>> = {
   "etcdserver: request timed out": "unavailable",
   "etcdserver: no leader": "unavailable",
@@ -72,6 +75,7 @@ export const protocols: Readonly<Record<"etcd" | "deno", Protocol>> = {
     isWritten: (response) => JSON.parse(textOf(response)).succeeded === true,
     isUnknown: (_, response) => JSON.parse(textOf(response)).message === "etcdserver: request timed out",
     codeOf: (_, response) => etcdCodes[JSON.parse(textOf(response)).message] ?? "internal",
+    kindOf: (_, response) => JSON.parse(textOf(response)).kind,
   },
   deno: {
     port: "http",
@@ -101,6 +105,7 @@ export const protocols: Readonly<Record<"etcd" | "deno", Protocol>> = {
     isWritten: (response) => pb.decode(deno.AtomicWriteOutput, response).status === deno.success,
     isUnknown: (status) => status === 409,
     codeOf: (status) => status === 409 || status === 503 ? "unavailable" : "internal",
+    kindOf: (headers) => headers.get("carillon-kind"),
   },
 };
 
@@ -187,10 +192,14 @@ export class Adapter implements Users {
       signal: timeout.signal,
     };
     const attempt = { who: `${client.name} at n${client.node}`, calledAt: client.now };
-    let [status, bytes] = [0, new Uint8Array()];
+    let [status, headers, bytes] = [0, new Headers(), new Uint8Array()];
     try {
       const response = await this.#pass(urlOf(client.node, this.#protocol.port) + path, outgoing);
-      [status, bytes] = [response.status, new Uint8Array(await response.arrayBuffer())];
+      [status, headers, bytes] = [
+        response.status,
+        response.headers,
+        new Uint8Array(await response.arrayBuffer()),
+      ];
     } catch (error) {
       const code = timeout.signal.aborted ? "timeout" : "unreachable";
       world.answered(client, this.#name, code);
@@ -204,6 +213,7 @@ export class Adapter implements Users {
     world.errors.judge(attempt, {
       code: this.#protocol.codeOf(status, bytes),
       message: `${status} ${textOf(bytes)}`,
+      facts: { because: { kind: this.#protocol.kindOf(headers, bytes) } },
     });
     return this.#protocol.isUnknown(status, bytes) ? "unknown" : "none";
   }

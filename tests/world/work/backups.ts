@@ -7,6 +7,7 @@ import type { CallOptions } from "../../../services/api.ts";
 import type { MissingKeys } from "../../../services/backup/missing.ts";
 import type { NamedKey } from "../../../services/memory/text.ts";
 import { demand } from "../../sim/oracle/violation.ts";
+import type { Facts } from "../check/facts.ts";
 import { sightingOf } from "../check/job_keys.ts";
 import { observeTakes } from "../check/takes.ts";
 import type { Client, Reply } from "../client.ts";
@@ -227,7 +228,7 @@ export class Backups implements Users {
     const reply = await client.askEmbedded(
       ({ components: { services } }) => inParts ? saveInParts(services, options) : save(services, options),
       // An added group or shard may be removed after it has been listed.
-      inParts ? [/^Cannot back up "(spare|global|g1\.\d+)": the groups that have data/] : [],
+      inParts ? [isOfAddedGroup] : [],
     );
     if (!reply.ok) return false;
     const saved = await read(reply.value);
@@ -283,4 +284,8 @@ function hasKey({ head: { missing } }: Saved, key: string): boolean {
 function hasLedger({ head: { missing }, logs }: Saved): boolean {
   if (missing?.unlistedLogs && !logs.has(ledger)) return false;
   return ![...missing?.logs ?? [], ...missing?.undecided?.logs ?? []].some(({ name }) => name === ledger);
+}
+
+function isOfAddedGroup({ code, kind, subject = "" }: Facts): boolean {
+  return code === "bad-request" && kind === "unknown-group" && /^(spare|global|g1\.\d+)$/.test(subject);
 }

@@ -4,7 +4,7 @@
  */
 import type { CallOptions, LogInfo } from "../../../services/api.ts";
 import { demand } from "../../sim/oracle/violation.ts";
-import type { Expected } from "../check/errors.ts";
+import { because, type Expected } from "../check/facts.ts";
 import type { Client, Reply } from "../client.ts";
 import type { Api } from "../fronts.ts";
 import type { Kit, Users } from "./kit.ts";
@@ -203,7 +203,7 @@ export class CatalogUsers implements Users {
   /** The errors for a group that has yet to be added, or is removed. */
   #absence(group: string): Expected {
     const isLasting = this.#kit.world.plan.topology.groups.some(({ name }) => name === group);
-    return isLasting ? [] : [/^Cannot find group/, /is being removed/];
+    return isLasting ? [] : [because("unknown-group", "being-removed")];
   }
 
   #mayBeIn(name: string, group: string, createdIn: string): boolean {

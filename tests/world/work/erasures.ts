@@ -10,9 +10,9 @@ import { parseErasureId } from "../../../services/erasure/id.ts";
 import { areShards } from "../../../services/erasure/residency.ts";
 import { selects } from "../../../services/log/selection.ts";
 import { contains, prefixEnd } from "../../../services/machines/keys.ts";
-import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Remainder } from "../check/erasure_deadline.ts";
+import { continuesInBackground } from "../check/recorded.ts";
 import { ownerOf } from "../check/residency.ts";
 import { Client } from "../client.ts";
 import type { Order } from "../orders.ts";
@@ -20,7 +20,6 @@ import type { Kit } from "./kit.ts";
 
 const endings = ["erase", "move", "purge"] as const;
 const tenantsMax = 6;
-const stillErasing = /has not finished in time.*\. The erase continues/;
 
 interface Claim {
   readonly id: string;
@@ -111,10 +110,8 @@ export class Erasures {
     const options = { timeoutMs: client.timeoutMs, idempotencyKey: prefix, severalTenants: true };
     this.#kit.world.retention.purging({ from: prefix, to: prefixEnd(prefix) });
     for (;; await client.pause(20)) {
-      const reply = await client.askEmbedded((node) => node.erase(prefix, options), [stillErasing]);
+      const reply = await client.askEmbedded((node) => node.erase(prefix, options), [continuesInBackground]);
       if (reply.ok) return reply.value.erasure!;
-      const message = reply.error?.message ?? "";
-      demand(!stillErasing.test(message) || excused("long-erase"), "erasure", () => message);
     }
   }
 

@@ -10,6 +10,8 @@ import { prefixEnd } from "../../../services/machines/keys.ts";
 import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import { ErasureDeadline, type Remainder } from "../check/erasure_deadline.ts";
+import { because, type Facts, factsOf } from "../check/facts.ts";
+import { continuesInBackground } from "../check/recorded.ts";
 import { validReason } from "../check/refusals.ts";
 import { ownerOf } from "../check/residency.ts";
 import type { Client } from "../client.ts";
@@ -26,7 +28,6 @@ interface Written {
 const prefixes = ["b-home1/", "y-home2/"];
 /** It lies between those of other tenants. */
 const staying = "b-home2/k";
-const stillMoving = / within [\d.]+ ms\. The move continues/;
 
 export class Placements implements Users {
   readonly counts = { placements: 0, purges: 0, purgedValues: 0, valuesLookedFor: 0 };
@@ -89,19 +90,23 @@ export class Placements implements Users {
       order.from <= prefix && (order.to === null || prefix < order.to)
     );
     const reply = await client.askEmbedded((node) => node.place(prefix, target, options), [
-      stillMoving,
-      ...mayBeCancelled ? [/the move was cancelled/] : [],
+      continuesInBackground,
+      ...mayBeCancelled ? [because("move-cancelled")] : [],
       "bad-request",
     ]);
     if (reply.ok) {
       if (reply.value.from.length > 0) this.counts.placements++;
       return reply.value.erasure;
     }
-    const message = reply.error?.message ?? "";
-    const isValid = reply.code === "bad-request"
-      ? [before, world.topology].some((one) => mayRefuse(message, one as ClusterDocument, prefix, target))
-      : !stillMoving.test(message) || excused("long-placement");
-    demand(isValid, "placement", () => `${client.name} gets ${reply.code} without a reason: ${message}`);
+    const { error } = reply;
+    if (error?.code !== "bad-request") return;
+    demand(
+      [before, world.topology].some((one) =>
+        mayRefuse(factsOf(error), one as ClusterDocument, prefix, target)
+      ),
+      "placement",
+      () => `${client.name} gets bad-request without a reason: ${error.message}`,
+    );
   }
 
   async #write(client: Client, key: string, replaced: Written[]): Promise<void> {
@@ -206,13 +211,13 @@ export class Placements implements Users {
 }
 
 /** Whether the manual gives the reason (docs/building/tenants.md), and it holds in this configuration. */
-function mayRefuse(message: string, document: ClusterDocument, prefix: string, target: string): boolean {
+function mayRefuse(refusal: Facts, document: ClusterDocument, prefix: string, target: string): boolean {
   const global = document.regions?.find(isGlobal)?.group;
-  if (message.includes("cannot be the home of a prefix")) {
+  if (refusal.kind === "not-a-home") {
     return !document.groups.some(({ id, name, closed }) =>
       name === target && id !== global && closed === undefined
     );
   }
-  if (message.includes("are global, which only")) return ownerOf(document, prefix) === global;
-  return validReason(message, document, {}) !== undefined;
+  if (refusal.kind === "global-prefix") return ownerOf(document, prefix) === global;
+  return validReason(refusal, document, {}) !== undefined;
 }

@@ -58,7 +58,7 @@ export class Restores implements Users {
       const stopAfter = interruptions-- > 0 ? client.prng.between(1, 6) : Infinity;
       const reply = await client.askEmbedded(
         ({ components: { services } }) => this.#run(client, services, stopAfter),
-        [/the operator has interrupted it/],
+        [({ details }) => details["isInterrupted"] === true],
       );
       if (reply.ok) return demand(reply.value.length === 0, "restore", () => reply.value.join("; "));
     }
@@ -158,7 +158,9 @@ export class Restores implements Users {
 }
 
 function interrupted(): CarillonError {
-  return new CarillonError("cancelled", "Cannot continue: the operator has interrupted it");
+  return new CarillonError("cancelled", "Cannot continue: the operator has interrupted it", {
+    facts: { isInterrupted: true },
+  });
 }
 
 /** Those of the file that concern `restored`, with its records in several parts. */

@@ -196,7 +196,7 @@ export class Tenants implements Users {
     return client.askAs(
       token,
       (api) => attempts[name]![1](api, prefix, { timeoutMs: client.timeoutMs }),
-      lacksTimestamps ? [...refusals, /^Cannot commit a transaction .* requires cluster.merge/] : refusals,
+      lacksTimestamps && name.endsWith("in a transaction") ? [...refusals, "no-spanning-group"] : refusals,
     );
   }
 }
