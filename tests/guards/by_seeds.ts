@@ -2,7 +2,7 @@
 import { join } from "node:path";
 import process from "node:process";
 import { type Finding, findingOf } from "../search/finding.ts";
-import type { Task } from "../search/simulators.ts";
+import type { Task } from "../search/task.ts";
 import { commandOf } from "../search/target.ts";
 import { type Result, runTasks } from "../search/workers.ts";
 import type { Trial } from "./by_tests.ts";

@@ -1,14 +1,17 @@
 /** Observes the product's marks (core/mark.ts). */
+import type { GroupId } from "../../core/ids.ts";
 import { setMarkListener } from "../../core/mark.ts";
 
-const listeners = new Set<(name: string) => void>();
+type Listener = (name: string, group?: GroupId) => void;
 
-function dispatch(name: string, condition = true): void {
-  if (condition) { for (const listener of listeners) listener(name); }
+const listeners = new Set<Listener>();
+
+function dispatch(name: string, condition = true, group?: GroupId): void {
+  if (condition) { for (const listener of listeners) listener(name, group); }
 }
 
 /** Calls `listener` inside the product's code at every mark, until the returned function is called. */
-export function onMark(listener: (name: string) => void): () => void {
+export function onMark(listener: Listener): () => void {
   listeners.add(listener);
   setMarkListener(dispatch);
   return () => {

@@ -2,7 +2,7 @@
 import { CommandLine } from "../harness/arguments.ts";
 import { findingOf } from "../search/finding.ts";
 import { findings } from "../search/findings.ts";
-import type { Task } from "../search/simulators.ts";
+import type { Task } from "../search/task.ts";
 import { readTarget, type Target, targetFlags } from "../search/target.ts";
 import { type Result, runTasks } from "../search/workers.ts";
 import type { BySeeds } from "./bugs.ts";

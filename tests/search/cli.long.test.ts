@@ -16,6 +16,9 @@ test.each([
   ["world --seed=", {}, "--seed needs a whole number"],
   ["world --seed 1 --seeds 5", {}, "use --from and --seeds"],
   ["leases --seed 1 --shrink", {}, "leases has no --shrink"],
+  ["world --follow a-key", {}, "--follow needs a name and one run"],
+  ["world --plan missing.json", {}, "no such file"],
+  ["world --plan plan.json --with logs", {}, "--with draws a plan"],
   ["world", { npm_config_keep_going: "true" }, "npm has taken --keep-going"],
 ])("%s is a usage error with the variables %j", (args, env, message) => {
   const { status, stderr } = spawnSync(process.execPath, [cli, ...args.split(" ")], {

@@ -21,7 +21,7 @@ export class SeedRecord {
   }
 
   /** A single append, so that concurrent searches do not interleave. The newline comes first, to end a torn line. */
-  add(result: Result): void {
+  add({ sections: _, ...result }: Result): void {
     appendFileSync(this.file, `\n${JSON.stringify(result)}`);
   }
 

@@ -1,9 +1,13 @@
 /** Adds up the results of a search, and prints what it has found and covered. */
+import { basename } from "node:path";
 import { excuseNames } from "./excusing.ts";
-import { type Finding, findingOf, mismatches, type Sighting } from "./finding.ts";
+import { type Finding, findingOf, mismatches } from "./finding.ts";
 import { declaredMarks, scenarioMarks } from "./marks.ts";
-import { currentCommit, keepCopy } from "./source.ts";
+import { isUnfinished } from "./record.ts";
+import { writePlan, writeReport } from "./report_file.ts";
+import { keepCopy } from "./source.ts";
 import { commandOf } from "./target.ts";
+import { planOf } from "./task.ts";
 import type { Result } from "./workers.ts";
 
 const progressEveryMs = 30_000;
@@ -66,31 +70,30 @@ export class Report {
     }
   }
 
-  #printEntry({ task: { target, seed }, failure, plan = [] }: Result): void {
-    // A planted bug is no finding.
-    if (this.#replayFlags.length > 0) return plan.forEach((line) => console.log(line));
-    const seen: Sighting = { commit: currentCommit(), target, seed, message: failure!.message, plan };
-    const evidence = { kind: "seed", oracle: failure!.check, seen };
-    const fields = JSON.stringify({ evidence }, null, 2).replace(
-      /^( +)"(\w+)":/gm,
-      "$1$2:",
-    );
-    console.log(`For tests/search/findings.ts:${fields.slice(1, -2)},`);
+  /** Writes the report of a recorded run, and the plan of a run of `world`. */
+  save(result: Result): void {
+    const { task, task: { target, seed }, sections } = result;
+    const stem = target.plan === undefined ? target.simulator : basename(target.plan, ".json");
+    const name = stem.includes(String(seed)) ? stem : `${stem}-${seed}`;
+    const replay = commandOf(target, ...this.#replayFlags, `--seed ${seed}`);
+    if (sections !== undefined) console.log(`report: ${writeReport(result, name, replay)}`);
+    // A plan that was read from a file may have the same name, and must not be replaced.
+    if (target.simulator === "world" && target.plan === undefined) {
+      console.log(`plan: ${writePlan(planOf(task), name)}`);
+    }
   }
 
   #reportFailure(result: Result): void {
-    const { task: { target, seed }, failure, plan } = result;
+    const { task: { target, seed }, failure } = result;
     if (failure === null) return;
     keepCopy();
     const { check, message, stack } = failure;
     console.log(`\nseed ${seed} violates "${check}": ${message}`);
     if (check === "exception" || check === "assertion") console.log(stack);
-    console.log(`replay: ${commandOf(target, ...this.#replayFlags, `--seed ${seed} --trace`)}`);
+    if (result.sections !== undefined || isUnfinished(result)) this.save(result);
+    const replay = commandOf(target, ...this.#replayFlags, `--seed ${seed}`);
+    console.log(`replay: ${replay}${isUnfinished(result) ? " --trace" : ""}`);
     const open = findingOf(result, this.#findings)?.name;
-    if (plan !== undefined || target.simulator !== "world") this.#printEntry(result);
-    else if (open === undefined) {
-      console.log(`shrink: ${commandOf(target, ...this.#replayFlags, `--seed ${seed} --shrink`)}`);
-    }
     for (const { name, evidence } of open === undefined ? this.#findings : []) {
       if (evidence.kind !== "seed") continue;
       const [only, ...more] = mismatches(result, evidence);

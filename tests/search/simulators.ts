@@ -6,80 +6,95 @@ import { Prng } from "../sim/prng.ts";
 import { runSeed as runCoreSeed } from "../sim/run.ts";
 import { runSeed as runBankSeed } from "../world/bank/run.ts";
 import { takeStrikes } from "../world/buggify.ts";
-import { describeFault } from "../world/fault.ts";
-import { drawPlan, type Plan } from "../world/plan.ts";
-import { type Failure, runPlan } from "../world/run.ts";
-import { describeShrunk, shrink } from "../world/shrink.ts";
+import { Recorder } from "../world/report/recorder.ts";
+import { follow, sectionsOf } from "../world/report/sections.ts";
+import { runPlan } from "../world/run.ts";
 import { countExcuses } from "./excusing.ts";
-import type { Simulator, Target } from "./target.ts";
+import type { Simulator } from "./target.ts";
+import { type Outcome, planOf, type Task } from "./task.ts";
 
-export interface Task {
-  readonly target: Target;
-  readonly seed: number;
-  /** Prints the events of the run. */
-  readonly trace?: boolean;
-  /** After a failure, finds the fewest faults and orders that cause it. */
-  readonly shrink?: boolean;
-}
-
-export interface Outcome {
-  /** Null for a clean run. */
-  readonly failure: Failure | null;
-  /** A hash of all events, where the simulator has one. */
-  readonly digest?: string;
-  /** What the run has covered. A name `TOPIC: WHAT` has a topic. */
-  readonly counts: Readonly<Record<string, number>>;
-  /** The shrunk plan, if the task has asked for it. */
-  readonly plan?: readonly string[];
-}
-
-const longSeconds = 120;
+type Trace = (line: string) => void;
 
 const runners: Readonly<Record<Simulator, (task: Task) => Outcome | Promise<Outcome>>> = {
   world: runWorld,
-  sim: runCores,
+  sim: (task) => traced(task, (trace) => runCores(task, trace)),
   regions: ({ seed, target }) => runRegionsSeed(seed, target.apart, target.crossing),
   leases: ({ seed }) => runLeasedSeed(seed),
-  bank: ({ seed, trace }) => runBankSeed(seed, trace ? console.log : undefined),
+  bank: (task) => traced(task, (trace) => runBankSeed(task.seed, trace)),
 };
 
-/** Runs one seed, and counts its `marks` and `excuses` under those topics. Only one may run at a time in a process. */
+/** Runs one seed. Only one may run at a time in a process. */
 export async function runTask(task: Task): Promise<Outcome> {
+  const outcome = await runCounted(task);
+  if (outcome.failure === null || task.records !== "failures") return outcome;
+  const { sections = [], digest, failure } = await runCounted({ ...task, records: "all" });
+  if (digest === outcome.digest && failure?.message === outcome.failure.message) {
+    return { ...outcome, sections };
+  }
+  const warning = `The following is from a second run, which differs: ${
+    failure?.message ?? "it has no violation"
+  }`;
+  return { ...outcome, sections: [["The run is not deterministic", [warning]], ...sections] };
+}
+
+/** Counts the run's `marks` and `excuses` under those topics. */
+async function runCounted(task: Task): Promise<Outcome> {
   const marks = new Map<string, number>();
   const stop = onMark((name) => marks.set(name, (marks.get(name) ?? 0) + 1));
   const excuses = countExcuses(task.target.withdraw);
   try {
-    const { failure, digest, counts: own } = await runners[task.target.simulator](task);
+    const { failure, digest, counts: own, sections } = await runners[task.target.simulator](task);
     const counts = { ...own, ...underTopic("marks", marks), ...underTopic("excuses", excuses) };
-    const plan = task.shrink && failure !== null && describeShrunk(await shrink(planOf(task), failure));
-    return { failure, ...digest && { digest }, counts, ...plan && { plan } };
+    return {
+      failure,
+      ...digest && { digest },
+      counts,
+      ...task.records === "all" && { sections: sections ?? [] },
+    };
   } finally {
     stop();
   }
 }
 
-function planOf({ seed, target: { long, seconds, ...options } }: Task): Plan {
-  const length = long ? { longSeconds: seconds ?? longSeconds } : seconds !== undefined && { seconds };
-  return drawPlan(seed, { ...options, ...length });
-}
-
 async function runWorld(task: Task): Promise<Outcome> {
   const plan = planOf(task);
-  if (task.trace) { for (const fault of plan.faults) console.log(describeFault(fault)); }
-  const outcome = await runPlan(plan, task.trace ? console.log : null);
+  const recorders: Recorder[] = [];
+  const { failure, digest, counts } = await runPlan(plan, (world) => {
+    if (task.records !== "all") return null;
+    recorders.push(new Recorder(world, task.trace ? console.log : null));
+    return recorders.at(-1)!;
+  });
+  if (task.follow !== undefined) console.log(follow(recorders, task.follow).join("\n"));
+  // A restore has a second cluster.
+  const shown = failure
+    ? recorders.at(-1)
+    : recorders.find(({ world }) => world.plan.topology === plan.topology);
   return {
-    ...outcome,
-    counts: { ...outcome.counts, ...underTopic("runtime faults", Object.entries(takeStrikes())) },
+    failure,
+    digest,
+    counts: { ...counts, ...underTopic("runtime faults", Object.entries(takeStrikes())) },
+    ...shown && { sections: sectionsOf(shown, failure?.message ?? "") },
   };
 }
 
+/** The smaller simulators record only their trace. */
+async function traced(task: Task, run: (trace?: Trace) => Outcome | Promise<Outcome>): Promise<Outcome> {
+  if (task.records !== "all") return await run();
+  const lines: string[] = [];
+  const outcome = await run((line) => {
+    lines.push(line);
+    if (task.trace) console.log(line);
+  });
+  return { ...outcome, sections: [["All events", lines]] };
+}
+
 /** Unless the target names an aim, half of the seeds draw one. */
-function runCores({ seed, target, trace }: Task): Outcome {
+function runCores({ seed, target }: Task, trace?: Trace): Outcome {
   const prng = new Prng(seed).split("search");
   const aim = (target.aim ?? (prng.chance(0.5) ? prng.pick(Object.keys(aims)) : null)) as Aim | null;
   const { failure, digest, counts } = runCoreSeed(seed, {
     ...aim && { aim },
-    ...trace && { trace: console.log },
+    ...trace && { trace },
   });
   return {
     failure: failure && { check: failure.oracle, message: failure.message, stack: failure.stack },

@@ -31,7 +31,7 @@ const copy: Copy | null = existsSync(join(root, copyFile))
   : null;
 
 /** The real checkout, also in a copy. */
-export const checkout: string = copy?.checkout ?? root;
+export const checkout: string = copy?.checkout ?? root.replace(/[\\/]dist[\\/]\.planted$/, "");
 
 /** Ends with `-dirty` if uncommitted changes can affect a run. */
 export function currentCommit(): string {

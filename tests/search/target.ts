@@ -19,6 +19,8 @@ export interface Target {
   readonly seconds?: number;
   readonly long?: true;
   readonly link?: "h2" | "udp" | "auto";
+  /** The file of `Task.plan`. */
+  readonly plan?: string;
   readonly aim?: string;
   readonly apart?: true;
   readonly crossing?: true;
@@ -80,7 +82,7 @@ export function readTarget(commandLine: CommandLine): Target {
 /** The command that runs the target, with these further arguments. */
 export function commandOf({ simulator, ...options }: Target, ...more: readonly string[]): string {
   const flags = Object.entries(options).map(([flag, value]) =>
-    value === true ? `--${flag}` : `--${flag} ${value}`
+    value === true ? `--${flag}` : `--${flag} ${flag === "plan" ? `"${value}"` : value}`
   );
   return [npmRun, simulator, "--", ...flags, ...more].join(" ");
 }

@@ -6,6 +6,7 @@ import type { SeedRecord } from "./record.ts";
 import { Report, reportMarks, reportUnneeded } from "./report.ts";
 import { keepCopy } from "./source.ts";
 import { commandOf, type Simulator } from "./target.ts";
+import type { Task } from "./task.ts";
 import { type Pool, type Result, runTasks } from "./workers.ts";
 
 export interface Quota {
@@ -93,7 +94,8 @@ async function collect(
   for (const result of recorded) report.add(result);
   const results = [...recorded];
   if (missing.length > 0) {
-    await runTasks(await compile(), missing.map((seed) => ({ target: { simulator }, seed })), (result) => {
+    const tasks = missing.map((seed): Task => ({ target: { simulator }, seed, records: "failures" }));
+    await runTasks(await compile(), tasks, (result) => {
       record?.add(result);
       report.add(result);
       results.push(result);

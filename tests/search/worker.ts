@@ -1,6 +1,7 @@
 /** A worker process: it receives tasks, and returns their outcomes. This is the program that is compiled. */
 import process from "node:process";
-import { runTask, type Task } from "./simulators.ts";
+import { runTask } from "./simulators.ts";
+import type { Task } from "./task.ts";
 import type { Result } from "./workers.ts";
 
 process.on("disconnect", () => process.exit(0));

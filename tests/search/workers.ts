@@ -4,8 +4,8 @@ import { once } from "node:events";
 import { join } from "node:path";
 import process from "node:process";
 import { sampleOf } from "../harness/outage/scheduling.ts";
-import type { Outcome, Task } from "./simulators.ts";
 import type { Target } from "./target.ts";
+import type { Outcome, Task } from "./task.ts";
 
 export const workerScript: string = join(import.meta.dir, "worker.ts");
 export const fromSource: readonly string[] = [process.execPath, workerScript];
@@ -88,8 +88,8 @@ class Worker {
         else fail("hang", `no result after ${timeoutMs / 1_000} s`);
       };
       let timer = setTimeout(onTimeout, timeoutMs);
-      // A trace may wait for a pager, and shrinking makes many runs.
-      if (task.trace || task.shrink) clearTimeout(timer);
+      // The output may wait for a pager.
+      if (task.trace || task.follow !== undefined) clearTimeout(timer);
       child.on("exit", onExit).on("message", finish).send(task);
     });
   }

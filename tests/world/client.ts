@@ -125,7 +125,7 @@ export class Client {
   source(): Source | null {
     if (!this.#isEmbedded) return { api: this.#remote(this.#token), incarnation: null };
     const incarnation = this.incarnation();
-    return incarnation && { api: incarnation.local!, incarnation };
+    return incarnation && { api: this.#recorded(incarnation.local!, `in n${this.#node}`), incarnation };
   }
 
   /** Calls the current node. After a failure, the client switches to a random one. `expects` needs no fault. */
@@ -178,7 +178,12 @@ export class Client {
   }
 
   #remote(token?: string): Api {
-    return this.#world.fronts.client(this.#failsOver ? "all" : this.#node, token);
+    const api = this.#world.fronts.client(this.#failsOver ? "all" : this.#node, token);
+    return this.#recorded(api, this.#failsOver ? "via any node" : `via n${this.#node}`);
+  }
+
+  #recorded<T extends object>(api: T, where: string): T {
+    return this.#world.recorder?.calls.observed(api, { name: this.name, where }) ?? api;
   }
 
   async #ask<T>(
@@ -204,9 +209,7 @@ export class Client {
     this.#failures = isAnswer ? 0 : this.#failures + 1;
     this.#world.answered(this, front, isAnswer ? "ok" : reply.code);
     if (reply.ok) return reply;
-    this.#world.say(() =>
-      `${this.name} at n${reply.node} is told ${reply.outcome}: ${reply.error?.message ?? reply.code}`
-    );
+    if (reply.error === null) this.#world.recorder?.calls.unanswered(attempt.who, reply.code);
     errors.judge(attempt, reply.error ?? { code: reply.code, message: "no response" });
     this.moveOn();
     // Some retries should still reach the node that has the first attempt.
@@ -248,7 +251,7 @@ export class Client {
           off();
         };
         incarnation.now(() => {
-          call(incarnation.local!).then(
+          call(this.#recorded(incarnation.local!, `in n${node}`)).then(
             (value) => {
               forget();
               queue.after(latencyMs, () => {

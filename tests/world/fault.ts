@@ -323,15 +323,11 @@ export function pathsOf(
 }
 
 /** Formats a fault as one line. */
-export function describeFault({ at, ...fault }: Fault): string {
-  return `${at.toFixed(1).padStart(8)} ${describe(fault)}`;
-}
-
-function describe(fault: FaultSpec): string {
-  const { kind, fault: inner, ...rest } = { fault: undefined, ...fault };
+export function describeFault(fault: FaultSpec): string {
+  const { kind, at: _, fault: inner, ...rest } = { at: 0, fault: undefined, ...fault };
   const parts = Object.entries(rest).map(([name, value]) =>
     `${name}=${typeof value === "number" ? Math.round(value * 100) / 100 : JSON.stringify(value)}`
   );
   const own = `${kind} ${parts.join(" ")}`;
-  return inner === undefined ? own : `${own}: ${describe(inner).replace(`=${marked} `, "=marked ")}`;
+  return inner === undefined ? own : `${own}: ${describeFault(inner).replace(`=${marked} `, "=marked ")}`;
 }

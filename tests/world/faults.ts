@@ -4,7 +4,15 @@ import { metaId, type Topology } from "../../core/topology.ts";
 import { currentLevel } from "../../services/call/levels/command_levels.ts";
 import { excused } from "../search/excusing.ts";
 import { harmless } from "./datagrams.ts";
-import { type Fault, type FaultKind, type Moment, pathsOf, reachedBy, type Victim } from "./fault.ts";
+import {
+  describeFault,
+  type Fault,
+  type FaultKind,
+  type Moment,
+  pathsOf,
+  reachedBy,
+  type Victim,
+} from "./fault.ts";
 import type { Errors } from "./check/errors.ts";
 import type { Promises } from "./check/promises.ts";
 import type { Samples } from "./check/samples.ts";
@@ -251,7 +259,7 @@ export class Faults {
     )!;
     if (!this.dataLoss.isTolerable(fault, machine)) return;
     this.counts[fault.kind] = (this.counts[fault.kind] ?? 0) + 1;
-    this.#world.say(() => `fault ${fault.kind}${"target" in fault ? ` n${machine.id}` : ""}`);
+    this.#world.say(() => `fault${"target" in fault ? ` at n${machine.id}` : ""}: ${describeFault(fault)}`);
     switch (fault.kind) {
       case "break":
         return network.breakBetween(...fault.nodes);

@@ -133,6 +133,7 @@ export class Fronts {
       this.#world.coverage.requested(outgoing.method, url);
       this.#addressedAt.set(Number(/(\d+):\d+/.exec(url)![1]), this.#world.loop.queue.now);
       const response = pass(url, outgoing);
+      this.#world.recorder?.requested(outgoing.method, url, response);
       return has(this.#world.plan, "wrong-hints") ? response.then((one) => this.#falsify(one)) : response;
     };
   }

@@ -1,6 +1,6 @@
 /**
  * The plan of a run, drawn from its seed before it starts: the cluster, its limits, the network, disks and clocks, the
- * workload, and the list of faults. Shrinking a failure replaces that list with a subset.
+ * workload, and the list of faults. It is plain data: see saved_plan.ts.
  */
 import type { Millis } from "../../core/ids.ts";
 import { defaultLimits, type Limits } from "../../core/limits.ts";
@@ -18,7 +18,7 @@ import type { Loss } from "./disaster.ts";
 import type { DiskFaults } from "./disk.ts";
 import type { Edit } from "./editor.ts";
 import type { Fault } from "./fault.ts";
-import { choose, type Wishes } from "./features/all.ts";
+import { type Choice, choiceOf, choose, type Wishes } from "./features/all.ts";
 import { withQuota } from "./features/mixture.ts";
 import type { Sharding } from "./features/shards.ts";
 import type { Death, Membership } from "./members.ts";
@@ -106,6 +106,8 @@ export interface Plan {
   readonly wipe?: Wipe;
   /** How long faults last. */
   readonly safetyMs: Millis;
+  /** The same before features have extended it. Only `withFeatures` needs it. */
+  readonly drawnMs: Millis;
   readonly permanentFault: PermanentFault;
 }
 
@@ -122,7 +124,22 @@ export function drawPlan(seed: number, given: PlanOptions = {}): Plan {
   const options = withQuota(seed, given);
   const { seconds, longSeconds, link } = options;
   const prng = new Prng(seed).split("world");
-  const { layout, features } = choose(prng.split("features"), options);
+  const safetyMs = seconds === undefined ? undefined : seconds * 1_000;
+  const plan = planFor(seed, choose(prng.split("features"), options), { link, safetyMs });
+  return longSeconds === undefined ? plan : stretched(plan, prng.split("stretch"), longSeconds * 1_000);
+}
+
+/** The plan with another layout and features. Each has its own random stream, so those that stay draw nearly the same. */
+export function withFeatures({ seed, link, drawnMs }: Plan, names: readonly string[]): Plan {
+  return planFor(seed, choiceOf(names), { link, safetyMs: drawnMs });
+}
+
+function planFor(
+  seed: number,
+  { layout, features }: Choice,
+  { link, safetyMs }: { readonly link: LinkDriver | undefined; readonly safetyMs: Millis | undefined },
+): Plan {
+  const prng = new Prng(seed).split("world");
   const cluster = layout.draw(
     prng.split(layout.name),
     new Set(features.flatMap(({ traits = [] }) => traits)),
@@ -138,17 +155,14 @@ export function drawPlan(seed: number, given: PlanOptions = {}): Plan {
     ...link && { link },
     seed,
     features: [layout, ...features].map(({ name }) => name),
-    safetyMs: seconds === undefined ? drawnMs : seconds * 1_000,
+    safetyMs: safetyMs ?? drawnMs,
+    drawnMs: safetyMs ?? drawnMs,
   };
-  const plan = features.reduce(
-    (plan, { name, apply }) => ({ ...plan, ...apply(plan, prng.split(name)) }),
-    plain,
-  );
-  return longSeconds === undefined ? plan : stretched(plan, prng.split("stretch"), longSeconds * 1_000);
+  return features.reduce((plan, { name, apply }) => ({ ...plan, ...apply(plan, prng.split(name)) }), plain);
 }
 
 /** Healthy machines. What varies here costs neither time nor calls. */
-function drawPlain(prng: Prng): Omit<Plan, "seed" | "features" | "topology" | "safetyMs"> {
+function drawPlain(prng: Prng): Omit<Plan, "seed" | "features" | "topology" | "safetyMs" | "drawnMs"> {
   return {
     eligible: {},
     distanceMs: 0,

@@ -24,18 +24,15 @@ export interface Failure {
   readonly stack: string;
 }
 
-export type Trace = (line: string) => void;
-
-export function runSeed(
-  seed: number,
-  options: PlanOptions = {},
-  trace: Trace | null = null,
-): Promise<Outcome> {
-  return runPlan(drawPlan(seed, options), trace);
+export function runSeed(seed: number, options: PlanOptions = {}): Promise<Outcome> {
+  return runPlan(drawPlan(seed, options));
 }
 
-/** A restore needs two clusters. The second gets the last backup of the first. */
-export async function runPlan(plan: Plan, trace: Trace | null = null): Promise<Outcome> {
+/**
+ * A restore needs two clusters. The second gets the last backup of the first. `observe` gets each before it starts, and its result
+ * is disposed of afterwards.
+ */
+export async function runPlan(plan: Plan, observe?: (world: World) => Disposable | null): Promise<Outcome> {
   const plans = [
     ...has(plan, "restore") ? [sourceOf(plan)] : [],
     plan,
@@ -45,12 +42,13 @@ export async function runPlan(plan: Plan, trace: Trace | null = null): Promise<O
   let [digest, failure, restore]: [string, Failure | null, BackupFile | null] = ["", null, null];
   const jobKeys = new JobKeys();
   for (const one of plans) {
-    trace?.(`features: ${one.features.join(",")}`);
-    const world: World = new World(
-      { ...one, work: { ...one.work, jobKeys, ...restore !== null && { restore } } },
-      trace,
-    );
+    const world: World = new World({
+      ...one,
+      work: { ...one.work, jobKeys, ...restore !== null && { restore } },
+    });
+    const observer = observe?.(world);
     failure = await world.run().then(() => null, toFailure);
+    observer?.[Symbol.dispose]();
     world.faults.close();
     for (const [name, count] of countsOf(world)) counts[name] = (counts[name] ?? 0) + count;
     digest += world.digest;

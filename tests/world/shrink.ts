@@ -1,58 +1,115 @@
-/** Finds a smallest set of a failing run's faults and orders that still fails in the same way, by delta debugging. */
-import { describeFault } from "./fault.ts";
-import type { Plan } from "./plan.ts";
-import { type Failure, runPlan } from "./run.ts";
+/** Reduces a failing plan to the features, workloads, faults, orders and settings that it needs, by delta debugging. */
+import { isDeepStrictEqual } from "node:util";
+import { withNeeded } from "./features/all.ts";
+import { type Plan, withFeatures } from "./plan.ts";
+import type { Failure } from "./run.ts";
 
-export interface Shrunk extends Pick<Plan, "features" | "faults" | "orders"> {
-  readonly failure: Failure;
-  readonly runs: number;
+/** Returns the index of the first plan that still fails in the same way, or -1. It may run several at a time. */
+export type Trial = (plans: readonly Plan[]) => Promise<number>;
+
+/** Parts of a plan, and the plan with only some of them; null if these cannot run together. */
+interface Dimension<Part> {
+  readonly parts: readonly Part[];
+  keep(parts: readonly Part[]): Plan | null;
 }
 
-/** `first`: how the whole plan fails. */
-export async function shrink(whole: Plan, first: Failure): Promise<Shrunk> {
-  let [plan, failure, runs] = [whole, first, 0];
-  const fails = async (fewer: Partial<Plan>): Promise<boolean> => {
-    runs++;
-    const smaller = { ...plan, ...fewer };
-    const again = (await runPlan(smaller)).failure;
-    if (again === null || kindOf(again) !== kindOf(first)) return false;
-    [plan, failure] = [smaller, again];
-    return true;
-  };
-  await reduce(plan.faults, (faults) => fails({ faults }));
-  await reduce(plan.orders, (orders) => fails({ orders }));
-  return { features: plan.features, faults: plan.faults, orders: plan.orders, failure, runs };
-}
+const settingGroups = [
+  "limits",
+  "serviceLimits",
+  "checkpoints",
+  "network",
+  "disk",
+  "clock",
+  "fronts",
+] as const;
 
-export function describeShrunk({ features, faults, orders, failure }: Shrunk): string[] {
-  const steps = [
-    ...faults.map((fault) => ({ at: fault.at, line: describeFault(fault).trim() })),
-    ...orders.map(({ at, ...order }) => ({ at, line: `${at.toFixed(1)} order ${JSON.stringify(order)}` })),
-  ];
-  return [
-    `features: ${features}`,
-    ...steps.sort((a, b) => a.at - b.at).map(({ line }) => line),
-    `fails: ${failure.message}`,
-  ];
+/** Features come first, because removing one draws the rest of the plan again. */
+const dimensions: Readonly<Record<string, (plan: Plan) => Dimension<unknown>>> = {
+  features,
+  workloads,
+  faults: (plan) => ({ parts: plan.faults, keep: (faults: Plan["faults"]) => ({ ...plan, faults }) }),
+  orders: (plan) => ({ parts: plan.orders, keep: (orders: Plan["orders"]) => ({ ...plan, orders }) }),
+  settings,
+};
+
+/** `onSmaller` gets each plan that is kept, so that an interrupted run has a result. */
+export async function shrink(
+  whole: Plan,
+  trial: Trial,
+  onSmaller: (plan: Plan, progress: string) => void = () => {},
+): Promise<Plan> {
+  let plan = whole;
+  for (const [name, dimensionOf] of Object.entries(dimensions)) {
+    const { parts: all, keep } = dimensionOf(plan);
+    let parts = all;
+    // Leaves out ever smaller slices, and continues with the rest whenever that still fails.
+    for (
+      let size = parts.length;
+      size > 0;
+      size = size === 1 ? 0 : Math.ceil(Math.min(size, parts.length) / 2)
+    ) {
+      for (let from = 0; from < parts.length;) {
+        const candidates = slices(from, size, parts.length).flatMap((at) => {
+          const rest = parts.toSpliced(at, size);
+          const smaller = keep(rest);
+          return smaller === null ? [] : [{ at, rest, smaller }];
+        });
+        const found = candidates[await trial(candidates.map(({ smaller }) => smaller))];
+        if (found === undefined) break;
+        [from, parts, plan] = [found.at, found.rest, found.smaller];
+        onSmaller(plan, `${parts.length} of ${all.length} ${name}`);
+      }
+    }
+  }
+  return plan;
 }
 
 /** One oracle reports many defects. The first words, apart from names and numbers, tell most of them apart. */
-function kindOf({ check, message }: Failure): string {
-  return [check, ...message.split(" ").filter((word) => /^[a-z-]+$/i.test(word)).slice(0, 3)].join(" ");
+export function isSameKind(one: Failure, other: Failure): boolean {
+  const kindOf = ({ check, message }: Failure): string =>
+    [check, ...message.split(" ").filter((word) => /^[a-z-]+$/i.test(word)).slice(0, 3)].join(" ");
+  return kindOf(one) === kindOf(other);
 }
 
-/** Leaves out ever smaller parts, and continues with the rest whenever that still fails. */
-async function reduce<T>(all: readonly T[], fails: (rest: readonly T[]) => Promise<boolean>): Promise<void> {
-  let items = all;
-  for (
-    let size = items.length;
-    size > 0;
-    size = size === 1 ? 0 : Math.ceil(Math.min(size, items.length) / 2)
-  ) {
-    for (let from = 0; from < items.length;) {
-      const rest = items.toSpliced(from, size);
-      if (await fails(rest)) items = rest;
-      else from += size;
-    }
-  }
+/** None if the plan is not what its features draw, as after an edit. The other dimensions still remove their effects. */
+function features(plan: Plan): Dimension<string> {
+  const [layout, ...names] = plan.features;
+  return {
+    parts: isDeepStrictEqual(withFeatures(plan, plan.features), plan) ? names : [],
+    keep: (kept) => withNeeded(kept).length > kept.length ? null : withFeatures(plan, [layout!, ...kept]),
+  };
+}
+
+function workloads(plan: Plan): Dimension<readonly [string, number]> {
+  return {
+    parts: Object.entries(plan.work.clients),
+    keep: (kept) => ({ ...plan, work: { ...plan.work, clients: Object.fromEntries(kept) } }),
+  };
+}
+
+/** The values that differ from those of the same layout without features. */
+function settings(plan: Plan): Dimension<readonly [typeof settingGroups[number], string]> {
+  const plain = withFeatures(plan, plan.features.slice(0, 1));
+  const valueIn = (source: Plan, group: typeof settingGroups[number], name: string): unknown =>
+    Reflect.get(source[group], name);
+  return {
+    parts: settingGroups.flatMap((group) =>
+      Object.keys(plan[group]).filter((name) =>
+        !isDeepStrictEqual(valueIn(plan, group, name), valueIn(plain, group, name))
+      ).map((name) => [group, name] as const)
+    ),
+    keep: (kept) => {
+      const groups = settingGroups.map((group) => {
+        const own = kept.filter(([one]) => one === group).map((
+          [, name],
+        ) => [name, valueIn(plan, group, name)]);
+        return [group, { ...plain[group], ...Object.fromEntries(own) }];
+      });
+      return { ...plan, ...Object.fromEntries(groups) };
+    },
+  };
+}
+
+function slices(from: number, size: number, end: number): number[] {
+  return Array.from({ length: Math.ceil((end - from) / size) }, (_, turn) => from + turn * size);
 }

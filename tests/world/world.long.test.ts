@@ -1,32 +1,10 @@
-/** The whole-node simulator shrinks failures, and is deterministic in all three runtimes. */
+/** The whole-node simulator is deterministic in all three runtimes. */
 import { describe as suite, expect, test } from "bun:test";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { digestLines } from "./digest.ts";
-import type { Fault } from "./fault.ts";
-import { drawPlan, type Plan } from "./plan.ts";
-import { runPlan, runSeed } from "./run.ts";
-import { shrink } from "./shrink.ts";
-
-test("a failure is shrunk to the faults it needs", async () => {
-  const drawn = drawPlan(1, { only: [], seconds: 2 });
-  const faults = [200, 400, 600].map((at): Fault => ({
-    at,
-    kind: "slow-path",
-    from: 1,
-    to: 2,
-    // A real delay could change which oracle notices the loss first, and would then count as needed.
-    byMs: 0,
-    lastsMs: 50,
-  }));
-  // All nodes are diskless and crash together, so no state is left to recover from.
-  const end: Fault = { at: 1_000, kind: "black-out", downMs: drawn.topology.nodes.map(() => 1) };
-  const plan: Plan = { ...drawn, durability: "memory", faults: [...faults, end] };
-  const { failure } = await runPlan(plan);
-  const shrunk = await shrink(plan, failure!);
-  expect(shrunk.faults).toEqual([end]);
-}, 300_000);
+import { runSeed } from "./run.ts";
 
 suite("determinism", () => {
   test("run twice", async () => {

@@ -45,6 +45,7 @@ import { addressOf, Network } from "./network.ts";
 import { Operator } from "./operator.ts";
 import { beginOrders, mayGainVotes } from "./orders.ts";
 import type { Plan } from "./plan.ts";
+import type { Recorder } from "./report/recorder.ts";
 import { simulatedRuntime } from "./runtime.ts";
 import { ShardSteps } from "./shard_steps.ts";
 import { resetStreams } from "./stream_resets.ts";
@@ -106,17 +107,16 @@ export class World {
   isConfigurationSilent = false;
   /** Virtual time from healing until all work was complete. */
   healedMs: Millis = 0;
+  recorder: Recorder | null = null;
   readonly #buggify: Buggify;
   /** When each machine's process last exited, and how many times in quick succession. */
   readonly #ended = new Map<NodeId, { readonly at: Millis; readonly times: number }>();
   /** When clients and faults began. */
   #beganAt: Millis = Infinity;
   #hash = 0;
-  readonly #trace: ((line: string) => void) | null;
 
-  constructor(plan: Plan, trace: ((line: string) => void) | null = null) {
+  constructor(plan: Plan) {
     this.plan = plan;
-    this.#trace = trace;
     const prng = new Prng(plan.seed);
     this.#buggify = new Buggify(prng.split("buggify"));
     this.promises = new Promises(mayGainVotes(plan));
@@ -425,7 +425,7 @@ export class World {
   }
 
   say(line: () => string): void {
-    this.#trace?.(`${this.loop.queue.now.toFixed(2).padStart(9)} ${line()}`);
+    this.recorder?.say(line());
   }
 
   // ─────────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -477,12 +477,14 @@ export class World {
     const { node, services, checkpoints, agent } = local.components;
     Object.assign(incarnation, { local, node, services, checkpoints, member: agent });
     this.say(() => `n${id} is up, ${node.recovery.records} records`);
+    this.recorder?.started(incarnation);
     this.retention.started(incarnation);
     this.work.started(incarnation);
   }
 
   #recovered(incarnation: Incarnation, node: RunningNode, topology: Topology): void {
     if (!incarnation.alive) return;
+    this.recorder?.recovered(incarnation, node);
     this.#listen(incarnation.machine.id, node);
     this.residency.started(node, topology);
     this.losses.started(incarnation.machine.id, node, topology);

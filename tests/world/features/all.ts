@@ -81,6 +81,16 @@ export function choose(prng: Prng, wishes: Wishes): Choice {
   return { layout, features: features.filter((feature) => chosen.has(feature)) };
 }
 
+/** The layout comes first, as in a plan. */
+export function choiceOf([layout, ...names]: readonly string[]): Choice {
+  return { layout: layouts.find(({ name }) => name === layout)!, features: names.map(named) };
+}
+
+/** These features, and those that they need. */
+export function withNeeded(names: readonly string[]): Feature[] {
+  return [...new Set(names.map(named).flatMap(withNeeds))];
+}
+
 function wantedBy(
   wishes: Wishes,
 ): { readonly allowed: readonly Layout[]; readonly forced: readonly Feature[] } {

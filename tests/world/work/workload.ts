@@ -96,6 +96,7 @@ const kinds = {
 } as const;
 
 export type Kind = keyof typeof kinds;
+export const workloadNames: readonly string[] = Object.keys(kinds);
 
 /** Some clients pause up to eight times as long, and must still end before the deadline of liveness. */
 const thinkMsMax: Millis = 1_500;

@@ -1,0 +1,205 @@
+/**
+ * Records what nodes do with calls: the requests that wait at each, the commands that its replicas receive, and those that they
+ * park. A command's header has its origin and the number of its request, so a command is named after that request at every node.
+ */
+import type { Delivery } from "../../../core/effects.ts";
+import type { Millis, NodeId, Origin } from "../../../core/ids.ts";
+import { multiGroupBatch, readMultiGroup } from "../../../core/multi_group.ts";
+import { formatPosition, type Position } from "../../../core/position.ts";
+import type { RunningNode } from "../../../edge/node/start_node.ts";
+import { eachDelivered, headerBytes } from "../../../services/machines/command.ts";
+import { type Claim, keysOf, logOf } from "../../../services/machines/parking/claims.ts";
+import { type Parked, readParked } from "../../../services/machines/parking/parked.ts";
+import { Reader } from "../../../services/memory/bytes.ts";
+import type { Replica } from "../../../services/replica/replica.ts";
+import type { Call } from "../../../services/replica/requests.ts";
+import type { Incarnation } from "../machine.ts";
+import { show, showError } from "./show.ts";
+import type { Timeline } from "./timeline.ts";
+
+export interface Request {
+  /** Such as `n2.1#17`: the node, its incarnation and the request's number. */
+  readonly name: string;
+  readonly text: string;
+  readonly beganAt: Millis;
+}
+
+/** By service number; see services/machines/command.ts. */
+const services = ["kv", "log", "multicast", "catalog", "txn", "queue", "decision", "retention", "log-move"];
+const claimsShownMax = 6;
+
+export class Commands {
+  readonly #timeline: Timeline;
+  /** By origin and number. */
+  readonly #requests = new Map<string, Request>();
+  readonly #pending = new WeakMap<Incarnation, Set<Request>>();
+  /** How each parked command was last described. */
+  readonly #parked = new WeakMap<Replica, ReadonlyMap<Parked, string>>();
+
+  constructor(timeline: Timeline) {
+    this.#timeline = timeline;
+  }
+
+  pendingAt(incarnation: Incarnation): readonly Request[] {
+    return [...this.#pending.get(incarnation) ?? []];
+  }
+
+  /** Call this before the node's replicas subscribe. */
+  observeDeliveries(incarnation: Incarnation, { orderer }: RunningNode): void {
+    const subscribe = orderer.subscribe.bind(orderer);
+    orderer.subscribe = (options) =>
+      subscribe({
+        ...options,
+        onDelivery: (delivery) => {
+          const replica = incarnation.services?.replicas.find(({ groups }) => groups === options.groups);
+          try {
+            this.#timeline.within(replica?.home ?? delivery.group, () => options.onDelivery(delivery));
+          } finally {
+            if (replica !== undefined) this.#delivered(incarnation, replica, delivery);
+          }
+        },
+      });
+  }
+
+  observeRequests(incarnation: Incarnation): void {
+    const { requests, orderer } = incarnation.services!.context;
+    const node = incarnation.machine.id;
+    const pending = new Set<Request>();
+    this.#pending.set(incarnation, pending);
+    const add = ({ name }: Request, text: string): void =>
+      this.#timeline.add({ kind: "wait", node, text: `${name} ${text}`, links: [name] });
+    const [ask, enterPhase] = [requests.ask.bind(requests), requests.enterPhase.bind(requests)];
+    requests.ask = <T>(call: Call, start: (request: number) => void): Promise<T> => {
+      let request: Request | undefined;
+      const answer = ask<T>(call, (number) => {
+        const name = `n${node}.${incarnation.number}#${number}`;
+        request = { name, text: call.what(), beganAt: this.#timeline.now };
+        this.#requests.set(`${orderer.origin} ${number}`, request);
+        pending.add(request);
+        add(request, `begins: ${request.text}${this.#awaitedBy(call)}`);
+        start(number);
+      });
+      const end = (how: string): void => {
+        if (request === undefined) return;
+        pending.delete(request);
+        add(request, `after ${(this.#timeline.now - request.beganAt).toFixed(1)} ms ${how}`);
+      };
+      answer.then((value) => end(`gets ${show(value)}`), (error) => end(`fails with ${showError(error)}`));
+      return answer;
+    };
+    requests.enterPhase = (number, phase) => {
+      const request = this.#requests.get(`${orderer.origin} ${number}`);
+      if (request !== undefined && pending.has(request)) add(request, `enters the phase ${phase}`);
+      enterPhase(number, phase);
+    };
+  }
+
+  /** Records what has changed among the replica's parked commands. */
+  pollParked(incarnation: Incarnation, replica: Replica): void {
+    const before = this.#parked.get(replica) ?? new Map<Parked, string>();
+    const now = new Map(Array.from(replica.parking.all, (parked) => [parked, this.#stateOf(parked)]));
+    this.#parked.set(replica, now);
+    const add = (parked: Parked, text: string): void =>
+      this.#add("park", incarnation.machine.id, replica, parked, text);
+    for (const parked of before.keys()) {
+      if (now.has(parked)) continue;
+      const how = parked.participants.length === 0 ? "" : ` with the outcome ${parked.outcome}`;
+      add(parked, `leaves${how}: ${this.#claimed(incarnation, replica, parked.claims)}`);
+    }
+    for (const [parked, state] of now) if (state !== before.get(parked)) add(parked, state);
+  }
+
+  describeParked(parked: Parked): string {
+    return `${this.#titleOf(parked)}: ${this.#stateOf(parked)}; ${parked.claims.map(showClaim).join(", ")}`;
+  }
+
+  #delivered(incarnation: Incarnation, replica: Replica, delivery: Delivery): void {
+    const batch = multiGroupBatch(delivery.entry);
+    const header = batch && readMultiGroup(batch.bytes);
+    const { order } = incarnation.node!.orderer.topology;
+    eachDelivered(delivery, order, (position: Position, all, at, end, origin: Origin) => {
+      const bytes = all.subarray(at, end);
+      const flags = { participants: [], isShared: false, isDelegated: false };
+      const taken = { position, origin: header?.delegatedBy ?? origin, bytes, ...flags };
+      const command = bytes.byteLength < headerBytes ? null : readParked(taken, null, new Reader());
+      if (command === null) return;
+      command.claims = replica.parking.claimsOf(
+        command.service,
+        position,
+        bytes,
+        command.bodyAt,
+        batch !== null,
+      );
+      const remarks = [
+        services[command.service],
+        header && `for ${header.parts.map(({ group }) => this.#timeline.nameOf(group)).join(" and ")}`,
+        command.keyed && `idempotency key ${show(command.keyed.key)}`,
+        replica.parking.find(command.name) && "is parked",
+        this.#claimed(incarnation, replica, command.claims),
+      ];
+      this.#add("log", incarnation.machine.id, replica, command, remarks.filter(Boolean).join("; "));
+    });
+    this.pollParked(incarnation, replica);
+  }
+
+  #add(kind: "log" | "park", node: NodeId, { home }: Replica, command: Parked, text: string): void {
+    const request = this.#requests.get(`${command.origin} ${command.request}`);
+    const links = [formatPosition(command.position), ...request ? [request.name] : []];
+    const { claims } = command;
+    this.#timeline.add({
+      kind,
+      node,
+      group: home,
+      text: `${this.#titleOf(command)}: ${text}`,
+      links,
+      claims,
+    });
+  }
+
+  #titleOf({ position, origin, request: number }: Parked): string {
+    const request = this.#requests.get(`${origin} ${number}`);
+    const source = request ? `${request.name} (${request.text})` : `from n${Math.floor(origin / 2 ** 32)}`;
+    return `${formatPosition(position)} ${source}`;
+  }
+
+  /** With the version that each written key has now, after the whole delivery. */
+  #claimed({ services }: Incarnation, replica: Replica, claims: readonly Claim[]): string {
+    const store = services!.context.replicas.kvs.get(replica.home)?.machine;
+    const shown = claims.slice(0, claimsShownMax).map((claim) => {
+      const key = claim.writes && claim.to === null ? keysOf(claim)?.from : undefined;
+      if (key === undefined || store === undefined) return showClaim(claim);
+      const version = store.versionOf(key);
+      return `${showClaim(claim)} (now ${version === null ? "absent" : formatPosition(version)})`;
+    });
+    return [...shown, ...claims.length > claimsShownMax ? [`${claims.length} claims in all`] : []].join(", ");
+  }
+
+  #stateOf({ participants, waitsFor, vote, decision, outcome, blockedBy, isVoid }: Parked): string {
+    const names = (groups: readonly number[]): string =>
+      groups.map((id) => this.#timeline.nameOf(id)).join(" ");
+    const [first] = waitsFor;
+    return [
+      participants.length > 0 ? `voters ${names(participants)}` : "needs no votes",
+      first && `behind ${formatPosition(first.position)}`,
+      vote && `votes ${vote.isYes ? "yes" : "no"}`,
+      decision !== null && `knows the decision ${decision ? "commit" : isVoid ? "void" : "abort"}`,
+      outcome && `has logged ${outcome}`,
+      blockedBy && `blocked by ${names(blockedBy)}`,
+    ].filter(Boolean).join(", ");
+  }
+
+  #awaitedBy({ replica, asksQuorum, cause }: Call): string {
+    const awaited = replica &&
+      `${asksQuorum ? "a quorum" : "the replica"} of ${this.#timeline.nameOf(replica.home)}`;
+    return [awaited && `; waits for ${awaited}`, cause && `; ${cause}`].filter(Boolean).join("");
+  }
+}
+
+function showClaim(claim: Claim): string {
+  const [keys, log] = [keysOf(claim), logOf(claim)];
+  const verb = claim.writes ? "writes" : "reads";
+  if (keys === null) return `${verb} ${log === null ? "messages" : `the log ${show(log)}`}`;
+  return claim.to === null
+    ? `${verb} ${show(keys.from)}`
+    : `${verb} ${show(keys.from)} up to ${show(keys.to)}`;
+}
