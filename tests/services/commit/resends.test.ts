@@ -149,10 +149,13 @@ slow.test.each([...evictions])("no group applies an unmarked retry again after %
   expect((await commit(cluster, cluster.node("n3"))).values).toEqual(both);
 });
 
-slow.test.each([...arrivals, ...evictions.slice(0, 2)])(
-  "no group applies an unvoted resend that one refuses, after %s",
-  async (_, steps) => {
-    using _unvoted = withoutVotes();
-    expect(await resend(steps, "request", "n1")).toEqual({ outcome: "unknown", values: neither });
-  },
-);
+slow.test("the first group aborts a voted resend that the last refuses after a move", async () => {
+  expect(await resend(arrivals[1]![1], "request", "n2")).toEqual({ outcome: "unknown", values: neither });
+});
+
+slow.test("no group applies an unvoted resend that one refuses", async () => {
+  using _ = withoutVotes();
+  for (const [story, steps] of [...arrivals, ...evictions.slice(0, 2)]) {
+    expect(await resend(steps, "request", "n1"), story).toEqual({ outcome: "unknown", values: neither });
+  }
+});
