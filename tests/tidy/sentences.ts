@@ -15,6 +15,11 @@ const readers: Readonly<Record<string, number>> = {
   // Only to avoid printing the same words twice, or a full stop after a question mark.
   "edge/cli/failure.ts": 2,
   "edge/cluster/document/refusals.ts": 1,
+  // The messages of the oracles themselves.
+  "tests/world/shrink.ts": 1,
+  "tests/world/report/follow.ts": 3,
+  // etcd's protocol has fixed texts for codes.
+  "tests/world/work/adapters.ts": 1,
 };
 
 const sentence = String
@@ -31,20 +36,25 @@ const reading = new RegExp(
   "g",
 );
 
+const output = String.raw`(?:String\(error\)|\b(?:advice|printed|stdout|stderr)\b)`;
+const readingOutput = new RegExp(String.raw`\.(?:test|exec)\(${output}|${output}${search}`, "g");
+
 export function sentenceReaders({ sources }: Tree): Violation[] {
-  return eachSource(sources.filter(isChecked), ({ path, text, code }, complain) => {
-    // Taking the first line does not depend on any words.
-    const places = [...code.matchAll(reading)].filter((match) =>
-      !text.startsWith('"\\n")', match.index + match[0].length)
-    );
-    if (places.length <= (readers[path] ?? 0)) return;
-    for (const { index } of places) {
-      complain(
-        lineAt(text, index),
-        "Cannot match or cut a sentence: use core/reasons.ts, or a folder legacy for stored messages",
-      );
-    }
-  });
+  return eachSource(
+    sources.filter((one) => isChecked(one) || isSimulator(one)),
+    ({ path, text, code }, complain) => {
+      // Taking the first line does not depend on any words.
+      const found = [...code.matchAll(reading), ...isSimulator({ path }) ? code.matchAll(readingOutput) : []];
+      const places = found.filter((match) => !text.startsWith('"\\n")', match.index + match[0].length));
+      if (places.length <= (readers[path] ?? 0)) return;
+      for (const { index } of places) {
+        complain(
+          lineAt(text, index),
+          "Cannot match or cut a sentence: use core/reasons.ts, or a folder legacy for stored messages",
+        );
+      }
+    },
+  );
 }
 
 export function wholeMessages({ sources }: Tree): Violation[] {
@@ -62,4 +72,9 @@ export function wholeMessages({ sources }: Tree): Violation[] {
 
 function isChecked({ path }: Source): boolean {
   return /^(core|services|edge)\//.test(path) && !path.includes("/legacy/") && path !== "core/reasons.ts";
+}
+
+/** Oracles and the simulated operator judge by facts: see tests/world/check/facts.ts. */
+function isSimulator({ path }: Pick<Source, "path">): boolean {
+  return /^tests\/(world|sim|regions)\//.test(path) && !path.endsWith(".test.ts");
 }

@@ -111,6 +111,14 @@ describe("tidy finds", () => {
     expect(found({ "services/legacy/a.ts": text })).toEqual([]);
   });
 
+  test.each(['error.message.includes("is lost")', "/is lost/.test(String(error))", "/--lose/.exec(stdout)"])(
+    "an oracle that reads a sentence: %s",
+    (code) => {
+      const text = `/** A. */\nexport const a = ${code};\n`;
+      expect(found({ "tests/world/a.ts": text })).toEqual([expect.stringContaining("Cannot match or cut")]);
+    },
+  );
+
   test("a request that a proxy may see", () => {
     expect(
       found({

@@ -5,9 +5,11 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { Millis, NodeId } from "../../core/ids.ts";
+import { reasonOf } from "../../core/reasons.ts";
 import { metaId, type Topology } from "../../core/topology.ts";
 import { address, read } from "../../edge/config/read.ts";
 import { openNode } from "../../edge/node/open.ts";
+import { isRemoval } from "../../edge/node/resolve.ts";
 import type { RunningNode } from "../../edge/node/start_node.ts";
 import { excused } from "../search/excusing.ts";
 import { NodeClock } from "../sim/clocks.ts";
@@ -449,10 +451,7 @@ export class World {
         readyWithinMs: 0,
         ...this.founder.settingsOf(id),
         ...this.fronts.optionsOf(id),
-        onNotice: (sentence) => {
-          this.say(() => `n${id} says: ${sentence}`);
-          this.errors.noticed(id, sentence);
-        },
+        onNotice: (sentence) => this.say(() => `n${id} says: ${sentence}`),
         onEvent: (event) => this.samples.told(incarnation, event),
         onCrash: (error) => this.#fatal(incarnation, error),
       },
@@ -491,6 +490,7 @@ export class World {
     if (this.plan.sharding !== undefined) this.shardChanges.started(incarnation.machine.id, node, topology);
     this.holds.started(incarnation.machine.id, node.checkpointing);
     this.coverage.started(node);
+    this.errors.started(incarnation.machine.id, node.orderer);
     if (has(this.plan, "stream-resets")) resetStreams(this, incarnation, node);
     if (this.elapsedMs < this.plan.unvotedUntil) {
       const { multiGroup, multiGroup: { propose } } = node.orderer;
@@ -542,14 +542,14 @@ export class World {
     incarnation.leaving = true;
     const { machine } = incarnation;
     this.say(() => `n${machine.id} ends: ${error.message}`);
-    if (this.members.departs(machine.id) && error.message.includes("the cluster has removed it")) {
+    if (this.members.departs(machine.id) && isRemoval(error)) {
       return void this.loop.queue.after(0, () => this.members.switchOff(machine.id));
     }
-    if (this.disaster?.isGone(machine.id) && error.message.includes("the cluster has removed it")) {
+    if (this.disaster?.isGone(machine.id) && isRemoval(error)) {
       return void this.loop.queue.after(0, () => incarnation.alive && this.crash(machine, "kill"));
     }
     const refused = error instanceof CarillonError &&
-      (error.code === "corrupt" || error.message.includes("is damaged; replace this")) &&
+      (error.code === "corrupt" || error.code === "config" && reasonOf(error)?.kind === "damaged-file") &&
       this.faults.dataLoss.refused(machine);
     if (!refused && !explained(error) && !this.founder.corrects(machine.id, error)) {
       return this.loop.fail(error instanceof CarillonError ? new Violation("fatal", error.message) : error);

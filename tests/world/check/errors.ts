@@ -227,13 +227,6 @@ export class Errors {
     };
   }
 
-  noticed(node: NodeId, message: string): void {
-    if (!/^Cannot (finish a request, which|serve [A-Z]+ \/)/.test(message)) return;
-    const facts = message.includes("has lost writes that") ? { because: { kind: "history-lost" } } : {};
-    const attempt = { who: `a client of n${node}`, calledAt: this.#world.loop.queue.now };
-    this.judge(attempt, { code: "internal", message, facts });
-  }
-
   #explain(attempt: Attempt, failure: Failure): boolean {
     const fitting = this.#fitting(attempt, factsOf(failure));
     const find = (): boolean => fitting.some((one) => this.#applies(one, attempt) && excused(excuseOf[one]));
