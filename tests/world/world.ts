@@ -21,6 +21,7 @@ import type { Client } from "./client.ts";
 import { describeHang, owedChanges } from "./check/changes.ts";
 import { checkBackupMatches, checkCluster, checkNoFailedMoves, checkOneId } from "./check/cluster.ts";
 import { Acknowledged } from "./check/durable.ts";
+import { EarlyChecks } from "./check/early.ts";
 import { Errors } from "./check/errors.ts";
 import { Holds } from "./check/holds.ts";
 import { checkIndependence } from "./check/independence.ts";
@@ -110,6 +111,7 @@ export class World {
   /** Virtual time from healing until all work was complete. */
   healedMs: Millis = 0;
   recorder: Recorder | null = null;
+  readonly #early: EarlyChecks = new EarlyChecks(this);
   readonly #buggify: Buggify;
   /** When each machine's process last exited, and how many times in quick succession. */
   readonly #ended = new Map<NodeId, { readonly at: Millis; readonly times: number }>();
@@ -152,7 +154,7 @@ export class World {
     this.editor = new Editor(this);
     this.faults = new Faults(this, prng.split("faults"));
     this.losses = this.faults.dataLoss.losses;
-    this.losses.beforeFirst = () => this.#checkBeforeLoss();
+    this.losses.beforeFirst = () => this.#early.beforeLoss();
     this.samples = new Samples(this, prng.split("samples"));
     this.work = new Workload(this, prng.split("work"));
     this.disaster = plan.loss === undefined ? null : new Disaster(this, plan.loss);
@@ -296,18 +298,6 @@ export class World {
     while (owedChanges(this).length > 0) {
       demand(queue.now < deadline, "changes", () => describeHang(this));
       await this.#until(queue.now + 2 * pollMs);
-    }
-  }
-
-  /** A loss excuses nothing that has happened before it. */
-  #checkBeforeLoss(): void {
-    try {
-      this.work.checkSoFar();
-      this.residency.check();
-      this.shardChanges.check();
-      checkNoFailedMoves(this);
-    } catch (error) {
-      this.loop.fail(error);
     }
   }
 
@@ -577,6 +567,7 @@ export class World {
       if (this.loop.events > eventsMax) {
         throw new Violation("runaway", `not finished after ${eventsMax} events`);
       }
+      this.#early.poll();
       return done();
     });
   }

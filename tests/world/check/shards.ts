@@ -25,8 +25,10 @@ export type Snapshot = Pick<
 const inseparable = new RegExp(`^${tenantsPrefix}[^/]*/.|^etcd/.|\\.lock/.`, "s");
 const pollMs: Millis = 100;
 
+const noCounts = { shardsCreated: 0, shardsRemoved: 0, shardVotesMoved: 0, shardKeysMoved: 0 };
+
 export class ShardChanges {
-  readonly counts = { shardsCreated: 0, shardsRemoved: 0, shardVotesMoved: 0, shardKeysMoved: 0 };
+  readonly counts = { ...noCounts };
   readonly #world: World;
   readonly #snapshots = new Map<number, Snapshot>();
   /** For each node that has been silent or full, the newest version when that was first seen. */
@@ -75,6 +77,7 @@ export class ShardChanges {
 
   check(): void {
     const all = [...this.#snapshots.values()].sort((a, b) => a.version - b.version);
+    Object.assign(this.counts, noCounts);
     for (const [at, after] of all.entries()) {
       const before = all[at - 1] ?? after;
       const require = (holds: boolean, what: string): void =>

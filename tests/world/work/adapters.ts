@@ -7,7 +7,7 @@ import * as pb from "../../../edge/protocols/facades/protobuf.ts";
 import { neverSent } from "../../../edge/requests/failure.ts";
 import type { Pass } from "../../../edge/requests/send.ts";
 import type { RegisterOperation, RegisterRequest } from "../../harness/register.ts";
-import { demandLinearizable } from "../check/linearizable.ts";
+import { demandLinearizable, Turns } from "../check/linearizable.ts";
 import type { Code } from "../check/facts.ts";
 import type { Client } from "../client.ts";
 import { urlOf } from "../fronts.ts";
@@ -115,6 +115,7 @@ export class Adapter implements Users {
   readonly #protocol: Protocol;
   readonly #pass: Pass;
   readonly #history: RegisterOperation[] = [];
+  readonly #turns = new Turns();
   #values = 0;
 
   constructor(kit: Kit, name: keyof typeof protocols) {
@@ -130,6 +131,7 @@ export class Adapter implements Users {
       const client = this.#kit.client(`${this.#name} client ${index + 1}`);
       while (!client.closing && this.#history.length < operationsMax) {
         await client.pause(Math.min(safetyMs, 6_000) / 40);
+        using _ = this.#turns.begin(client.now);
         client.moveOn();
         const chance = client.prng.unit();
         const found = chance < 0.6 ? await this.#get(client) : null;
@@ -144,6 +146,10 @@ export class Adapter implements Users {
 
   async finish(client: Client): Promise<void> {
     while (await this.#get(client) === null) await client.pause(20);
+  }
+
+  checkSoFar(): void {
+    demandLinearizable(this.#kit.world, this.#protocol.keys, this.#history, this.#turns.completeUntil);
   }
 
   check(): void {

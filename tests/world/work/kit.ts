@@ -23,7 +23,7 @@ export interface Users {
   /** After healing, runs the requests that every node must be able to serve, and reads the final state. */
   finish(client: Client): Promise<void>;
   check(): void;
-  /** Runs just before the first loss, with calls in flight: the part of `check` that needs no final reads. */
+  /** Runs repeatedly up to the first loss, with calls in flight: the part of `check` that needs no final reads. */
   checkSoFar?(): void;
   /** Runs last, and has a deadline of its own, since files may take longer than all other work. */
   checkDisks?(): Promise<void>;

@@ -2,9 +2,10 @@
  * Clients that get, put, compare-and-set, delete and scan a few keys through any node. Each key's history must be
  * linearizable, and all responses must pass the checks in check/versions.ts.
  */
+import type { Millis } from "../../../core/ids.ts";
 import type { Entry, IdempotentOptions, Kv, ReadOptions, WriteResult } from "../../../services/api.ts";
 import type { RegisterAnswer, RegisterOperation, RegisterRequest } from "../../harness/register.ts";
-import { demandLinearizable } from "../check/linearizable.ts";
+import { demandLinearizable, Turns } from "../check/linearizable.ts";
 import { demandStrict, type Timed } from "../check/strict.ts";
 import type { Versions } from "../check/versions.ts";
 import { excused } from "../../search/excusing.ts";
@@ -19,10 +20,10 @@ const clientsPerKey = 6;
 const triesMax = 4;
 
 export class Registers implements Users {
-  searched = 0;
   readonly #kit: Kit;
   readonly #versions: Versions;
   readonly #histories = new Map<string, RegisterOperation[]>();
+  readonly #turns = new Turns();
   readonly #writes: Timed[] = [];
   /** `#keys` are never deleted, so that their histories can be searched. `#deletable` are also deleted. */
   readonly #keys: readonly string[];
@@ -60,11 +61,18 @@ export class Registers implements Users {
     }));
   }
 
+  checkSoFar(): void {
+    this.#check(this.#turns.completeUntil);
+  }
+
   check(): void {
+    this.#check(Infinity);
+  }
+
+  #check(until: Millis): void {
     if (this.#kit.world.plan.topology.order.merge === "ts") demandStrict(this.#writes);
     for (const [key, history] of this.#histories) {
-      this.searched++;
-      demandLinearizable(this.#kit.world, key, history.slice(0, operationsMax));
+      demandLinearizable(this.#kit.world, key, history.slice(0, operationsMax), until);
     }
   }
 
@@ -73,6 +81,7 @@ export class Registers implements Users {
     const { thinkMs } = this.#kit;
     while (!client.closing) {
       await client.pause(thinkMs);
+      using _ = this.#turns.begin(client.now);
       const key = this.#current(prng.pick(this.#keys));
       const chance = prng.unit();
       if (chance < 0.3) await this.#get(client, key);

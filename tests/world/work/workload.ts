@@ -200,11 +200,7 @@ export class Workload implements Kit {
   /** Checks the responses up to now, while calls are in flight. */
   checkSoFar(): void {
     this.versions.check();
-    for (const [, users] of this.#users) {
-      if (users.checkSoFar === undefined) continue;
-      users.checkSoFar();
-      this.world.coverage.add("checked despite a loss: workloads up to it");
-    }
+    for (const [, users] of this.#users) users.checkSoFar?.();
   }
 
   async checkDisks(): Promise<void> {
