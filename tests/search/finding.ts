@@ -24,7 +24,7 @@ export type Harm = keyof typeof harms;
 
 export interface Finding {
   readonly name: string;
-  /** What goes wrong, and why, as far as that is known. */
+  /** What goes wrong, and why. */
   readonly summary: string;
   readonly harm: Harm;
   readonly evidence: Evidence;
@@ -45,9 +45,13 @@ export interface CodeEvidence {
   readonly quote: string;
 }
 
-/** Only this kind stands for failures of a simulator. */
+/** Only this kind stands for failures of a simulator. It is accepted only for a failure that has been traced. */
 export interface SeedEvidence {
   readonly kind: "seed";
+  /** The faulty line. The summary explains how it leads to the failure. */
+  readonly cause: Omit<CodeEvidence, "kind">;
+  /** A test file that reproduces the cause without the seed, in `expectedFailure`. */
+  readonly test: string;
   readonly oracle: string;
   /** A failure's message must match this. */
   readonly message: RegExp;
@@ -56,14 +60,12 @@ export interface SeedEvidence {
   readonly seen: Sighting;
 }
 
-/** One failure, as `--shrink` prints it. It replays only at its commit. */
+/** One failure. It replays only at its commit. */
 export interface Sighting {
   readonly commit: string;
   readonly target: Target;
   readonly seed: number;
   readonly message: string;
-  /** The features of the plan, and the fewest orders and faults that still fail. Only `world` has one. */
-  readonly plan: readonly string[];
 }
 
 export function blocksRelease({ harm }: Finding): boolean {

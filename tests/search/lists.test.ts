@@ -6,7 +6,7 @@ import { join } from "node:path";
 import process from "node:process";
 import { excuses } from "./excuses.ts";
 import { countExcuses, type Excuse, excused, excuseNames } from "./excusing.ts";
-import { blocksRelease, type Finding, harms } from "./finding.ts";
+import { blocksRelease, type Evidence, type Finding, harms, type SeedEvidence } from "./finding.ts";
 import { findings } from "./findings.ts";
 import { unwrapped } from "../harness/markdown.ts";
 
@@ -48,12 +48,39 @@ test("every finding has a known harm, without which it would block nothing", () 
 });
 
 test("every finding has its evidence", () => {
-  const problems = findings.flatMap((finding) =>
-    Object.entries(problemsOf(finding)).flatMap(([problem, holds]) =>
-      holds ? [`${finding.name}: ${problem}`] : []
-    )
-  );
-  expect(problems).toEqual([]);
+  expect(findings.flatMap(problemsIn)).toEqual([]);
+});
+
+const traced: SeedEvidence = {
+  kind: "seed",
+  oracle: "durable",
+  message: /an acknowledged write/,
+  counted: ["features: async"],
+  cause: { file: "package.json", quote: '"engines"' },
+  test: "tests/search/search.test.ts",
+  seen: { commit: "00000000", target: { simulator: "world" }, seed: 1, message: "an acknowledged write" },
+};
+const place: Evidence = { kind: "code", ...traced.cause };
+
+test.each<[string, object, string]>([
+  ["It fails.", { ...traced, cause: undefined }, "trace the seed"],
+  [
+    "It fails.",
+    { ...traced, cause: { file: "package.json", quote: "no such line" } },
+    "0 lines of package.json",
+  ],
+  [
+    "It fails.",
+    { ...traced, cause: { file: "tests/world/world.ts", quote: "class World" } },
+    "mend the oracle",
+  ],
+  ["It fails.", traced, "does not expect this failure"],
+  ["The cause is not traced.", place, "must give the cause"],
+  ["It may be the node or the oracle. Its cause is unknown.", place, "must give the cause"],
+  ["`npm run world -- --seed 7` shows it.", place, "mentions a seed"],
+])("the list takes no seed without a cause (%#)", (summary, evidence, problem) => {
+  const finding = { name: "one", summary, harm: "transient", evidence } as Finding;
+  expect(problemsIn(finding)).toContainEqual(expect.stringContaining(problem));
 });
 
 test("every expected failure is a finding", () => {
@@ -114,14 +141,31 @@ test.each([["transient", 0], ["lost data", 1]])(
   },
 );
 
+function problemsIn({ name, summary, evidence }: Finding): string[] {
+  const untraced =
+    /\b(not|n't|never|yet to be) (been |yet )*traced|untraced|cause (is |remains )?(unknown|not known|unclear)|unknown cause/i;
+  const problems = {
+    "its summary must give the cause. Trace it first: see CONTRIBUTING.md": untraced.test(summary),
+    // That would bring in a seed past the rules for its evidence.
+    "its summary mentions a seed, so it needs the evidence of a seed or a test": evidence.kind === "code" &&
+      /\bseeds?\b/i.test(summary),
+    ...problemsOf(name, evidence),
+  };
+  return Object.entries(problems).flatMap(([problem, holds]) => holds ? [`${name}: ${problem}`] : []);
+}
+
 /** Whether each possible problem holds. */
-function problemsOf({ name, evidence }: Finding): Record<string, boolean> {
+function problemsOf(name: string, evidence: Evidence): Record<string, boolean> {
   if (evidence.kind === "seed") {
-    const { message, counted, seen } = evidence;
+    const { message, counted, seen, cause, test } = evidence;
+    // Bun does not check types.
+    if (!cause || !test) return { "trace the seed, and give its `cause` and a `test` that fails": true };
     return {
+      ...problemsOf(name, { kind: "code", ...cause }),
+      ...problemsOf(name, { kind: "test", file: test }),
+      "its cause is in a test, so mend the oracle instead of listing it": cause.file.startsWith("tests/"),
       "it names no count that its defect needs": counted.length === 0,
-      "commit first, and shrink again": !/^[0-9a-f]{8,}$/.test(seen.commit),
-      "it lacks the plan that --shrink prints": seen.target.simulator === "world" && seen.plan.length === 0,
+      "commit first, and replay the seed": !/^[0-9a-f]{8,}$/.test(seen.commit),
       "its pattern does not match seen.message": seen.message.search(message) < 0,
       "its pattern must quote at least three words": (message.source.match(/[a-z]{2,}/gi) ?? []).length < 3 ||
         "any other failure".search(message) >= 0,

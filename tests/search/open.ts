@@ -42,7 +42,11 @@ function describe(evidence: Evidence): string {
   switch (evidence.kind) {
     case "seed": {
       const { commit, target, seed } = evidence.seen;
-      return `In a checkout of ${commit}: ${commandOf(target, `--seed ${seed}`)}`;
+      return [
+        describe({ kind: "code", ...evidence.cause }),
+        describe({ kind: "test", file: evidence.test }),
+        `In a checkout of ${commit}: ${commandOf(target, `--seed ${seed}`)}`,
+      ].join("\n  ");
     }
     case "test":
       return `Expected failure: npx bun test --timeout 600000 ./${evidence.file}`;

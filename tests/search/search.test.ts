@@ -34,7 +34,9 @@ const finding: Finding = {
     oracle: "durable",
     message: /is lost in a move/,
     counted: ["features: async"],
-    seen: { commit: "00000000", target: { simulator: "world" }, seed: 99, message: "", plan: [] },
+    cause: { file: "", quote: "" },
+    test: "",
+    seen: { commit: "00000000", target: { simulator: "world" }, seed: 99, message: "" },
   },
 };
 
