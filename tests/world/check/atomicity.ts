@@ -2,7 +2,7 @@
  * All replicas of all its groups must end a multi-group command alike. This observes the replicas, so a run fails at the moment
  * of a split, even if no client reads the keys. It covers all voted commands, and unvoted transactions.
  */
-import type { GroupId } from "../../../core/ids.ts";
+import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { formatPosition, type Position } from "../../../core/position.ts";
 import type { LocalNode } from "../../../edge/node/node.ts";
 import { isReadLock, type Parked } from "../../../services/machines/parking/parked.ts";
@@ -10,7 +10,6 @@ import type { TxnMachine } from "../../../services/machines/txn/machine.ts";
 import type { Replica } from "../../../services/replica/replica.ts";
 import { excused } from "../../search/excusing.ts";
 import { Violation } from "../../sim/oracle/violation.ts";
-import type { Incarnation } from "../machine.ts";
 import type { World } from "../world.ts";
 
 interface Command {
@@ -35,7 +34,7 @@ export class Atomicity {
   }
 
   /** Call before the node's replicas are restored or started. */
-  assembled({ machine: { id } }: Incarnation, node: LocalNode): void {
+  assembled(id: NodeId, node: LocalNode): void {
     const { replicas } = node.components.services.context;
     const observe = (replica: Replica): void => {
       const who = `group ${replica.home} at n${id}`;
