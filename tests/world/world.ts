@@ -18,6 +18,7 @@ import { asUnvoted } from "../harness/unvoted.ts";
 import { demand, Violation } from "../sim/oracle/violation.ts";
 import { Buggify } from "./buggify.ts";
 import type { Client } from "./client.ts";
+import { Atomicity } from "./check/atomicity.ts";
 import { describeHang, owedChanges } from "./check/changes.ts";
 import { checkBackupMatches, checkCluster, checkNoFailedMoves, checkOneId } from "./check/cluster.ts";
 import { Acknowledged } from "./check/durable.ts";
@@ -112,6 +113,7 @@ export class World {
   healedMs: Millis = 0;
   recorder: Recorder | null = null;
   readonly #early: EarlyChecks = new EarlyChecks(this);
+  readonly #atomicity: Atomicity = new Atomicity(this);
   readonly #buggify: Buggify;
   /** When each machine's process last exited, and how many times in quick succession. */
   readonly #ended = new Map<NodeId, { readonly at: Millis; readonly times: number }>();
@@ -458,7 +460,10 @@ export class World {
         limits: plan.limits,
         serviceLimits: plan.serviceLimits,
         segmentBytes: plan.segmentBytes,
-        onAssembled: (node) => this.fronts.assembled(incarnation, node),
+        onAssembled: (node) => {
+          this.#atomicity.assembled(id, node);
+          this.fronts.assembled(incarnation, node);
+        },
         onRecovered: (node, topology) => this.#recovered(incarnation, node, topology),
       },
     );
