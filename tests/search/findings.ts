@@ -32,40 +32,6 @@ const seeds: readonly Finding[] = [{
     },
   },
 }, {
-  name: "recovery-continues-from-stale-copy",
-  summary:
-    "Two seconds after a region's other replicas were dropped, its only acceptor lost its disk, and came back with a state from before that change. `recover` took this for a surviving copy, and advised `--lose` without `--give-up`. So the group was not closed for the restore, and served a state older than the backup. Where the node got that state is not traced.",
-  harm: "lost data",
-  evidence: {
-    kind: "seed",
-    message: /misses data of the backup; its group has dropped replicas, and is open/,
-    counted: ["features: closed-restore", "marks: recovery: an epoch is forced"],
-    oracle: "closed-data",
-    seen: {
-      commit: "2355c9fc",
-      target: { simulator: "world" },
-      seed: 415169816,
-      message:
-        "a list of consumers at n3 misses data of the backup; its group has dropped replicas, and is open",
-      plan: [
-        "features: regions,registers,pipelines,watches,transfers,relaxed-reads,eager-reads,catalog,backups,jobs,etcd,deno-kv,tenants,remote,fail-over,tokens,crowd,tight-limits,fast-heartbeats,range-layers,leases,growth,key-moves,cancels,region-loss,closed-restore,full-restore,independence,drift,stream-resets,pause,client-cut,lagging-node,silences,confined",
-        "188.8 slow-path from=1 to=3 byMs=400 lastsMs=2000",
-        "188.8 slow-path from=2 to=1 byMs=400 lastsMs=2000",
-        "208.1 pause target=1 lastsMs=16.42",
-        '471.7 order {"kind":"move-keys","from":"a-","to":"b","group":"g2","cancelAfterMs":270.1469237683341}',
-        '1558.1 order {"kind":"move-keys","from":"z-","to":"{","group":"g1","cancelAfterMs":24.611042137257755}',
-        '2011.7 order {"kind":"move-keys","from":"global/","to":"global0","group":"g1"}',
-        '2467.4 client-cut shape="deaf" target=1 lastsMs=2.47 breaks=true',
-        "2473.4 pause target=1 lastsMs=9.27",
-        '2518.8 order {"kind":"move-keys","from":"global/","to":"global0","group":"g1"}',
-        '2933.7 client-cut shape="deaf" target=1 lastsMs=13.14 breaks=true',
-        '3245.6 client-cut shape="mute" target=1 lastsMs=520.26 breaks=true',
-        "3902.9 pause target=1 lastsMs=22.69",
-        "fails: a list of consumers at n2 misses data of the backup",
-      ],
-    },
-  },
-}, {
   name: "transact-passes-on-torn-view",
   summary:
     "A function of `transact` read two keys of different groups, saw one without the other's write, and threw. `transact` passed that error on instead of running the function again. The run used the unvoted multi-group commands of 0.1.1, read leases and key moves. The cause is not traced, and the plan is not shrunk.",
@@ -83,73 +49,6 @@ const seeds: readonly Finding[] = [{
       plan: [
         "features: regions,registers,watches,transfers,counts,relaxed-reads,eager-reads,deno-kv,remote,fail-over,etcd-port,hasty,legacy-commit,short-history,leases,key-moves,policies,region-loss,stalled-recovery,full-restore,drift,stream-resets,at-mark,crash,cut,pause,client-cut,lagging-node,silences,region-cuts,confined",
         "fails: the tallies differ: 0 and ",
-      ],
-    },
-  },
-}, {
-  name: "watch-ends-after-move-and-wipes",
-  summary:
-    "A watch ended with `compacted` after its keys had moved, although their history should have been retained. In the run, keys returned to a former owner, and three nodes lost their disks. The cause is not traced, and the plan is not shrunk.",
-  harm: "wrong answer",
-  evidence: {
-    kind: "seed",
-    message: /should have the history after .* its keys have moved to another group/,
-    counted: ["faults: wipe", "marks: move: keys return to a former owner"],
-    oracle: "retention",
-    seen: {
-      commit: "f98c7f64",
-      target: { simulator: "world" },
-      seed: 415169648,
-      message:
-        "the resident watcher at n5 should have the history after 0024613a1138a0000100: Cannot continue this watch: its keys have moved to another group, and their changes up to 0024613a8bd4f8000100 are not available",
-      plan: [
-        "features: hosts,registers,pipelines,routed,watches,sinks,transfers,counts,history,backups,durations,remote,fail-over,frequent-checkpoints,short-logs,key-moves,shard-growth,shards,opt-in,upgrade,balancing,long-silences,host-outages,repairs,at-step,wrong-hints,skew,stream-resets,at-mark,wipe",
-        "fails: the resident watcher at n5 should have the history after 0024613a1138a0000100: Cannot continue this watch: its keys have moved to another group, and their changes up to 0024613a8bd4f8000100 are not available",
-      ],
-    },
-  },
-}, {
-  name: "deliveries-begin-after-reported-position",
-  summary:
-    "Deliveries without `after` report the replica's applied position to `onBegin`, but their source begins at the core's \"now\", which can be later. A message that is in flight while the stream opens is then after the reported position, and is not delivered. See `Merged.open`.",
-  harm: "wrong answer",
-  evidence: {
-    kind: "seed",
-    message: /listener \d+ has read from (\w{10})\w+ to \w+, and missed the item at \1/,
-    counted: ["features: readers"],
-    oracle: "readers",
-    seen: {
-      commit: "8deac6ac",
-      target: { simulator: "world" },
-      seed: 301730691,
-      message:
-        "listener 4 has read from 00246139dcdd78000100 to 0024613a01308e000100, and missed the item at 00246139dce229000100",
-      plan: [
-        "features: single-node,registers,pipelines,logs,watches,readers,transfers,bank,history,job-listings,remote,frequent-checkpoints,short-logs,small-files,range-layers,skew,at-mark,spoil,placements",
-        "1.8 spoil target=1 downMs=2.13",
-        "fails: listener 4 has read from 00246139dcdd78000100 to 00246139fce208000100, and missed the item at 00246139dce229000100",
-      ],
-    },
-  },
-}, {
-  name: "recover-names-returned-node",
-  summary:
-    "`recover` without flags named a node as unreachable, and put it into the suggested `--lose`, although it had reconnected half a second before the command ended. The node was starting on a stalled disk when the command began. The plan is not shrunk.",
-  harm: "usability",
-  evidence: {
-    kind: "seed",
-    message: /the advice is to lose a healthy node[^]*Diagnosis: lost-quorum[^]*--lose \S+ --url/,
-    counted: ["recoveries: survivors that lag", "recoveries: stalled disks"],
-    oracle: "recovery",
-    seen: {
-      commit: "8deac6ac",
-      target: { simulator: "world" },
-      seed: 301730523,
-      message:
-        "the advice is to lose a healthy node: (the cluster)\tn1 n3\t0024613aa479ecffff00\tn2\ng2\tn3 n1\t0024613aa481ea000200\tn2\ng3\tn3 n1\t0024613aa4ac09000300\tn2\ng1\tn1\t0024613aa4e148000100\tn4\nDiagnosis: lost-quorum: n1, n3 cannot be reached, which stops groups g1, g2, g3, +cluster. See docs/operating/disaster-recovery.md#decide-what-is-lost\nNothing was changed. If you can restart these machines, nothing is lost. If they and their disks are permanently lost, this command continues without the writes that only they stored:\n  carillon recover --lose n1,n3 --url http://10.0.0.2:4100\n",
-      plan: [
-        "features: large-regions,pipelines,transfers,tokens,hasty,tight-limits,range-layers,growth,policies,region-loss,stalled-recovery,drift,at-mark,slow-path,full-disk,failed-sync,wrong-clocks,confined",
-        "fails: the advice is to lose a healthy node: (the cluster)\tn1 n3\t0024613aa479ecffff00\tn2\ng2\tn3 n1\t0024613aa481ea000200\tn2\ng3\tn3 n1\t0024613aa4ac09000300\tn2\ng1\tn1\t0024613aa4e148000100\tn4\nDiagnosis: lost-quorum: n1, n3 cannot be reached, which stops groups g1, g2, g3, +cluster. See docs/operating/disaster-recovery.md#decide-what-is-lost\nNothing was changed. If you can restart these machines, nothing is lost. If they and their disks are permanently lost, this command continues without the writes that only they stored:\n  carillon recover --lose n1,n3 --url http://10.0.0.2:4100\n",
       ],
     },
   },
@@ -194,30 +93,6 @@ const seeds: readonly Finding[] = [{
       plan: [
         "features: regions,pipelines,transfers,counts,backups,remote,tokens,hasty,default-timers,frequent-checkpoints,short-logs,small-files,key-moves,cancels,policies,region-loss,fast-restarts,silences,confined,placements",
         'fails: the erase of y-home4/0/ was complete, and now has [{"kind":"erasing","node":"n2","text":"n2 is still erasing, and continues when interrupted watches have had five minutes to resume, and earlier erasures have ended"}]',
-      ],
-    },
-  },
-}, {
-  name: "listed-due-time-is-late",
-  summary:
-    "A listing reported the end of a job's back-off about a second later than the retry had set it. The clocks were skewed and drifting, and a node had restarted. It may be the node's correction of the timestamp, or the oracle's bound on it. The cause is not traced, and the plan is not shrunk.",
-  harm: "wrong answer",
-  evidence: {
-    kind: "seed",
-    // Only the due time differs, by less than 100 s.
-    message:
-      /the entry \{"state":"backing-off","tries":(\d+),"dueAtMs":(\d{8})\d{5},("lastError":"[^"]*"),[^}]*\} .* is impossible for \{"phase":"queued","tries":\1,"lease":\d+,"due":\[\2\d{5},\d+\],\3,/,
-    counted: ["features: skew", "features: drift"],
-    oracle: "job-listing",
-    seen: {
-      commit: "dfbebc8e",
-      target: { simulator: "world" },
-      seed: 630837429,
-      message:
-        'job 0 of busy: the entry {"state":"backing-off","tries":1,"dueAtMs":1744070805681,"lastError":"error of 0-e6fqxzf59-1","now":[1744067213701,1744067223761]} (22782.6 to 22783.0) is impossible for {"phase":"queued","tries":1,"lease":40000004624493,"due":[1744070804507,1744070804645],"lastError":"error of 0-e6fqxzf59-1","changedAt":4479.0618077783665}, after an append with a delay of 0 ms (2512.9 to 2523.2); delivery 1 at 1744067203012 (2908.8 to 2909.0); fail of 0-e6fqx0v4a-1 with 0 ms (2927.9 to 2952.5); replayJob (4095.0 to 4110.5); delivery 1 at 1744067204624 (4471.1 to 4471.3); retry of 0-e6fqxzf59-1 with 3600000 ms (4471.3 to 4479.1); a replay of all (10804.0 to 10813.2)',
-      plan: [
-        "features: hosts,pipelines,routed,write-once,backups,job-listings,etcd,deno-kv,remote,batching,fail-over,leases,key-moves,shards,balancing,long-silences,skew,drift,slow-path,slow-disk,lagging-node,confined,shuttles",
-        'fails: job 0 of busy: the entry {"state":"backing-off","tries":1,"dueAtMs":1744070805681,"lastError":"error of 0-e6fqxzf59-1","now":[1744067213701,1744067223761]} (22782.6 to 22783.0) is impossible for {"phase":"queued","tries":1,"lease":40000004624493,"due":[1744070804507,1744070804645],"lastError":"error of 0-e6fqxzf59-1","changedAt":4479.0618077783665}, after an append with a delay of 0 ms (2512.9 to 2523.2); delivery 1 at 1744067203012 (2908.8 to 2909.0); fail of 0-e6fqx0v4a-1 with 0 ms (2927.9 to 2952.5); replayJob (4095.0 to 4110.5); delivery 1 at 1744067204624 (4471.1 to 4471.3); retry of 0-e6fqxzf59-1 with 3600000 ms (4471.3 to 4479.1); a replay of all (10804.0 to 10813.2)',
       ],
     },
   },
@@ -608,16 +483,6 @@ const cluster: readonly Finding[] = [{
     kind: "code",
     file: "edge/network/link/udp/connection.ts",
     quote: "it may know this node by another address",
-  },
-}, {
-  name: "deadline-is-off-after-clock-step",
-  summary:
-    "Just after one node's clock, ten years ahead, was set right, a read gave an `expiresAtMs` ten years later than a synced mirror's. Not traced. At c852287a, `npm run world -- --seed 266298404` shows it.",
-  harm: "wrong answer",
-  evidence: {
-    kind: "code",
-    file: "services/kv/kv.ts",
-    quote: "expiresAtMs: unixMs(result.deadline, this.#context.times())",
   },
 }];
 
