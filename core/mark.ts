@@ -6,9 +6,13 @@
  * Builds drop every statement with this label. From source, the arguments are evaluated only while a test listens, so
  * they must have no side effects.
  */
+import type { GroupId } from "./ids.ts";
 
-/** `name` is a literal, `SUBJECT: STATE`. Without a condition, reaching the statement counts. */
-export type Mark = (name: string, ...condition: [] | [boolean]) => void;
+/**
+ * `name` is a literal, `SUBJECT: STATE`. Without a condition, reaching the statement counts. The group is for reports,
+ * which know it anyway inside a group's protocol and while a replica applies commands.
+ */
+export type Mark = (name: string, ...rest: [] | [condition: boolean, group?: GroupId]) => void;
 
 export let mark: Mark | null = null;
 
