@@ -84,21 +84,12 @@ export const excuses = {
       "Any unavailability of a group that has lost writes, until its nodes and the configuration have settled.",
     ...quorum,
   },
-  "error-after-loss": {
-    covers: "`compacted`, `not-found` and `past-tail`, after one of the call's groups may have lost writes.",
-    page: "reference/lost-history.md",
-    sentence: "The affected groups record the loss, and a reader that reaches across it gets `compacted`.",
-  },
-  "short-history": {
-    covers: "`compacted` in a plan with a small history. The oracle of retention checks each such position.",
-    page: "building/history.md",
-    sentence: "Beyond the history, the error is `compacted`.",
-  },
-  "error-after-erasure": {
+  "lowered-limit": {
     covers:
-      "`compacted` after an erasure or a group's removal. The oracle of retention checks each such position.",
+      "An error that reports a limit which the plan has lowered (check/limits.ts). For the history of keys, not if the changes are known to fill at most half of it.",
     page: "reference/limits.md",
-    sentence: "A watch that resumes across a move gets `compacted` if the old group has been removed",
+    sentence:
+      "The last column gives the [error code](routes.md#error-codes) or the behaviour beyond the limit.",
   },
   "unvoted-retry": {
     covers:
@@ -110,21 +101,6 @@ export const excuses = {
     covers: "A timeout in a plan whose logs are so short that a healthy replica may need a checkpoint.",
     page: "design/store.md",
     sentence: "checkpoint skips time out with the outcome `unknown`.",
-  },
-  "checkpoint-backlog": {
-    covers: "The refusal that asks for a checkpoint, in a plan with a tiny journal.",
-    page: "design/journal.md",
-    sentence: "If they fall behind, or none can be taken, the node refuses new commands with `overloaded`",
-  },
-  "parking-full": {
-    covers: "The refusal of another parked command, in a plan that allows few.",
-    page: "reference/limits.md",
-    sentence: "Parked multi-group commands per group",
-  },
-  "late-resend": {
-    covers: "A resend ends as `unknown`, in a plan whose groups keep few idempotency records.",
-    page: "reference/limits.md",
-    sentence: "retry fails with `compacted` and the outcome `unknown`; any other is applied again",
   },
   "resend-after-move": {
     covers: "A resend ends as `unknown` after a change of the cluster, which may have moved its data.",
@@ -164,16 +140,12 @@ export const excuses = {
     sentence:
       "An acknowledged write is lost if the group continues while no node that still has it is reachable.",
   },
-  "unsynced-write": {
-    covers: "A write may be missing if the power failed after it began, and before a quorum had synced it.",
-    page: "reference/guarantees.md",
-    sentence: "A process crash loses nothing, but a machine that loses power loses its newest writes",
-  },
   "only-lost-copies": {
     covers:
-      "After a recovery, a write from before the loss may be missing if its group lost its quorum, if it has moved from or to such a group, or if the configuration may have lost the end of its move.",
-    page: "operating/manual-recovery.md",
-    sentence: "Acknowledged writes that only the lost nodes stored are lost, and nothing can list them.",
+      "A write may be missing if the power failed before a quorum had synced it. After a recovery, also if its group lost its quorum, if it has moved from or to such a group, or if the configuration may have lost the end of its move.",
+    page: "reference/guarantees.md",
+    sentence:
+      "An acknowledged write is lost if the group continues while no node that still has it is reachable.",
   },
   "lost-nodes-acknowledge": {
     covers: "If lost nodes are to return, the keys that are written once go only through survivors.",
@@ -189,7 +161,7 @@ export const excuses = {
   },
   "struck-data": {
     covers:
-      "From a loss on, responses about a key, log or move of a struck group are not compared with others. Synced writes still are.",
+      "From a loss on, responses about a key, log or move of a struck group are not compared with others, nor is data that a workload relates to them (work/footprints.ts). Synced writes still are.",
     page: "reference/lost-history.md",
     sentence: "can leave clients that have seen writes which no longer exist.",
   },
@@ -202,12 +174,6 @@ export const excuses = {
   "async-dead-letter": {
     covers: "With `async`, a job may have several dead letters, or one besides its effect.",
     finding: "async-dead-letter-repeats",
-  },
-  "struck-workload": {
-    covers:
-      "From a loss on, a workload that relates all its data is not judged if some of that is in a struck group (work/footprints.ts).",
-    page: "reference/lost-history.md",
-    sentence: "can leave clients that have seen writes which no longer exist.",
   },
   "split-commands": {
     covers:
@@ -235,14 +201,10 @@ export const excuses = {
     sentence: '| nothing in particular | `consistency: "local"` | always |',
   },
   "lost-history": {
-    covers: "`compacted` for keys and messages of a group that a loss has reached.",
+    covers:
+      "`compacted`, `not-found` and `past-tail` for keys, logs and messages of a group that a loss has reached.",
     page: "reference/lost-history.md",
     sentence: "The affected groups record the loss, and a reader that reaches across it gets `compacted`.",
-  },
-  "bounded-history": {
-    covers: "`compacted` under a small bound, unless the changes are known to fill at most half of it.",
-    page: "building/history.md",
-    sentence: "Beyond the history, the error is `compacted`.",
   },
   "purged-history": {
     covers: "`compacted` for purged keys, before the purge.",
@@ -250,53 +212,29 @@ export const excuses = {
     sentence:
       "Reads, watches and reverts from before the purge fail with `compacted` immediately, if their range includes one of the keys.",
   },
-  "erased-history": {
-    covers: "`compacted` for keys that have moved since the position, if the plan erases early.",
-    page: "design/store.md",
-    sentence: "fails once one of them has evicted or [erased](#erasure) its part.",
-  },
-  "history-of-removed-group": {
-    covers: "`compacted` for keys that have moved since the position, and have been in a removed group.",
-    page: "reference/limits.md",
-    sentence: "A watch that resumes across a move gets `compacted` if the old group has been removed",
-  },
-  "history-on-full-disk": {
+  "moved-history": {
     covers:
-      "`compacted` in the groups of a node, for positions up to 4 s after its disk last refused a write.",
-    page: "building/history.md",
-    sentence: "Keys take precedence over history, whatever the settings.",
+      "`compacted` for keys that have moved since the position, if the plan erases early or a former owner has been removed.",
+    page: "design/store.md",
+    sentence:
+      "Such a read needs a replica of each former owner, and fails once one of them has evicted or [erased](#erasure) its part.",
   },
-  "damaged-history": {
-    covers: "`compacted` in the groups of a node, after a bit has flipped on its disk.",
-    page: "reference/routes.md",
-    sentence: "is shorter than its settings ask for, `by` memory, disk or damage",
+  "history-on-bad-disk": {
+    covers:
+      "`compacted` for keys and messages in the groups of a node: after a bit has flipped on its disk, or for positions up to 4 s after that disk last refused a write.",
+    page: "reference/limits.md",
+    sentence:
+      "A full or damaged disk can shorten the history and the retained messages of its node's groups.",
   },
   "before-first-write": {
     covers: "A revert to a position before a group's first write is refused.",
     page: "reference/behaviour.md",
     sentence: "History begins with a group's first write",
   },
-  "bounded-messages": {
-    covers:
-      "`compacted` for a listener that has missed a message, under a small bound or after a full disk in its groups.",
-    page: "building/multicast.md",
-    sentence: "It throws `compacted` if a later message is no longer retained",
-  },
-  "unknown-messages": {
-    covers: "`compacted` for a listener after damage in its groups.",
-    page: "design/services.md",
-    sentence: "all messages up to that checkpoint count as evicted.",
-  },
   "erasure-without-majority": {
     covers: "Disks are not searched for erased values while most replicas of a group stay broken.",
     page: "design/store.md",
     sentence: "It takes longer while one of the node's groups lacks a majority of its replicas",
-  },
-  "unconfirmed-time": {
-    covers:
-      "While a node stays broken, an expiry time may be off by the error of a clock whose node cannot confirm the time.",
-    page: "operating/clocks.md",
-    sentence: "is *confirmed* once the clocks of two regions agree on it.",
   },
   "whole-unvoted-commands": {
     covers:
@@ -306,9 +244,9 @@ export const excuses = {
   },
 
   // Plans and orders.
-  "fewer-than-all-acceptors": {
+  "absence-during-loss": {
     covers:
-      "No node stays broken in a plan whose nodes lose data, since those need all other acceptors to vote again.",
+      "No node leaves or stays broken in a plan whose nodes lose data, since those need all other acceptors to vote again.",
     ...oneLoss,
   },
   "last-quorum": {
@@ -325,10 +263,6 @@ export const excuses = {
     covers:
       "No node fails for good while another, which is new or has lost data, needs all acceptors to gain its vote.",
     finding: "new-group-lacks-a-voter",
-  },
-  "departure-during-loss": {
-    covers: "No node leaves in a plan whose nodes lose data, since the two together can cost a quorum.",
-    ...oneLoss,
   },
   "loss-beside-write-loss": {
     covers: "No node loses synced data in a plan in which several lose their unsynced writes.",

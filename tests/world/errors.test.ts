@@ -2,7 +2,9 @@
 import { expect, test } from "bun:test";
 import { CarillonError, type ErrorCode } from "../../core/errors.ts";
 import type { Millis } from "../../core/ids.ts";
+import { reworded } from "../../core/reasons.ts";
 import { inProgress } from "../../services/call/idempotency/idempotency.ts";
+import { tooMany } from "../../services/machines/parking/errors.ts";
 import type { Expected, Failure } from "./check/facts.ts";
 import { Client } from "./client.ts";
 import { drawPlan } from "./plan.ts";
@@ -104,4 +106,18 @@ test("a retry may find its first attempt running after the node that forwarded i
   expect(await unexplained(reset, fail("b", running))).toBe("in-progress");
   expect(await unexplained(reset, fail("a", other))).toBe("in-progress");
   expect(await unexplained(reset, wait(4_500), fail("a", running))).toBe("in-progress");
+});
+
+test("an error is judged by its reason, whatever its message says", async () => {
+  const fail = (error: CarillonError): Story => ({ errors, loop }) =>
+    errors.judge({ who: "a client", calledAt: loop.queue.now }, error);
+  const lower: Story = ({ plan }) =>
+    Object.assign(plan, { serviceLimits: { ...plan.serviceLimits, parkedCommands: 1 } });
+  const parked = tooMany(1);
+
+  expect(await unexplained(fail(parked))).toBe("overloaded");
+  expect(await unexplained(lower, fail(reworded(parked, { text: "it is Friday" })))).toBeNull();
+  expect(await unexplained(lower, fail(new CarillonError(parked.code, parked.message)))).toBe("overloaded");
+  expect(await unexplained(lower, fail(reworded(parked, { kind: "checkpoint-due" })))).toBe("overloaded");
+  expect(await unexplained(lower, call("compacted"))).toBe("compacted");
 });

@@ -4,12 +4,12 @@
  */
 import type { Millis, NodeId } from "../../../core/ids.ts";
 import { defaultLimits } from "../../../core/limits.ts";
-import { defaultCheckpointLimits } from "../../../edge/storage/checkpoints/limits.ts";
 import { defaultServiceLimits } from "../../../services/limits.ts";
 import { outside } from "../network.ts";
 import { settleMs } from "./disturbances.ts";
 import type { World } from "../world.ts";
 import { Availability } from "./availability.ts";
+import { erasesEarly } from "./retention.ts";
 
 export type Cause =
   /** A process is down, starting or stopping. */
@@ -23,17 +23,12 @@ export type Cause =
   | "a damaged file"
   /** The cluster carries out an operator's order. */
   | "a change"
-  /** Its limit is small, or nodes do not store it yet. */
-  | "a short history"
   /** The history of moved keys has gone with their old group, or may have been erased there. */
   | "an erasure"
   | "the older protocol"
   | "a short lease"
   /** A replica that is slightly behind needs a checkpoint, which lacks the results of its node's pending writes. */
   | "a short log"
-  | "frequent checkpoints"
-  | "few parked commands"
-  | "few idempotency keys"
   /** A caller has stopped waiting for a call that may still be running. */
   | "an abandoned call";
 
@@ -67,7 +62,7 @@ export class Causes {
   formed(): void {
     this.observe(true);
     for (
-      const cause of ["a restart", "a disturbance", "a change", "a short history", "an erasure"] as const
+      const cause of ["a restart", "a disturbance", "a change", "an erasure"] as const
     ) {
       this.#lastAt.delete(cause);
     }
@@ -106,25 +101,11 @@ export class Causes {
     this.#note("a wrong clock", this.#hasGrown("clock steps", faults.counts["clock-step"] ?? 0));
     // Damage stays until somebody reads it.
     for (const node of faults.dataLoss.flipped) this.#note("a damaged file", true, node);
-    this.#note(
-      "a short history",
-      plan.serviceLimits.historyBytes < defaultServiceLimits.historyBytes,
-    );
     this.#note("the older protocol", plan.features.includes("legacy-commit"));
-    const erasesEarly = plan.checkpoints.eraseAfterMs < defaultCheckpointLimits.eraseAfterMs;
     this.#note(
       "an erasure",
-      erasesEarly && this.#lastAt.has("a change") || residency.counts.groupsRemoved > 0,
+      erasesEarly(plan) && this.#lastAt.has("a change") || residency.counts.groupsRemoved > 0,
     );
-    this.#note(
-      "few parked commands",
-      plan.serviceLimits.parkedCommands < defaultServiceLimits.parkedCommands,
-    );
-    this.#note(
-      "few idempotency keys",
-      plan.serviceLimits.idempotencyKeys < defaultServiceLimits.idempotencyKeys,
-    );
-    this.#note("frequent checkpoints", plan.checkpoints.everyBytes < defaultCheckpointLimits.everyBytes);
     this.#note("a short log", plan.limits.retainEntries < defaultLimits.retainEntries);
     this.#note("a short lease", plan.limits.leaseMs < hiccupMs);
   }

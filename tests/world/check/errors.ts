@@ -14,6 +14,7 @@ import type { Scope } from "./availability.ts";
 import { type Cause, Causes } from "./causes.ts";
 import { settleMs } from "./disturbances.ts";
 import { type Code, type Expected, type Facts, factsOf, type Failure, isExpected } from "./facts.ts";
+import { reportsLoweredLimit } from "./limits.ts";
 
 export { type Code, type Expected, isExpected };
 
@@ -31,6 +32,7 @@ export interface Attempt extends Scope {
  * `haste`: the caller has waited for less than a call may take.
  * `a recovery`: one of its groups has lost writes, and the cluster has not settled since.
  * `an earlier change`: at any time, since the first attempt of a resend may be of any age.
+ * `a lowered limit`: see limits.ts.
  * `a forwarded attempt`: a process has ended during a call on the same key, which it may have passed to another node.
  */
 type Explanation =
@@ -42,7 +44,8 @@ type Explanation =
   | "lost writes"
   | "a recovery"
   | "an earlier change"
-  | "a forwarded attempt";
+  | "a forwarded attempt"
+  | "a lowered limit";
 type Table = Partial<Record<Code, readonly Explanation[]>>;
 
 const excuseOf: Readonly<Record<Explanation, ExcuseName>> = {
@@ -50,7 +53,7 @@ const excuseOf: Readonly<Record<Explanation, ExcuseName>> = {
   "an outage": "no-quorum",
   "a fail-over": "fail-over",
   "haste": "short-timeout",
-  "lost writes": "error-after-loss",
+  "lost writes": "lost-history",
   "a recovery": "recovery-in-progress",
   "a restart": "node-down",
   "a cut to the clients": "client-cut",
@@ -59,14 +62,11 @@ const excuseOf: Readonly<Record<Explanation, ExcuseName>> = {
   "a full disk": "full-disk",
   "a damaged file": "damaged-file",
   "a change": "change-in-progress",
-  "a short history": "short-history",
-  "an erasure": "error-after-erasure",
+  "a lowered limit": "lowered-limit",
+  "an erasure": "moved-history",
   "the older protocol": "unvoted-retry",
   "a short lease": "short-lease",
   "a short log": "skipped-result",
-  "frequent checkpoints": "checkpoint-backlog",
-  "few parked commands": "parking-full",
-  "few idempotency keys": "late-resend",
   "an earlier change": "resend-after-move",
   "an abandoned call": "abandoned-call",
   "a forwarded attempt": "abandoned-call",
@@ -84,7 +84,7 @@ const pause: readonly Explanation[] = [
 const slowness: readonly Explanation[] = [...pause, "a wrong clock", "a damaged file"];
 const delay: readonly Explanation[] = [...slowness, "a cut to the clients", "haste", "a short log"];
 const lostHistory: readonly Explanation[] = [
-  "a short history",
+  "a lowered limit",
   "an erasure",
   "a full disk",
   "a damaged file",
@@ -137,18 +137,13 @@ const explanations = {
 } as const satisfies Record<string, Table>;
 
 /** `records-evicted` has the code `compacted`, but does not depend on the history of keys. */
-const lostRecords: readonly Explanation[] = [
-  "few idempotency keys",
-  "an earlier change",
-  "lost writes",
-];
+const lostRecords: readonly Explanation[] = ["a lowered limit", "an earlier change", "lost writes"];
 
 /** Further explanations for errors whose reason says more than their code, also through an adapter. */
 const byReason: Partial<Record<ErrorKind, readonly Explanation[]>> = {
-  "too-many-parked": ["few parked commands"],
-  "checkpoint-due": ["frequent checkpoints"],
-  // The real client throttles itself after nodes have refused its calls as overloaded.
-  "client-busy": ["frequent checkpoints", "few parked commands"],
+  "too-many-parked": ["a lowered limit"],
+  "checkpoint-due": ["a lowered limit"],
+  "client-busy": ["a lowered limit"],
   "damaged-file": ["a damaged file"],
   // A replica that a full disk has left behind refuses the read immediately.
   "unknown-token": ["a full disk"],
@@ -228,7 +223,9 @@ export class Errors {
   }
 
   #explain(attempt: Attempt, failure: Failure): boolean {
-    const fitting = this.#fitting(attempt, factsOf(failure));
+    const facts = factsOf(failure);
+    const fitting = this.#fitting(attempt, facts)
+      .filter((one) => one !== "a lowered limit" || reportsLoweredLimit(this.#world.plan, facts));
     const find = (): boolean => fitting.some((one) => this.#applies(one, attempt) && excused(excuseOf[one]));
     if (find()) return true;
     this.causes.observe(true);
@@ -303,6 +300,9 @@ export class Errors {
         return isRecent(explanation) && availability.meetsChange(scope);
       case "a restart":
         return isRecent(explanation, scope.nodes);
+      // It fits only if the plan has lowered the limit, which then lasts.
+      case "a lowered limit":
+        return true;
       case "a forwarded attempt":
         return calledAt <= (this.#resetAt.get(attempt.key) ?? -Infinity) + lingerMs;
       case "an earlier change":

@@ -80,10 +80,6 @@ export class Residency {
     return this.#completed.groups.has(group);
   }
 
-  hadRole(node: NodeId, groups: readonly string[]): boolean {
-    return this.#groupsOf({ groups }).some(({ nodes }) => nodes.has(node));
-  }
-
   /** Call this before the value, which begins with a mark, is sent. */
   destine(value: string, destination: Destination): void {
     this.#destinations.set(value.slice(0, markLength), destination);

@@ -6,14 +6,15 @@ import type { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, Millis, NodeId } from "../../../core/ids.ts";
 import { formatPosition, start } from "../../../core/position.ts";
 import { defaultCheckpointLimits } from "../../../edge/storage/checkpoints/limits.ts";
-import { defaultServiceLimits } from "../../../services/limits.ts";
 import { type KeyRange, overlap } from "../../../services/machines/keys.ts";
 import { KvMachine } from "../../../services/machines/kv/machine.ts";
 import type { ExcuseName } from "../../search/excuses.ts";
 import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Incarnation } from "../machine.ts";
+import type { Plan } from "../plan.ts";
 import type { World } from "../world.ts";
+import { isLowered } from "./limits.ts";
 
 /** A watch or a read of the past. */
 export interface Lookback {
@@ -28,6 +29,11 @@ export interface Lookback {
 const everything = [{ from: "", to: null }];
 /** A node reports a full disk for 3 s, and may drop history meanwhile. */
 const fullForMs: Millis = 4_000;
+
+/** Whether a former owner erases the history of moved keys within a run. */
+export function erasesEarly({ checkpoints }: Plan): boolean {
+  return checkpoints.eraseAfterMs < defaultCheckpointLimits.eraseAfterMs;
+}
 
 export class Retention {
   readonly #world: World;
@@ -80,24 +86,33 @@ export class Retention {
 
   /** Why the history may be too short; null if it must not be. */
   #limitOf({ position, bytes, range = everything[0]! }: Lookback): ExcuseName | null {
-    const { plan, residency, losses, faults: { dataLoss } } = this.#world;
-    const { historyBytes } = plan.serviceLimits;
-    if (historyBytes < defaultServiceLimits.historyBytes && (bytes ?? Infinity) > historyBytes / 2) {
-      return "bounded-history";
+    const { plan, residency, losses } = this.#world;
+    if (isLowered(plan, "historyBytes") && (bytes ?? Infinity) > plan.serviceLimits.historyBytes / 2) {
+      return "lowered-limit";
     }
     const mayBePurged = this.#purges.some((purge) =>
       overlap(purge.range, range) && (purge.position === undefined || purge.position > position)
     );
     if (mayBePurged) return "purged-history";
     const groups = losses.groupsOf(range);
-    if (this.haveMoved(range, position)) {
-      if (plan.checkpoints.eraseAfterMs < defaultCheckpointLimits.eraseAfterMs) return "erased-history";
-      if (groups.some((group) => residency.wasRemoved(group))) return "history-of-removed-group";
+    if (
+      this.haveMoved(range, position) &&
+      (erasesEarly(plan) || groups.some((group) => residency.wasRemoved(group)))
+    ) {
+      return "moved-history";
     }
-    if (groups.some((group) => losses.reaches(group))) return "lost-history";
-    if (this.wasFull(groups, position)) return "history-on-full-disk";
-    // Damage may be found at any later time, and a checkpoint passes the gap on.
-    return [...dataLoss.flipped].some((node) => this.#hosts(node, groups)) ? "damaged-history" : null;
+    return this.faultIn(groups, position);
+  }
+
+  /** What may have cost these groups their history or messages after the position, whatever their limits. */
+  faultIn(groups: readonly GroupId[], position: string): ExcuseName | null {
+    if (groups.some((group) => this.#world.losses.reaches(group))) return "lost-history";
+    return this.wasFull(groups, position) || this.isDamaged(groups) ? "history-on-bad-disk" : null;
+  }
+
+  /** Damage may be found at any later time, and a checkpoint passes the gap on. */
+  isDamaged(groups: readonly GroupId[]): boolean {
+    return [...this.#world.faults.dataLoss.flipped].some((node) => this.#hosts(node, groups));
   }
 
   /** Whether a node of these groups may have lacked space after the position. */

@@ -47,10 +47,7 @@ export function mustSurvive(losses: Losses, write: Write): boolean {
 
 /** Call when a linearizable read after a loss has not found the write. */
 export function judgeMissing(losses: Losses, write: Write, who: string): void {
-  const cause = losses.events.find((event) => mayTake(losses, event, write));
-  if (cause !== undefined && excused(cause.kind === "recovery" ? "only-lost-copies" : "unsynced-write")) {
-    return;
-  }
+  if (!mustSurvive(losses, write) && excused("only-lost-copies")) return;
   const events = losses.events.map(({ kind, at }) => `a ${kind} at ${Math.round(at)} ms`);
   throw new Violation(
     "synced",

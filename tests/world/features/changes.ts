@@ -11,6 +11,8 @@ import { nodeOf, placed, written } from "./layouts.ts";
 
 /** The features after which a node must get data back from others. */
 export const losses = ["wipe", "flip", "cut-tail", "async", "diskless"];
+/** What a feature excludes if it takes a node away for good. */
+export const whileAway = { "absence-during-loss": losses } as const;
 const localReads: readonly LocalReads[] = ["none", "home", "all", "all"];
 /** The group that is added and removed again. */
 const spare = "spare";
@@ -101,7 +103,7 @@ export const changes: readonly Feature[] = [
     name: "departure",
     chance: 0.09,
     needs: ["join"],
-    excludes: { "departure-during-loss": losses },
+    excludes: whileAway,
     apply(plan, prng) {
       const { membership, safetyMs, topology: { groups } } = plan;
       const keepsQuorums = !has(plan, "policies") &&

@@ -1,6 +1,6 @@
 /** A machine dies early and for good, and the others continue with their faults and changes. */
 import type { Fault } from "../fault.ts";
-import { losses } from "./changes.ts";
+import { whileAway } from "./changes.ts";
 import type { Feature } from "./feature.ts";
 
 export const deadNode: readonly Feature[] = [
@@ -12,7 +12,7 @@ export const deadNode: readonly Feature[] = [
     excludes: {
       // It may be removed together with healthy nodes, and it replaces the plan's departure with its own.
       "second-absence": ["region-loss", "independence"],
-      "fewer-than-all-acceptors": losses,
+      ...whileAway,
       "both choose the nodes that stay broken": ["permanent-fault"],
     },
     leastMs: 4_000,

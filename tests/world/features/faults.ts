@@ -70,7 +70,7 @@ export const conditions: readonly Feature[] = [
     ...redundancy,
     excludes: {
       "second-absence": ["region-loss", "independence", "departure", "shard-shrinking"],
-      "fewer-than-all-acceptors": ["diskless", "write-loss"],
+      "absence-during-loss": ["diskless", "write-loss"],
     },
     apply: (_, prng) => ({ permanentFault: prng.pick(["dead", "cut"]) }),
   },

@@ -8,7 +8,7 @@ import type { Prng } from "../../sim/prng.ts";
 import { drawAtStep, type Fault, type FaultSpec, marked, type Step, steps } from "../fault.ts";
 import type { Order } from "../orders.ts";
 import type { Plan } from "../plan.ts";
-import { losses } from "./changes.ts";
+import { whileAway } from "./changes.ts";
 import { type Feature, has, moments } from "./feature.ts";
 import { nodeOf } from "./layouts.ts";
 
@@ -157,7 +157,7 @@ export const shards: readonly Feature[] = [
     chance: 0.25,
     ...ofShards,
     excludes: {
-      "departure-during-loss": losses,
+      ...whileAway,
       "they could remove the same node": ["departure"],
     },
     leastMs: 7_000,

@@ -9,6 +9,7 @@ import { Ledger } from "../bank/ledger.ts";
 import { partitions } from "../bank/rules.ts";
 import type { Site } from "../bank/site.ts";
 import type { Client } from "../client.ts";
+import { strikesKind } from "./footprints.ts";
 import type { Kit, Users } from "./kit.ts";
 
 /** More would only cost time. */
@@ -35,7 +36,7 @@ export class Bank implements Users {
       client: (name) => kit.client(name),
       say: (sentence) => world.say(sentence),
       count: (event) => world.coverage.add(`bank: ${event}`),
-      isExcused: () => world.losses.any && excused("struck-workload"),
+      isExcused: () => strikesKind(world.losses, "bank") && excused("struck-data"),
     };
   }
 

@@ -139,7 +139,7 @@ export class Sinks implements Users {
   }
 
   #isExcused(): boolean {
-    return ownKeys.some((key) => this.#kit.world.losses.strikes(key)) && excused("struck-workload");
+    return ownKeys.some((key) => this.#kit.world.losses.strikes(key)) && excused("struck-data");
   }
 
   async #write(client: Client): Promise<void> {

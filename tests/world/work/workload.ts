@@ -217,7 +217,7 @@ export class Workload implements Kit {
   }
 
   #isExcused(kind: Kind): boolean {
-    return strikesKind(this.world.losses, kind) && excused("struck-workload");
+    return strikesKind(this.world.losses, kind) && excused("struck-data");
   }
 
   async #finish(node: NodeId, some: readonly (readonly [Kind, Users])[]): Promise<void> {
