@@ -193,7 +193,11 @@ export class CatchUp {
   /** Asks for more without waiting for a heartbeat. `next`: the first entry that is still missing. */
   #proceed(asked: Asked, { entries, last }: Entries, next: Instance): void {
     const { context: { now, limits, peers }, election } = this.#group;
+    // After a timeout, the late response may overlap the wanted one. If both led to a fetch, every chunk would arrive twice.
+    const isRepeated = !election.isCandidate &&
+      (entries.at(asked.chunks === 1 ? 0 : -1)?.instance ?? Infinity) < asked.from;
     if (next > last) this.#backOff = 1;
+    else if (isRepeated) this.#asked = { ...asked, at: now };
     else if (next > asked.from) {
       if (now - asked.at < this.#timeoutMs(asked.node)) this.#backOff = Math.max(1, this.#backOff / 2);
       const useful = Math.min(
@@ -203,9 +207,6 @@ export class CatchUp {
       // A candidate's own fetches would restart the feed, and repeat the whole window each time.
       const chunks = election.isCandidate ? 1 : Math.max(1, Math.min(asked.chunks + 1, Math.floor(useful)));
       this.#ask(asked.node, next, chunks);
-    } else if (!election.isCandidate && (entries.at(-1)?.instance ?? Infinity) < asked.from) {
-      // A repeated chunk. The wanted one is queued after it.
-      this.#asked = { ...asked, at: now };
     }
   }
 

@@ -335,6 +335,7 @@ export class Group {
       this.advance(beat.decided);
     }
     if (!this.voting && this.isAcceptor) this.rejoining.onBeat(from, beat);
+    this.shape.onBeat(from, beat.last);
     this.lag.onBeat(from, beat.decided);
     this.catchUp.compare(from, beat);
     this.trimmer.trimAgreed();

@@ -5,7 +5,7 @@
  * routing: the same votes are counted, and a skipped member fetches.
  */
 import type { Batch, Entry } from "../entry.ts";
-import type { Ballot, NodeId, Origin, Stamp } from "../ids.ts";
+import type { Ballot, Instance, Millis, NodeId, Origin, Stamp } from "../ids.ts";
 import { ballotNode, originNode } from "../ids.ts";
 import type { Accept, AcceptorVote, Propose } from "../message.ts";
 import { hasRole, metaId } from "../topology.ts";
@@ -31,6 +31,10 @@ export class Shape {
   #cachedBytes = 0;
   /** Votes of other acceptors to pass on with the next flush: the newest of each. */
   readonly #votesToPass = new Map<NodeId, { readonly ballot: Ballot; readonly vote: AcceptorVote }>();
+  /** By member: where this log ended at a time. It is renewed when the member has echoed a later heartbeat. */
+  readonly #probes = new Map<NodeId, { readonly last: Instance; readonly at: Millis }>();
+  /** They would discard a new entry and fetch it later, so it would cross their links twice (R9). */
+  readonly #farBehind = new Set<NodeId>();
 
   constructor(group: Group) {
     this.#group = group;
@@ -153,11 +157,25 @@ export class Shape {
     const { out } = this.#group.context;
     const rest: NodeId[] = [];
     for (const node of this.others) {
+      if (!full && this.#farBehind.has(node)) continue;
       const entry = full ? message.entry : referring(message.entry, (proposer) => proposer === node);
       if (entry === message.entry) rest.push(node);
       else out.send([node], { ...message, entry });
     }
     if (rest.length > 0) out.send(rest, message);
+  }
+
+  /** `reached`: the end of the member's log. Entries that are still on a long path to it do not count as missing. */
+  onBeat(from: NodeId, reached: Instance): void {
+    const { log, context: { peers, now, limits } } = this.#group;
+    const { last = 0, at = -Infinity } = this.#probes.get(from) ?? {};
+    const missing = Math.min(last, log.last) - reached;
+    // Any earlier, new entries would slow down the fetch so much that it never ends. Any later, they would leave a wide gap.
+    const perRoundTrip = Math.max(0, log.last - last) * peers.rttMs(from) / Math.max(1, now - at);
+    if (missing <= Math.min(perRoundTrip, limits.aheadEntries / 2)) this.#farBehind.delete(from);
+    if (peers.sawUsAt(from) < at) return;
+    if (missing > limits.aheadEntries) this.#farBehind.add(from);
+    this.#probes.set(from, { last: log.last, at: now });
   }
 
   /** Passes an entry on along the ring, until it has come back to its coordinator. */
