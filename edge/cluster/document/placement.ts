@@ -83,9 +83,12 @@ function isSafe(
   after: readonly NodeId[],
   down: readonly NodeId[],
 ): boolean {
-  // An operator has accepted the loss of a leaving node's vote.
-  return nodesOf(document, before).length < before.length ||
-    weakening(document, majorityOf(before), majorityOf(after), down) === null;
+  const isAsGood = (ids: readonly NodeId[]): boolean =>
+    weakening(document, majorityOf(ids), majorityOf(after), down) === null;
+  const loses = (ids: readonly NodeId[]): boolean => nodesOf(document, ids).length < ids.length;
+  const { acceptors } = document.meta;
+  // An operator who removes a voter has accepted the acceptors that were planned then, and no weaker ones.
+  return isAsGood(before) || loses(before) && (loses(acceptors) || isAsGood(acceptors));
 }
 
 function bestLive(

@@ -39,8 +39,7 @@ export function assertSurvival(before: ClusterDocument, after: ClusterDocument, 
     const inOffice = seen?.acceptors.length ? quorumsOf(old, seen.acceptors, {}) : old;
     holds(
       weakening(after, old, group, unavailableIn(view, old.id)) === null ||
-        old === before.meta &&
-          (weakening(after, inOffice, group, down) === null || mustYieldVotes(after, policy, inOffice)),
+        old === before.meta && weakening(after, inOffice, group, down) === null,
       `an automatic change of group ${group.name} would lower what it survives`,
     );
   }

@@ -84,6 +84,18 @@ test("a change that waits for a node that has gone down is planned again", () =>
   expect(betterVoters(wanted, [7, 8, 9], [1, 2, 3, 4, 5])!.toSorted()).toEqual([1, 2, 3, 4, 5]);
 });
 
+test("a change for a leaving voter is not planned again with fewer votes, or with two on one host", () => {
+  const wanted = removeNode("n2")(grown("aaaa"));
+  expect(wanted.meta.acceptors).toEqual([1, 3, 4]);
+  expect(betterVoters(wanted, [3], [1, 2, 3])).toBeNull();
+  const withFifth = (host: string): ClusterDocument => ({
+    ...wanted,
+    nodes: [...wanted.nodes, { ...wanted.nodes[0]!, id: 5, name: "n5", host }],
+  });
+  expect(betterVoters(withFifth("n1"), [3], [1, 2, 3])).toBeNull();
+  expect(betterVoters(withFifth("n5"), [3], [1, 2, 3])).toEqual([1, 4, 5]);
+});
+
 test("the coordinator spreads the votes of an existing cluster, once a node has been up for a while", async () => {
   const configStore = {
     document: firstFive("aaabbc"),
