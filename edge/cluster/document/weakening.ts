@@ -24,9 +24,18 @@ export function weakening(
   const [wasWhole, isWhole] = [of(before, []), of(after, [])];
   const isGained = (kind: FailureKind): boolean => wasWhole[kind] < 1 && isWhole[kind] >= 1;
   if (is.quorumHost !== undefined && is.quorumHost !== was.quorumHost) return "hosts";
+  // A failed voter that has announced no zone must not pass as the third zone of a region that names only two.
+  const isZoneMoot = cluster.nodes.some(({ id, region, zone, host }) =>
+    (zone ?? host) === undefined && unavailable.includes(id) &&
+    before.acceptors.includes(id) && !after.acceptors.includes(id) &&
+    new Set(cluster.nodes.flatMap((node) => node.region === region ? node.zone ?? [] : [])).size === 2
+  );
   // With two zones, one has a quorum as soon as there are enough votes to survive a host.
-  if (is.quorumZone !== undefined && was.quorumZone === undefined && !isGained("hosts")) return "zones";
+  if (is.quorumZone !== undefined && was.quorumZone === undefined && !isGained("hosts") && !isZoneMoot) {
+    return "zones";
+  }
   return failureKinds.find((kind, at) => {
+    if (kind === "zones" && isZoneMoot) return false;
     // Three votes that survive any zone are better than five that survive two hosts but no zone.
     const needed = failureKinds.slice(at + 1).some(isGained) ? Math.min(1, was[kind]) : was[kind];
     return is[kind] < needed || isWhole[kind] < Math.min(1, wasWhole[kind]);

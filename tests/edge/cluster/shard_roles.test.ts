@@ -92,6 +92,22 @@ function healed(document: ClusterDocument, down: readonly number[], failed = dow
   );
 }
 
+test.each([
+  ["a1@x b1@y c1 d1@x", "a1 b1 d1"],
+  ["a1@x b1@y c1 d1@x e1@z", "a1 b1 c1"],
+])(
+  "among %s, a voter that has failed before it announced its zone leaves the votes at %s",
+  (names, expected) => {
+    const known = withFields(announced(names), { shards: "auto" });
+    const document = announce(3, { domains: {} })(known);
+    // The region's third zone is down too, so the voter may well be in it.
+    const down = document.nodes.filter(({ id, zone }) => id === 3 || zone === "z").map(({ id }) => id);
+    expect(voters(document)).toEqual(["a1 b1 c1"]);
+    expect(voters(kept(document, () => down))).toEqual(["a1 b1 c1"]);
+    expect(voters(healed(document, down))).toEqual([expected]);
+  },
+);
+
 describe("a node's zone and host", () => {
   const file = `[[nodes]]\nname = "a"\nzone = "z1"\nhost = "m1"`;
   const load = (text: string, environment = {}) =>

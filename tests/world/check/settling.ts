@@ -85,23 +85,15 @@ export function flawOf(world: World): string | null {
   const fitting = Math.max(1, Math.floor(members.length / 3));
   if (groups.length > (shards === "auto" ? fitting : shards)) return flaw("it has too many shards");
   const { domains } = world.plan.sharding!;
-  const zoneOf = (node: NodeId): string | undefined => members.find(({ id }) => id === node)?.zone;
-  // For the cluster, a voter that died before it announced its zone may be all of the third zone.
-  const mayBeThirdZone = ({ acceptors }: GroupSpec, node: NodeId): boolean =>
-    broken.has(node) && acceptors.includes(node) &&
-    members.some(({ id, zone }) => id === node && zone === undefined) &&
-    new Set(acceptors.map(zoneOf)).size === 3 &&
-    home.every(({ zone }) => zone !== undefined && acceptors.map(zoneOf).includes(zone)) &&
-    excused("unannounced-zone");
   // A vote stays if every successor would newly let a host stop the group. A drained node is no successor.
   const mustStay = (group: GroupSpec, node: NodeId): boolean =>
-    mayBeThirdZone(group, node) || broken.has(node) && group.acceptors.includes(node) &&
-      home.filter(({ id, isDrained }) => !isDrained && !group.acceptors.includes(id)).every(({ id }) =>
-        ![undefined, decisiveHost(domains, group)].includes(decisiveHost(domains, {
-          ...group,
-          acceptors: group.acceptors.map((one) => one === node ? id : one),
-        }))
-      );
+    broken.has(node) && group.acceptors.includes(node) &&
+    home.filter(({ id, isDrained }) => !isDrained && !group.acceptors.includes(id)).every(({ id }) =>
+      ![undefined, decisiveHost(domains, group)].includes(decisiveHost(domains, {
+        ...group,
+        acceptors: group.acceptors.map((one) => one === node ? id : one),
+      }))
+    );
   // Such a voter also keeps its shard from dropping the replicas that it began with.
   const awaitsVoter = (group: GroupSpec): boolean =>
     groups.length === 1 && members.length > 3 && members.every(({ id }) => group.learners.includes(id)) &&
@@ -115,9 +107,6 @@ export function flawOf(world: World): string | null {
       broken.has(node) && !learners.includes(node) && !next.ready.includes(node) &&
       !members.some(({ id }) => id === node)
     ) && excused("role-of-broken-node");
-  const awaitsZone = (group: GroupSpec): boolean =>
-    home.every(({ id }) => group.learners.includes(id)) &&
-    group.acceptors.some((node) => mayBeThirdZone(group, node));
   const unrepaired = groups.flatMap((group) =>
     [...group.acceptors, ...awaitsVoter(group) ? [] : group.learners].filter((node) => !mustStay(group, node))
   )
@@ -147,7 +136,7 @@ export function flawOf(world: World): string | null {
     if (!(hasSilentReplica && excused("fill-awaits-replica"))) return flaw("a shard has no keys");
   }
   // Such a shard drops no replica, so its own are not counted. The other shards are checked as usual.
-  const keepsAll = groups.map((group) => awaitsZone(group) || awaitsVoter(group) || awaitsNewcomer(group));
+  const keepsAll = groups.map((group) => awaitsVoter(group) || awaitsNewcomer(group));
   // Only a spare takes the copy of a voter that stays.
   const isSpareLeft = home.some(({ id }) => !replicas.flat().includes(id));
   const mayLack = (group: GroupSpec): boolean =>
@@ -163,7 +152,7 @@ export function flawOf(world: World): string | null {
   const placed = replicas.filter((_, at) => !keepsAll[at]).flat();
   if (new Set(placed).size < placed.length) return flaw("a node has two shards");
   // A voter that has announced no zone has announced no host either.
-  return groups.every((group) => decisiveHost(domains, group) === undefined || awaitsZone(group))
+  return groups.every((group) => decisiveHost(domains, group) === undefined)
     ? null
     : flaw("a shard depends on one host");
 }
