@@ -8,6 +8,7 @@ import { initialDocument, withMeta } from "../../../edge/cluster/document/docume
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import { giveUpGroups } from "../../../edge/cluster/recovery/give_up.ts";
 import { Cluster, type Node, wipe } from "../../harness/cluster.ts";
+import { expectedFailure } from "../../harness/expected_failure.ts";
 import { reaching } from "../../harness/marks.ts";
 import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
@@ -199,3 +200,29 @@ test("groups that are merged are replaced together, and only by other founders",
   expect(withReplaced(marked, set!, running(2)).groups.map(({ id, name, spans }) => `${id} ${name} ${spans}`))
     .toEqual(["1 main ", "6 a ", "8 b ", "4 apart ", "7 both 6,8"]);
 });
+
+/** Region `iad` gets a group while iad-3 is down. That one returns with its disk, just after iad-2 has died. */
+async function writeAfterExchange(hasSeenIt: boolean): Promise<void> {
+  await using cluster = await start(
+    parseCluster({ nodes: nodesIn({ fra: 3, iad: 3 }), regions: [{ name: "fra" }] }),
+  );
+  cluster.kill("iad-3");
+  if (!hasSeenIt) await cluster.restart(cluster.names.filter((name) => name !== "iad-3"));
+  await cluster.sleep(3_000);
+  await cluster.node("fra-2").admin.addRegion("iad", {});
+  await cluster.node("iad-1").kv.put("iad/key", "1");
+  await until("the keys have moved", () => cluster.control(1).groupsOfKeys()("iad/key") === "iad");
+  cluster.kill("iad-2");
+  await cluster.open("iad-3");
+  await cluster.sleep(5_000);
+  const { voting } = cluster.running("iad-3").view().groups.find(({ group }) => group === 2)!;
+  expect(voting, "iad-3 votes").toBe(true);
+  await cluster.node("iad-1").kv.put("iad/key", "2");
+}
+
+slow.test("a founder that was away votes on its return", () => writeAfterExchange(true));
+
+slow.test(
+  "it also does if all other nodes have restarted since they last saw it",
+  expectedFailure("new-group-lacks-a-voter", /iad-3 votes/, () => writeAfterExchange(false)),
+);
