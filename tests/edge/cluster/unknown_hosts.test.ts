@@ -1,0 +1,73 @@
+/** An operator's change that moves votes while the configuration lacks the hosts of some nodes. */
+import { expect } from "bun:test";
+import { announce } from "../../../edge/cluster/changes/membership.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
+import type { Survive } from "../../../edge/cluster/document/policy.ts";
+import { parseCluster } from "../../../edge/cluster/regions/input.ts";
+import { Cluster } from "../../harness/cluster.ts";
+import { expectedFailure } from "../../harness/expected_failure.ts";
+import { failure } from "../../harness/failure.ts";
+import { slow } from "../../harness/slow.ts";
+import { until } from "../../harness/until.ts";
+
+const five = "a1 b1 c1 a2 c2";
+
+/** A node's first letter is its host, which only its own settings name. */
+async function start(names: string, hasHosts = true, survive: Survive = "node"): Promise<Cluster> {
+  const nodes = names.split(" ").map((name) => ({ name, region: /^(\w+)-/.exec(name)?.[1] ?? "fra" }));
+  const cluster = await Cluster.start(
+    withMeta(parseCluster({ nodes, regions: [{ name: "fra", survive }] })),
+    {
+      durability: "sync",
+      options: (name) => hasHosts ? { host: name[0]! } : {},
+    },
+  );
+  await cluster.settled();
+  const control = cluster.control(1);
+  await control.change((same) => same, false);
+  await until("all hosts are announced", () => !hasHosts || control.config().nodes.every(({ host }) => host));
+  return cluster;
+}
+
+/** As before these nodes have announced anything. */
+async function forgetHosts(cluster: Cluster, ids: readonly number[]): Promise<void> {
+  const control = cluster.control(1);
+  await control.change((now) => ids.reduce((next, id) => announce(id, { domains: {} })(next), now), false);
+}
+
+async function lose(cluster: Cluster, name: string): Promise<void> {
+  cluster.kill(name);
+  await cluster.sleep(3_000);
+}
+
+slow.test(
+  "a drain asks for the hosts that have not been announced yet",
+  expectedFailure("change-ignores-unknown-hosts", /\+\s+"a2"/, async () => {
+    await using cluster = await start(five);
+    await forgetHosts(cluster, [1, 2, 3, 4, 5]);
+    const { groups } = await cluster.node(1).admin.drainNode("c1");
+    expect(groups[0]!.acceptors).toEqual(["a1", "b1", "c2"]);
+  }),
+);
+
+slow.test(
+  "a voter that is down and has announced no host postpones a change of policy, but can be removed",
+  expectedFailure("change-ignores-unknown-hosts", /Expected a rejection/, async () => {
+    await using cluster = await start("a1 b1 c1 iad-1 iad-2 sin-1", true, "region");
+    await lose(cluster, "b1");
+    await forgetHosts(cluster, [2]);
+    const { admin } = cluster.node(1);
+    expect(await failure(admin.setRegion("fra", { survive: "node" }))).toMatchObject({
+      outcome: "none",
+      retryable: true,
+      facts: { because: { kind: "absent-acceptor", subject: "b1" } },
+    });
+    expect((await admin.removeNode("b1")).groups[0]!.acceptors).not.toContain("b1");
+  }),
+);
+
+slow.test("a cluster that names no hosts does not wait for a node that is down", async () => {
+  await using cluster = await start(five, false);
+  await lose(cluster, "b1");
+  expect((await cluster.node(1).admin.drainNode("c1")).groups[0]!.acceptors).not.toContain("c1");
+});
