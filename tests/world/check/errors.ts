@@ -11,6 +11,7 @@ import { excused } from "../../search/excusing.ts";
 import { Violation } from "../../sim/oracle/violation.ts";
 import type { World } from "../world.ts";
 import type { Scope } from "./availability.ts";
+import { BackOffs } from "./back_offs.ts";
 import { type Cause, Causes } from "./causes.ts";
 import { settleMs } from "./disturbances.ts";
 import { type Code, type Expected, type Facts, factsOf, type Failure, isExpected } from "./facts.ts";
@@ -166,6 +167,7 @@ const lingerMs: Millis = settleMs + 1_000;
 export class Errors {
   readonly causes: Causes;
   readonly #world: World;
+  readonly #backOffs = new BackOffs(() => this.#world.loop.queue.now);
   /** When a call on each key was last reset. Calls that have no single key share one entry. */
   readonly #resetAt = new Map<string | undefined, Millis>();
 
@@ -199,6 +201,8 @@ export class Errors {
       );
     }
     if (hasSucceeded && this.causes.availability.isLocal(attempt) && !this.#applies("haste", attempt)) {
+      const refusals = attempt.embeddedIn === undefined ? this.#backOffs.since(attempt.calledAt) : [];
+      if (refusals.some((refusal) => this.#explain(attempt, refusal))) return;
       this.judge(attempt, { code: "timeout", message: "it has succeeded, but too late" });
     }
   }
