@@ -41,10 +41,8 @@ export function parseGroup(context: Context, name: string): GroupSpec {
   const { groups } = context.orderer.topology;
   const group = groups.find((candidate) => candidate.name === name);
   if (group !== undefined) return group;
-  const [about, action] = [
-    { kind: "unknown-group", subject: name } as const,
-    `find group ${JSON.stringify(name)}`,
-  ];
+  const about = { kind: "unknown-group", subject: name } as const;
+  const action = `find group ${JSON.stringify(name)}`;
   if (context.orderer.mayLackGroups?.()) {
     const text = "this node is still catching up with the cluster's configuration";
     throw errorFrom("joining", { ...about, action: `${action} yet`, text }, {
