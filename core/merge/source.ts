@@ -139,6 +139,7 @@ export class Source {
         MARK: mark?.(
           "merge: entries are trimmed while they are read back",
           this.#readAt < this.#readBack.length,
+          this.group.id,
         );
         this.next = log.trimmed + 1;
         // These entries were read for the previous instance.
@@ -235,6 +236,7 @@ export function firstInstance(context: Context, group: Group, after: Position): 
   MARK: mark?.(
     "merge: a subscription begins after undecided entries",
     indexEntry > group.learner.learned + 1,
+    group.id,
   );
   // Entries that are not decided may still be replaced by others that come earlier in the order.
   return Math.min(indexEntry, group.learner.learned + 1);

@@ -31,7 +31,7 @@ export function ready(
     const refusal = restoreGate.refusal(replica.home, what);
     if (refusal !== null) return Promise.reject(refusal);
     if (restoreGate.isBehind(replica)) {
-      MARK: mark?.("restore: a read waits for the restored data");
+      MARK: mark?.("restore: a read waits for the restored data", true, replica.home);
       return confirmed(context, replica, options, what).then(() => {
         restoreGate.onCaughtUp(replica);
         return ready(context, replica, options, what, reads);
@@ -120,7 +120,7 @@ async function confirmed(
         const settle = (): void => context.requests.settle(request, undefined);
         cancel = context.freshness.confirm(replica, settle);
         if (marked === undefined) return;
-        MARK: mark?.("read lease: a read waits for an undelivered write");
+        MARK: mark?.("read lease: a read waits for an undelivered write", true, replica.home);
         context.requests.enterPhase(request, "conflict");
         cancelMarked = replica.confirm([], settle, marked);
       },

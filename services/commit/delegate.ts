@@ -109,7 +109,7 @@ export class Delegate {
     // The entry node sends a part once, to one incarnation. But the network may duplicate it, and then a refusal would
     // say nothing about the other copy.
     const isFirst = results.every((result) => !result.isProposedHere && this.#results.isMissed(result));
-    MARK: mark?.("commit: a part arrives twice or after its result", !isFirst);
+    MARK: mark?.("commit: a part arrives twice or after its result", !isFirst, group);
     if (!isFirst) return this.#awaitPosition(results);
     for (const result of results) {
       Object.assign(result, { isProposedHere: true, late: Math.max(0, (timing?.earliest ?? 0) - at) });
@@ -131,7 +131,7 @@ export class Delegate {
       delegatedBy: from,
       payloads: new Map([[group, payloads]]),
     };
-    MARK: mark?.("commit: a delegate proposes its part");
+    MARK: mark?.("commit: a delegate proposes its part", true, group);
     orderer.multiGroup.propose(attempt, (error) => {
       // These are about this node, so another delegate may succeed.
       const isOwn = error.code === "closed" || error.code === "joining";
@@ -198,7 +198,7 @@ export class Delegate {
     const { replica: { home: group }, command, asker, late } = result;
     if (asker === null) return;
     assert(result.vote === null, "Cannot report a miss: the group has cast its commit vote");
-    MARK: mark?.("commit: a delegate reports a miss");
+    MARK: mark?.("commit: a delegate reports a miss", true, group);
     result.asker = null;
     const failure = error && { failure: failureOf(error) };
     this.#options.courier.send(asker, {
@@ -219,7 +219,7 @@ export class Delegate {
     result.asker = null;
     const { group, position: { major: stamp }, isYes, reply, reads, error, conflictMs } = result.vote!;
     assert(!isYes || reply !== undefined, "Cannot send a commit vote: a yes has no result");
-    MARK: mark?.("commit: a delegate sends its vote");
+    MARK: mark?.("commit: a delegate sends its vote", true, group);
     const vote = { kind: "vote", group, stamp, isYes, reads, conflictMs } as const;
     if (reply === undefined) return courier.send(asker, { ...vote, failure: failureOf(error!) });
     if (reads === undefined || asker === orderer.origin) return courier.send(asker, { ...vote, reply });

@@ -221,7 +221,7 @@ export class Proposer {
     }
     const { isYes, reply, reads, conflictMs, failure } = response;
     const { request, route, attempt } = command;
-    MARK: mark?.("commit: a delegate's vote has arrived");
+    MARK: mark?.("commit: a delegate's vote has arrived", true, group);
     attempt!.open.delete(group);
     this.#options.orderer.session.follow(stamp);
     const result = failure === undefined ? { reply: reply! } : { error: errorOf(failure) };
@@ -245,7 +245,7 @@ export class Proposer {
 
   /** The group has missed the command's attempt. */
   #retry(command: Command, group: GroupId, late: Micros): void {
-    MARK: mark?.("commit: a group has missed the timestamp");
+    MARK: mark?.("commit: a group has missed the timestamp", true, group);
     const { route, extra } = command;
     const { batch } = command.attempt!;
     if (!batch.isMissed) {
@@ -292,7 +292,7 @@ export class Proposer {
     for (const command of [...this.#sent.values()]) {
       const group = command.route.groups.find((id) => lost.includes(id));
       if (group === undefined) continue;
-      MARK: mark?.("recovery: an attempt is abandoned");
+      MARK: mark?.("recovery: an attempt is abandoned", true, group);
       const error = errorFrom("no-quorum", {
         action: command.what(),
         text: `group ${groupName(topology, group)} has lost its quorum, and is being recovered`,
@@ -514,7 +514,7 @@ export class Proposer {
         const round = Math.floor(open.queries / nodes.length);
         open.dueMs = now + rttMs + Math.min(reviewMs * 2 ** round, queryMsMax);
         const query = { kind: "query", group, service: route.service, groups: route.groups, stamp } as const;
-        MARK: mark?.("commit: an overdue group is queried");
+        MARK: mark?.("commit: an overdue group is queried", true, group);
         this.#options.courier.send(anyIncarnation(nodes[open.queries++ % nodes.length]!), query);
       }
     }

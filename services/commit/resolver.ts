@@ -171,7 +171,7 @@ export class Resolver {
     if (!this.#isReady(entry, statuses)) return;
     const decision = decisionOf(statuses);
     assert(decision !== null, "Cannot decide a command that is ready");
-    MARK: mark?.("commit: a replica finds the decision");
+    MARK: mark?.("commit: a replica finds the decision", true, replica.home);
     replica.parking.decide(parked, decision, statuses.some(isAbsent));
     if (this.#speaksFor(replica.home)) this.#plan(replica, parked);
   }
@@ -182,7 +182,7 @@ export class Resolver {
     if (parked.outcome !== null || parked.decision !== null || this.#local.isLeaderless(replica.home)) return;
     if (nowMs - (this.#watches.get(parked)?.sinceMs ?? nowMs) < misroutedMs) return;
     if (nowMs - (this.#proposedMs.get(parked) ?? -Infinity) < repeatMs) return;
-    MARK: mark?.("commit: a part on moved data is given up");
+    MARK: mark?.("commit: a part on moved data is given up", true, replica.home);
     this.#plan(replica, parked);
   }
 
@@ -265,7 +265,7 @@ export class Resolver {
           decisions: all.slice(from, from + itemsMax),
           progress: this.#exchange.progress.for(replica),
         });
-        MARK: mark?.("commit: a decision is proposed");
+        MARK: mark?.("commit: a decision is proposed", true, replica.home);
         // A decision that is refused is proposed again when it is due.
         orderer.propose(home, stamp(bytes, parkingService, 0), refused, blockedMs, true);
       }
@@ -337,8 +337,12 @@ export class Resolver {
     const local = this.#local;
     if (parked.decision !== null || isReadLock(parked) && ageMs >= readLockMs) {
       if (this.#ledger.nowMs - (this.#proposedMs.get(parked) ?? -Infinity) < repeatMs) return;
-      MARK: mark?.("commit: an overdue decision is proposed again", isDue && parked.decision !== null);
-      MARK: mark?.("commit: a read lock is given up", isDue && parked.decision === null);
+      MARK: mark?.(
+        "commit: an overdue decision is proposed again",
+        isDue && parked.decision !== null,
+        replica.home,
+      );
+      MARK: mark?.("commit: a read lock is given up", isDue && parked.decision === null, replica.home);
       if (isDue && !local.isLeaderless(replica.home)) this.#plan(replica, parked);
       return;
     }

@@ -24,7 +24,7 @@ export function arrived(
   what: () => string,
 ): Promise<void> | null {
   if (!mayLack(context, hosted, keys)) return null;
-  MARK: mark?.("move: a read waits for the keys to arrive");
+  MARK: mark?.("move: a read waits for the keys to arrive", true, hosted.replica.home);
   return ready(context, hosted.replica, { ...options, consistency: "linearizable" }, what);
 }
 

@@ -110,7 +110,7 @@ export class RenewedEntries {
     const { machine } = this.#hosted;
     const { from, to } = this.#keys;
     for (let key = machine.deadlines.firstKey(from, to); key !== null;) {
-      MARK: mark?.("watch: reports all deadlines");
+      MARK: mark?.("watch: reports all deadlines", true, this.#hosted.replica.home);
       yield key;
       key = machine.deadlines.firstKey(`${key}\0`, to);
     }

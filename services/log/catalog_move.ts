@@ -85,7 +85,7 @@ export class CatalogMove {
     // groups must be up.
     await Promise.all([first, own].map(({ replica }) => ready(context, replica, options, what)));
     if (!first.machine.hasMoved) await seal(context, options);
-    MARK: mark?.("catalog move: the old catalog is sealed");
+    MARK: mark?.("catalog move: the old catalog is sealed", true, first.replica.home);
     await copyCatalog(context, options);
   }
 }
@@ -138,7 +138,7 @@ async function copyDeletions(context: Context, options: CallOptions): Promise<vo
     );
   }
   if (records.length === 0) return;
-  MARK: mark?.("catalog move: deletions can still be retried");
+  MARK: mark?.("catalog move: deletions can still be retried", true, metaId);
   const command = { service: catalogService + keyedBit, group: metaId, what, options };
   while (records.length > 0) {
     await Promise.all(

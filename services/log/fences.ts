@@ -29,7 +29,7 @@ export async function pastFence<Result extends CatalogResult>(
     if (result.kind !== "fenced") return result;
     const { group, rank } = result;
     if (rank >= rankOf(topology) || !isOpen(topology, group)) {
-      MARK: mark?.("group removal: the catalog refuses a late log");
+      MARK: mark?.("group removal: the catalog refuses a late log", true, group);
       const [text, remark] = [
         `group "${groupName(topology, group)}" is being removed`,
         "; nothing was written",
@@ -38,7 +38,7 @@ export async function pastFence<Result extends CatalogResult>(
         retryable: true,
       });
     }
-    MARK: mark?.("group removal: the fence of a reopened group is lifted");
+    MARK: mark?.("group removal: the fence of a reopened group is lifted", true, group);
     await order(encodeFence(group, rankOf(topology), false));
   }
 }

@@ -61,7 +61,7 @@ export async function orderTrim(
     await trimFinished(context, log, to, options);
   }
   if (waiting.length === 0) return;
-  MARK: mark?.("retention: waiting records are kept aside");
+  MARK: mark?.("retention: waiting records are kept aside", true, log.home);
   await order(context, {
     service: queueService,
     group: log.home,

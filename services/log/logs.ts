@@ -50,7 +50,7 @@ export class Logs {
     // regions.
     const known = context.replicas.catalog().machine.find(name);
     const replaces = isLost(context, known, what);
-    MARK: mark?.("restore: a lost log is replaced", replaces);
+    MARK: mark?.("restore: a lost log is replaced", replaces, known?.home ?? home);
     const isUsable = known !== undefined && !replaces &&
       (!isChosen || known.home === home || known.moved?.origin === home);
     if (isUsable && hasLeftFirstGroup(context) && options?.strict !== true) {

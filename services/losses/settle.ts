@@ -106,7 +106,7 @@ export async function reportOn(
   for (const replica of healthy()) {
     for (const parked of openIn(replica, round.lost)) {
       if (parked.decision !== null || !committed.has(parked.name)) continue;
-      MARK: mark?.("recovery: a replica is told of another's commit");
+      MARK: mark?.("recovery: a replica is told of another's commit", true, replica.home);
       replica.parking.decide(parked, true, false);
       replica.parking.events.changed(parked);
     }

@@ -52,7 +52,7 @@ export async function pastFences<T>(
           retryable: true,
         });
       }
-      MARK: mark?.("group removal: the fence for messages is lifted");
+      MARK: mark?.("group removal: the fence for messages is lifted", true, group);
       const { signal, timeoutMs } = options ?? {};
       const limits = { ...signal && { signal }, ...timeoutMs !== undefined && { timeoutMs } };
       await orderFence(context, by, { group, rank: rankOf(topology), isClosed: false }, what(), limits);

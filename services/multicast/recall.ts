@@ -100,7 +100,7 @@ export class Recall {
     const { position } = first;
     const message = retained.read(first);
     if (!(message instanceof Promise)) return this.#pass({ position, message });
-    MARK: mark?.("deliveries: a retained message is read from disk");
+    MARK: mark?.("deliveries: a retained message is read from disk", true, position.group);
     this.#read = "pending";
     message.then((message) => this.#read = { position, message }, (error: unknown) => {
       // After an eviction or a restore, the next call finds out what is left.

@@ -115,7 +115,7 @@ export function advanceJobs(document: ClusterDocument, lost: readonly GroupId[] 
   for (let job of moveJobs) {
     const { open, isCancelled, hasLostLogs, isBusy } = progress.get(job.id) ?? idle;
     if (isCancelled || !ids.has(job.target) || job.source !== undefined && !ids.has(job.source)) {
-      MARK: mark?.("job: cancelled");
+      MARK: mark?.("job: cancelled", true, job.target);
       next = cancelled(next, (logs) => logs.job === job.id);
       continue;
     }
@@ -124,7 +124,7 @@ export function advanceJobs(document: ClusterDocument, lost: readonly GroupId[] 
     if (job.next !== undefined && hasRoom(next, job, open)) {
       [next, job] = advanced(next, job, left, open, hasRoom);
     }
-    MARK: mark?.("job: starts further moves", started > 0 && job.started > started);
+    MARK: mark?.("job: starts further moves", started > 0 && job.started > started, job.target);
     if (job.next !== undefined || job.logs !== undefined || isBusy || job.started > started) left.push(job);
   }
   const isSame = left.length === moveJobs.length && left.every((job, index) => job === moveJobs[index]);
@@ -155,7 +155,7 @@ export function settleLogs(
     if (sources.length === 0) {
       return { ...document, moveJobs: document.moveJobs!.filter((one) => one !== job) };
     }
-    MARK: mark?.("job: has found logs");
+    MARK: mark?.("job: has found logs", true, job.target);
     return startLogMoves(selection, sources, groupName(document, job.target), true, id)(document);
   };
 }
@@ -260,7 +260,7 @@ function advanced(
   hasRoom: HasRoom,
 ): [ClusterDocument, MoveJob] {
   if (earlier.some((one) => waitsFor(job, one))) {
-    MARK: mark?.("job: waits for an earlier one");
+    MARK: mark?.("job: waits for an earlier one", true, job.target);
     return [document, job];
   }
   for (; job.next !== undefined && hasRoom(document, job, open); open++) {
@@ -275,7 +275,7 @@ function advanced(
     const isCleaning = movesOf(document).some((move) =>
       overlap(move, first) && groupsLeft(move).some((id) => id === source.id || id === job.target)
     );
-    MARK: mark?.("job: waits for a cleanup", isCleaning);
+    MARK: mark?.("job: waits for a cleanup", isCleaning, job.target);
     if (isCleaning || source.restoring !== undefined) break;
     if (uncheckedAmong(document, [source.id, job.target]) !== undefined) break;
     document = withNewMove(document, { from, to, source: source.id, target: job.target, job: job.id });

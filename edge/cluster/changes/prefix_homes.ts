@@ -158,7 +158,7 @@ export function withLogAtKey(
   if (document.moveJobsStarted === undefined || owner === undefined || owner.id === home) return document;
   if (!canMoveLogs(document, home, owner.id)) return document;
   if (logsMustWait(document, { name }, [home], owner.id, lost)) return null;
-  MARK: mark?.("job: has missed a new log");
+  MARK: mark?.("job: has missed a new log", true, home);
   return startLogMoves({ name }, [home], owner.name)(document);
 }
 

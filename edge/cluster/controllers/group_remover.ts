@@ -58,12 +58,12 @@ export class GroupRemover {
       if (progress.areWaiting()) return;
       // Transactions from before 0.1.2 can be replayed only with the state of all their groups.
       await makeCheckpoints();
-      MARK: mark?.("group removal: a node has checkpointed the other groups");
+      MARK: mark?.("group removal: a node has checkpointed the other groups", true, id);
       if (!signal.aborted) await configStore.change(closeGroup(id, self), { actor: "reconciler" });
     } else if (chosenAmong(document, view(), [], metaId) === self) {
       const absent = unacknowledgedBy(document, closed).map((node) => node.id);
       if (absent.length > 0 && !this.#canSpare(document, group, absent, progress.polls++)) return;
-      MARK: mark?.("group removal: continues without a node", absent.length > 0);
+      MARK: mark?.("group removal: continues without a node", absent.length > 0, id);
       await fenceGroup(services.context, id, document);
       // An absent node may return, and win the elections of this group and another.
       const mayGetMessages = absent.length > 0 && !group.isNew && document.order.merge === "ts";
@@ -93,7 +93,7 @@ export class GroupRemover {
     // Only this group's log records its commit votes, so the other groups must log their decisions first.
     if (order.merge === "ts" && !isNew) await services.barrier();
     const isEmpty = (await logsIn(name)).length === 0;
-    MARK: mark?.("group removal: the catalog has been read");
+    MARK: mark?.("group removal: the catalog has been read", true, id);
     await configStore.change((current) => {
       // Otherwise the group has been open in between, and may have got a log.
       const isSameRemoval = current.groups.some((group) => group.id === id && group.closed?.includes(self));

@@ -61,7 +61,7 @@ export class GroupStarter {
     if (!await this.#change(id, (current, set) => withReplaced(current, set, incarnationsIn(view(), self)))) {
       return false;
     }
-    MARK: mark?.("new group: one that cannot begin is replaced");
+    MARK: mark?.("new group: one that cannot begin is replaced", true, id);
     this.#replacements.set(name, (this.#replacements.get(name) ?? 0) + 1);
     log(`The new group ${name} is being replaced, because its nodes failed before it began. It had no data`);
     return true;

@@ -136,7 +136,7 @@ export class MoveDriver {
   async #findLogs(job: MoveJob): Promise<void> {
     const { configStore, homesOf, view } = this.#options;
     const homes = await homesOf?.({ prefix: job.logs! }) ?? [];
-    MARK: mark?.("job: has listed its logs");
+    MARK: mark?.("job: has listed its logs", true, job.target);
     await configStore.change(settleLogs(job, homes, lostIn(view())), { actor: "reconciler" });
   }
 
@@ -159,7 +159,7 @@ export class MoveDriver {
     const { configStore } = this.#options;
     const move = steps.find(document)!;
     if (move.stage === "cancelled") {
-      MARK: mark?.("move: cancelled");
+      MARK: mark?.("move: cancelled", true, move.source);
       // The source goes first: a backup finds handed-over data through the target's record of the move.
       await steps.reclaim();
       await configStore.change(steps.advance("reclaimed"), { actor: "reconciler" });
@@ -170,14 +170,14 @@ export class MoveDriver {
       if (outcome === "cancelled") return;
       if (outcome === "moved") {
         await steps.switch();
-        MARK: mark?.("move: the configuration names the new owner");
+        MARK: mark?.("move: the configuration names the new owner", true, move.target);
         // The cleanup needs only the source, and is a task of its own.
         return;
       }
     }
     if (move.stage === "reclaimed") await steps.discard();
     else if (steps.find(document)!.isOver) await steps.clear(document);
-    MARK: mark?.("move: about to end");
+    MARK: mark?.("move: about to end", true, move.source);
     await configStore.change(await steps.end(document), { actor: "reconciler" });
   }
 

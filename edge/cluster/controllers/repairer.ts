@@ -214,8 +214,8 @@ export class Repairer {
       this.#reported.delete(node);
       return false;
     }
-    MARK: mark?.("repair: a node has no room for a replica", !isCopying);
-    MARK: mark?.("repair: a newcomer's disk is full", isCopying);
+    MARK: mark?.("repair: a node has no room for a replica", !isCopying, group);
+    MARK: mark?.("repair: a newcomer's disk is full", isCopying, group);
     this.#avoid(
       node,
       isCopying ? copyAgainMs : Math.min(askAgainMs, waitMsOf(document, group, node) ?? Infinity),
@@ -243,7 +243,7 @@ export class Repairer {
       if (next !== current && membersIn(next) !== membersIn(planned)) next = current;
       before = next === current ? undefined : current;
       troubles = this.#troubles(current, id);
-      MARK: mark?.("repair: about to replace a member", next !== current && id !== metaId);
+      MARK: mark?.("repair: about to replace a member", next !== current && id !== metaId, id);
       return next;
     }, { actor: "automatic" });
     this.#backOff(after);
@@ -259,8 +259,8 @@ export class Repairer {
         `Group ${is.name} gets a replica without a vote on ${by.join(" and ")}, since no vote can move`,
       );
     }
-    MARK: mark?.("repair: a silent member is being replaced", id !== metaId);
-    MARK: mark?.("repair: a silent voter of the configuration is being replaced", id === metaId);
+    MARK: mark?.("repair: a silent member is being replaced", id !== metaId, id);
+    MARK: mark?.("repair: a silent voter of the configuration is being replaced", id === metaId, id);
     this.noteChange(before, was, is, silentIn(view()));
     const replaced = troubles.filter(({ node }) => demoted(was, is).includes(node));
     const symptom = replaced[0]?.symptom ?? "silent";
@@ -315,7 +315,7 @@ export class Repairer {
     if (
       policy && awaitsTurn(document, policy, group, view) && due.every(({ leftMs }) => -leftMs < turnMsMax)
     ) {
-      MARK: mark?.("repair: a shard waits for its turn");
+      MARK: mark?.("repair: a shard waits for its turn", true, id);
       return document;
     }
     const next = this.#replacing(document, group, due);

@@ -167,7 +167,7 @@ export function markFenced(id: GroupId, node: NodeId): Change {
   return (document) => {
     const lost = document.lostGroups?.find((one) => one.id === id);
     if (lost?.fenced === undefined || lost.fenced.includes(node)) return document;
-    MARK: mark?.("give-up: a node is fenced");
+    MARK: mark?.("give-up: a node is fenced", true, id);
     return replaced(document, { ...lost, fenced: [...lost.fenced, node] });
   };
 }
@@ -177,7 +177,7 @@ export function settleLoss(id: GroupId): Change {
   return (document) => {
     const lost = document.lostGroups?.find((one) => one.id === id);
     if (lost?.fenced === undefined || unacknowledgedBy(document, lost.fenced).length > 0) return document;
-    MARK: mark?.("give-up: all nodes are fenced");
+    MARK: mark?.("give-up: all nodes are fenced", true, id);
     const { fenced: _, ...settled } = lost;
     return replaced(document, settled);
   };

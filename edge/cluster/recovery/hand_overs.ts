@@ -106,7 +106,7 @@ export async function complete(context: Context, handOver: HandOver, options: Ca
     );
     if (isDone() || isParked) return true;
   }
-  MARK: mark?.("recovery: a hand-over is ordered after the force");
+  MARK: mark?.("recovery: a hand-over is ordered after the force", true, group);
   for (const bytes of steps) {
     const { result } = await orderAt(context, { group, service, bytes: bytes.slice(), what }, true, options);
     if (result.kind === "conflict") return false;
@@ -132,7 +132,7 @@ async function ofKeys(context: Context, move: KeyMove, { options }: Sources): Pr
     if (over.length === 0 || !arrivals.some((one) => one.from === keys.from && one.to === keys.to)) {
       return null;
     }
-    MARK: mark?.("recovery: only the target knows that a move has committed");
+    MARK: mark?.("recovery: only the target knows that a move has committed", true, move.source);
   }
   const isDone = (): boolean => {
     const moves = context.replicas.kvs.get(source)?.machine.moves;
@@ -150,7 +150,7 @@ function isOf({ from, to, source, target }: KeyMove, departure: Departure): bool
 
 /** The move's number is unknown, and `yield` records none. The repair decides who owns the keys. */
 function ofDeparture(context: Context, departure: Departure): HandOver {
-  MARK: mark?.("recovery: only the target remembers a move");
+  MARK: mark?.("recovery: only the target remembers a move", true, departure.source);
   const { from, to, source } = departure;
   const isDone = (): boolean =>
     context.replicas.kvs.get(source)?.machine.moves.foreignIn(departure)

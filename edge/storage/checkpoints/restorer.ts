@@ -81,7 +81,7 @@ export class Restorer {
         }
         // It was being installed from a peer. The installation resumes once this node is running.
         const isPartial = tracked.members.length > 1 && stored.files.some((id) => data.sizeOf(id) === 0);
-        MARK: mark?.("checkpoint transfer: interrupted by a restart", isPartial);
+        MARK: mark?.("checkpoint transfer: interrupted by a restart", isPartial, tracked.replica.home);
         if (tracked.head !== null) tracked.before ??= await store.head(stored).catch(() => null);
         else if (!isPartial) {
           await this.#startFrom(tracked, stored).catch((error) => lacking.set(stored, error));
@@ -151,7 +151,7 @@ export class Restorer {
       tracked.isDamaged = false;
       return;
     }
-    MARK: mark?.("repair: no peer has a damaged data file");
+    MARK: mark?.("repair: no peer has a damaged data file", true, replica.home);
     log(`Replica "${replica.name}" is damaged, and will be restored from another node`);
     replica.lose();
   }
@@ -249,7 +249,7 @@ export class Restorer {
     const from = comparePositions(position, replica.reached) > 0 ? position : replica.reached;
     const best = (await exchange.find(replica.name, left, justBefore(from)))?.best ?? null;
     if (best === null || !await this.#install(tracked, best, true)) return false;
-    MARK: mark?.("repair: a diverged replica is replaced");
+    MARK: mark?.("repair: a diverged replica is replaced", true, replica.home);
     await quarantine.leave(replica, true);
     return true;
   }
@@ -258,10 +258,10 @@ export class Restorer {
   async #install(tracked: TrackedReplica, found: Found, replacesOwn: boolean): Promise<boolean> {
     const { store, exchange, log } = this.#options;
     const { replica } = tracked;
-    MARK: mark?.("checkpoint transfer: a peer has made an offer");
+    MARK: mark?.("checkpoint transfer: a peer has made an offer", true, replica.home);
     const part = await exchange.download(replica.name, found);
     if (part === null || this.#isOver(tracked)) return false;
-    MARK: mark?.("checkpoint transfer: downloaded");
+    MARK: mark?.("checkpoint transfer: downloaded", true, replica.home);
     const head = await store.headOfFile(part.name);
     // The peer has another group of this name: one of the two nodes has not learned of a removal.
     if (resumeOf(head.groups, replica.home) === undefined) {
@@ -276,7 +276,7 @@ export class Restorer {
       for (const own of store.of(replica.name)) await store.forget(own);
     }
     const stored = await store.adopt(part, head);
-    MARK: mark?.("checkpoint transfer: adopted");
+    MARK: mark?.("checkpoint transfer: adopted", true, replica.home);
     tracked.isInstalling = true;
     try {
       if (await this.#restore(tracked, stored, false)) tracked.installed++;
@@ -287,7 +287,7 @@ export class Restorer {
     } finally {
       tracked.isInstalling = false;
     }
-    MARK: mark?.("checkpoint transfer: installed");
+    MARK: mark?.("checkpoint transfer: installed", true, replica.home);
     log(
       `Replica "${replica.name}" resumes from a checkpoint of another node, at ${
         formatPosition(stored.position)
@@ -572,7 +572,7 @@ export class Restorer {
       const resume = head === null ? undefined : resumeOf(head.groups, group);
       const isDiverged = node.view().groups.some((one) => one.group === group && one.isDiverged);
       if (resume !== undefined && (isDiverged || node.contradicts(resume))) await node.setAside?.([group]);
-      MARK: mark?.("checkpoint transfer: an acceptor without a replica resumes", resume !== undefined);
+      MARK: mark?.("checkpoint transfer: an acceptor without a replica resumes", resume !== undefined, group);
       if (resume !== undefined && !this.#closed) node.submit({ kind: "resume", from: [resume] });
     }).catch((error) =>
       log(`Cannot determine how far group "${name}" is decided: ${describeSystemError(error)}; retrying`)

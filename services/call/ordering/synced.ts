@@ -52,7 +52,7 @@ export async function beginSync(
     const after = await ballots();
     const group = exposed.find((_, at) => after[at] !== before[at]);
     if (group === undefined) return;
-    MARK: mark?.("sync: the coordinator has changed since the first step");
+    MARK: mark?.("sync: the coordinator has changed since the first step", true, group);
     const why = "its coordinator has changed, so it may have lost its newest writes; try again";
     throw new CarillonError("in-progress", `Cannot ${syncing(context, group)()}: ${why}`, {
       retryable: true,

@@ -42,7 +42,7 @@ export class RestoreGate {
     const group = hasGroup(topology, id) ? groupById(topology, id) : closedSuccessor(topology, id);
     const backup = topology.restoring ?? group?.restoring;
     if (backup === undefined) return null;
-    MARK: mark?.("restore: an application is refused");
+    MARK: mark?.("restore: an application is refused", true, id);
     const why = closedText({ backup, ...topology.restoring === undefined && { groups: [group!.name] } });
     return errorFrom("joining", {
       action: what(),

@@ -123,7 +123,7 @@ async function attempt(
           // The replica may be the only one that is cut off. A standby without a view is not awaited, since it may be dead.
           const ready = await Promise.race([standby, null]);
           if (!ready) throw error;
-          MARK: mark?.("backup: the standby replaces a replica that has no view");
+          MARK: mark?.("backup: the standby replaces a replica that has no view", true, source.group.id);
           [source, standby] = [ready.source, undefined];
           return ready;
         },

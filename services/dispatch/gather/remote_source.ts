@@ -187,7 +187,7 @@ export class RemoteSource<E, Args> implements GroupSource<E> {
         const connection = await peers.open(stream, [this.group], request, opening);
         for await (const reply of connection) {
           if (signal.aborted) return;
-          MARK: mark?.("watch: returns from a peer to the own replica", "items" in reply);
+          MARK: mark?.("watch: returns from a peer to the own replica", "items" in reply, this.group);
           const items = Array.isArray(reply) ? reply : "items" in reply ? reply.items : [reply];
           // The replica sends it again once there is room.
           if ((room = this.#reserve(items)) !== null) break;

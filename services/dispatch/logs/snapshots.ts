@@ -51,7 +51,7 @@ export async function checkSnapshotAppend(
     const { next } = await context.anywhere.log(other).info(options);
     await sync();
     if (next >= header.next) return;
-    MARK: mark?.("sync: a snapshot is refused, because what it covers is lost");
+    MARK: mark?.("sync: a snapshot is refused, because what it covers is lost", true, home);
     throw errorFrom("bad-request", {
       action: `complete a snapshot of "${partition}"`,
       text: `log "${other}" ends at offset ${next}, and the snapshot at ${header.next}`,

@@ -571,7 +571,7 @@ export class Parking implements Machine {
     for (const one of taken) {
       const parked = this.#read(one, one.outcome);
       assert(parked !== null && !!this.#host.machines[parked.service], "Cannot restore a parked command");
-      MARK: mark?.("commit: a parked command is restored from a checkpoint");
+      MARK: mark?.("commit: a parked command is restored from a checkpoint", true, this.#host.home);
       this.#add(parked, this.#claims.conflicts(parked.claims));
     }
     for (const { position, claims } of this.all) {
@@ -592,7 +592,7 @@ export class Parking implements Machine {
     const { home } = this.#host;
     if (groups && this.#mayWithdraw(parked) && this.withdrawals.request(home, parked, groups)) return;
     const isNew = parked.blockedBy === null && groups !== null;
-    MARK: mark?.("commit: blocked by an unreachable group", isNew);
+    MARK: mark?.("commit: blocked by an unreachable group", isNew, home);
     parked.blockedBy = groups;
     if (isNew) wake(parked, "blocked", this.#host);
   }

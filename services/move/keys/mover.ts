@@ -102,7 +102,7 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
   const [open, handOver] = concurrent === undefined
     ? [encodeStep(opBegin, move), encodeStep(opYield, move)]
     : [opOpen, opHandOver].map((op) => encodeConcurrentStep(op, move, concurrent.settled, source));
-  MARK: mark?.("move: an attempt begins");
+  MARK: mark?.("move: an attempt begins", true, target);
   const isCancellable = concurrent !== undefined && concurrent.isCommitted !== true;
   const room = !move.isSourceLost
     ? new RoomCheck(context, {
@@ -117,13 +117,17 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
     throw error;
   });
   if (opened.isDone) return;
-  MARK: mark?.("move: the target has opened the range");
-  MARK: mark?.("move: resumed after its commit", concurrent?.isCommitted === true);
-  MARK: mark?.("move: its source was given up", move.isSourceLost === true);
+  MARK: mark?.("move: the target has opened the range", true, target);
+  MARK: mark?.("move: resumed after its commit", concurrent?.isCommitted === true, target);
+  MARK: mark?.("move: its source was given up", move.isSourceLost === true, source);
   // The target has the only copy.
   if (move.isSourceLost) return void await step(context, target, encodeStep(opOwn, move));
   const syncSource = await beginSync(context, [source], { signal });
-  MARK: mark?.("move: driven from a lagging replica", mayLack(context, context.replicas.kv(source), move));
+  MARK: mark?.(
+    "move: driven from a lagging replica",
+    mayLack(context, context.replicas.kv(source), move),
+    source,
+  );
   // A replica that lags may not have the keys of an earlier move yet. They arrive without a change that `follow` would see.
   await ready(context, context.replicas.kv(source).replica, { signal }, () => what);
   const hasKeys = context.replicas.kv(source).machine.sizes(move, 1).length > 0;
@@ -156,7 +160,7 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
     // A recovery has undone the hand-over, or repeated it without a source. So the target may have entries that the source's
     // watches have never seen. They cannot follow a move that names no source.
     if (concurrent?.isCommitted && context.replicas.kv(source).machine.moves.sourceOf(move) === null) {
-      MARK: mark?.("move: a recovery has undone the hand-over");
+      MARK: mark?.("move: a recovery has undone the hand-over", true, source);
       lastCopyAt =
         (await step(context, target, encodeConcurrentStep(opOpen, move, concurrent.settled))).position;
     }
@@ -164,10 +168,10 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
       isVacant: opened.isVacant,
       beforeCopying,
     });
-    MARK: mark?.("move: the entries are copied");
+    MARK: mark?.("move: the entries are copied", true, target);
     let before = !hasKeys ? began : await follow(context, move, copies, began, signal);
     for (let pass = 0; pass < preparingPasses && await verifier.prepare(); pass++) {
-      MARK: mark?.("move: a large range is hashed while in use");
+      MARK: mark?.("move: a large range is hashed while in use", true, source);
       await renewed.copy();
       await idempotency.copy();
       before = await follow(context, move, copies, before, signal);
@@ -177,7 +181,7 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
       ? null
       : pauseBefore(context, move, signal);
     if (pause !== null) {
-      MARK: mark?.("move: waits for a reader");
+      MARK: mark?.("move: waits for a reader", true, source);
       await pause;
       checkNotCancelled(signal, what);
       await verifier.prepare();
@@ -187,7 +191,7 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
     await renewed.copy();
     await idempotency.copy();
     await orderAfter(context, target, source, lastCopyAt);
-    MARK: mark?.("move: about to hand over");
+    MARK: mark?.("move: about to hand over", true, source);
     concurrent?.beforeHandOver?.();
     const handedOver = await step(context, source, handOver!);
     if (handedOver.isDone) return;
@@ -195,7 +199,7 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
       comparePositions(began, handedOver.position) < 0,
       "Cannot move keys: their hand-over precedes the state that was copied",
     );
-    MARK: mark?.("move: the source has handed over");
+    MARK: mark?.("move: the source has handed over", true, source);
     // Another replica may have ordered it, and the last idempotency records are read from this one.
     await executedHere(context, source, handedOver.position, [rangeClaim(move)], what);
     // From here on, writers wait.
@@ -209,7 +213,7 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
     await syncKeepAlives(context, move, copies, before, signal);
     await renewed.copy();
     isCopied = true;
-    MARK: mark?.("move: the last changes are copied");
+    MARK: mark?.("move: the last changes are copied", true, target);
     // A difference that is due to lost writes is no reason to cancel.
     const mismatch = await verifier.compare();
     if (mismatch !== null) await syncSource();
@@ -219,12 +223,12 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
     verifier.close();
     renewed.close();
   }
-  MARK: mark?.("move: about to commit");
+  MARK: mark?.("move: about to commit", true, target);
   // After `own` the target accepts writes, so a cancel must be ruled out before it is even proposed.
   if (concurrent !== undefined && !await concurrent.commit()) return;
-  MARK: mark?.("move: committed");
+  MARK: mark?.("move: committed", true, target);
   await step(context, target, encodeStep(opOwn, move));
-  MARK: mark?.("move: the target owns the keys");
+  MARK: mark?.("move: the target owns the keys", true, target);
 }
 
 /** Ends a cancelled move in its source, which serves the keys again if it had handed them over. */
@@ -292,7 +296,7 @@ async function syncRange(
     });
     await copyNow(machine, differing.map(({ key }) => key), copies, beforeCopying);
     for (const key of copied.keys()) {
-      MARK: mark?.("move: the target has a copy of a deleted key");
+      MARK: mark?.("move: the target has a copy of a deleted key", true, move.target);
       await copies.add({ key, version: applied, content: null, deadline: null });
     }
     from = end ?? from;
@@ -416,7 +420,11 @@ class RenewalCopier {
     const keys = this.#view.renewed(this.#keys.from, this.#keys.to);
     this.#view.close();
     this.#view = view;
-    MARK: mark?.("move: the driver has installed a checkpoint", deadlines !== this.#deadlines);
+    MARK: mark?.(
+      "move: the driver has installed a checkpoint",
+      deadlines !== this.#deadlines,
+      this.#keys.source,
+    );
     // The replica has installed a checkpoint from another node in the meantime.
     if (deadlines !== this.#deadlines) await this.#copyAll();
     else await copyNow(this.#machine, keys.map(([key]) => key), this.#copies);
@@ -475,7 +483,7 @@ async function follow(
     // The changes have been evicted from the history.
     if (!(error instanceof CarillonError) || error.code !== "compacted") throw error;
   }
-  MARK: mark?.("move: the changes to copy have been evicted");
+  MARK: mark?.("move: the changes to copy have been evicted", true, move.source);
   // With an empty range, nothing else here waits for I/O, and a repeated error would block the event loop.
   await beforeRetry(context);
   return await follow(context, move, copies, await syncRange(context, move, copies, signal), signal);
@@ -507,7 +515,7 @@ async function step(context: Context, group: GroupId, bytes: Uint8Array): Promis
     bytes,
     what,
   }, false);
-  MARK: mark?.("move: overtaken by another attempt", result.kind === "overtaken" && !result.isDone);
+  MARK: mark?.("move: overtaken by another attempt", result.kind === "overtaken" && !result.isDone, group);
   if (result.kind === "overtaken" && !result.isDone) throw overtaken(what);
   const { more = false, isVacant = false } = result.kind === "moving" ? result : {};
   return { position, more, isDone: result.kind === "overtaken", isVacant };

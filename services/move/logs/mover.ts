@@ -98,17 +98,17 @@ export class LogMover {
     const wanted = await nextBatch(context, task);
     const { result } = await step(context, task, "source", command.opSelect, { logs: wanted });
     if (result.kind !== "batch") return "over";
-    MARK: mark?.("log move: the source has selected a batch");
-    MARK: mark?.("log move: resumed after its commit", task.isCommitted === true);
+    MARK: mark?.("log move: the source has selected a batch", true, task.source);
+    MARK: mark?.("log move: resumed after its commit", task.isCommitted === true, task.source);
     const { logs } = result;
     const copier = new Copier(context, task, logs, signal, syncSource, rowCopies);
     let after = start;
     if (await copier.open() && await copier.copyWhileInUse()) {
-      MARK: mark?.("log move: about to hand over");
+      MARK: mark?.("log move: about to hand over", true, task.source);
       task.beforeHandOver?.();
       const handedOver = await step(context, task, "source", command.opHandOver, { logs });
       if (handedOver.result.kind === "over") return "over";
-      MARK: mark?.("log move: the source has handed over");
+      MARK: mark?.("log move: the source has handed over", true, task.source);
       // Another replica may have ordered it, and the rest is read from this one.
       await executedHere(
         context,
@@ -121,12 +121,12 @@ export class LogMover {
       after = context.replicas.kv(task.source).replica.applied;
       await copier.copyRest();
     }
-    MARK: mark?.("log move: about to commit");
+    MARK: mark?.("log move: about to commit", true, task.target);
     // After `own` the target accepts writes, so a cancel must be ruled out before it is even proposed.
     if (!await task.commit()) return "cancelled";
-    MARK: mark?.("log move: committed");
+    MARK: mark?.("log move: committed", true, task.target);
     const { position, result: owned } = await step(context, task, "target", command.opOwn, { logs, after });
-    MARK: mark?.("log move: the target owns the logs");
+    MARK: mark?.("log move: the target owns the logs", true, task.target);
     // A source that was recovered from before `select` may have chosen other logs than those that have moved.
     const missing = owned.kind === "over" ? await notArrived(context, task.target, logs) : [];
     await orderInCatalog(context, {
@@ -134,10 +134,10 @@ export class LogMover {
       what: () => what,
       options: undefined,
     });
-    MARK: mark?.("log move: the catalog names the new owner");
+    MARK: mark?.("log move: the catalog names the new owner", true, task.target);
     // Without the hand-over, the source may have records that the target lacks. It keeps them for the repair.
     if (missing.length > 0 || owned.kind === "over" && await this.#lacksHandOver(task, logs)) {
-      MARK: mark?.("log move: a recovered source has selected other logs", missing.length > 0);
+      MARK: mark?.("log move: a recovered source has selected other logs", missing.length > 0, task.source);
       await this.reclaim(task);
       return "over";
     }
@@ -167,7 +167,7 @@ export class LogMover {
       const listed = await this.list({ name: plainName(name) }, { group: task.target });
       if (listed.some((log) => log.name === name)) throw overtaken(what);
     }
-    MARK: mark?.("log move: the source clears its copies");
+    MARK: mark?.("log move: the source clears its copies", true, task.source);
     await step(this.#context, task, "source", command.opClear, result);
   }
 
@@ -175,13 +175,13 @@ export class LogMover {
   async reclaim(task: LogMoveTask): Promise<void> {
     const { result } = await step(this.#context, task, "source", command.opCancel);
     if (result.kind !== "batch" || result.logs.length === 0) return;
-    MARK: mark?.("log move: the source takes back its logs");
+    MARK: mark?.("log move: the source takes back its logs", true, task.source);
     await step(this.#context, task, "source", command.opReclaim, result);
   }
 
   /** Deletes the target's copies of a cancelled move. */
   async discard(task: LogMoveTask): Promise<void> {
-    MARK: mark?.("log move: the target discards its copies");
+    MARK: mark?.("log move: the target discards its copies", true, task.target);
     await step(this.#context, task, "target", command.opDiscard);
   }
 
@@ -190,7 +190,7 @@ export class LogMover {
     for (;;) {
       const logs = await this.list({ prefix: "" }, { group, limit: logsPerBatch });
       if (logs.length === 0) return;
-      MARK: mark?.("give-up: lost logs leave the catalog");
+      MARK: mark?.("give-up: lost logs leave the catalog", true, group);
       await Promise.all(
         logs.map((log) => removeFromCatalog(this.#context, log, () => "delete lost logs", undefined)),
       );
@@ -269,7 +269,7 @@ class Copier {
   /** This and the next method return false if the move is over in the target. */
   async open(): Promise<boolean> {
     await this.#send(command.opOpen, { logs: this.#logs });
-    MARK: mark?.("log move: the target has opened the batch", this.#copied !== null);
+    MARK: mark?.("log move: the target has opened the batch", this.#copied !== null, this.#task.target);
     return this.#copied !== null;
   }
 
@@ -332,7 +332,7 @@ class Copier {
   /** A difference may be due to a late draft, or to one of another node. All rows are sent again then. */
   async #replaceDrafts(verifier: LogVerifier): Promise<void> {
     if (verifier.mismatch === null || verifier.hasBadRecords) return;
-    MARK: mark?.("log move: the rows are copied again");
+    MARK: mark?.("log move: the rows are copied again", true, this.#task.target);
     for (const { name } of this.#logs) this.#rowCopy(name).close();
     await this.#addRows("rows");
     await this.#flushInOrder();
@@ -369,7 +369,7 @@ class Copier {
       const retention = replicas.retentions.get(source)!.machine.all.get(name);
       if (retention !== undefined) await this.#addInOrder(command.retentionItem(name, retention));
       for (const piece of replicas.queue(source).machine.pieces(name)) {
-        MARK: mark?.("log move: a queue is copied");
+        MARK: mark?.("log move: a queue is copied", true, this.#task.target);
         await this.#addInOrder(command.queueItem(name, piece));
       }
     }
@@ -391,7 +391,7 @@ class Copier {
       await this.#addUntilGap();
       await this.#pipeline.settle();
       if (!this.#hasGap) return;
-      MARK: mark?.("log move: a copy has overtaken an earlier one");
+      MARK: mark?.("log move: a copy has overtaken an earlier one", true, this.#task.target);
       this.#hasGap = false;
       this.#take();
       this.#pipeline.window.reset();
@@ -405,7 +405,7 @@ class Copier {
       for (let copy = this.#copied?.[index]; copy !== undefined && copy.first !== tombstoneOffset;) {
         if (this.#hasGap) return;
         if (machine.isDeleted(name)) {
-          MARK: mark?.("log move: a log is deleted during the copy");
+          MARK: mark?.("log move: a log is deleted during the copy", true, this.#task.target);
           await this.#add(command.deletedItem(name));
           break;
         }

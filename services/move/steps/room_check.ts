@@ -60,7 +60,7 @@ export class RoomCheck {
     this.#need = await this.#options.measure();
     this.#isShort = false;
     const reason = await this.#reserve();
-    MARK: mark?.("move: the target has no room", reason !== null);
+    MARK: mark?.("move: the target has no room", reason !== null, this.#options.target);
     if (reason !== null) throw new MoveFailure(reason);
   }
 

@@ -211,7 +211,7 @@ function inOrderOfRemoval(
 function stopEmptying(document: ClusterDocument, policy: RegionPolicy): ClusterDocument {
   const { emptying, attempt: _, ...rest } = policy;
   const jobs = (document.moveJobs ?? []).filter(({ source }) => source === emptying).map(({ id }) => id);
-  MARK: mark?.("shards: a shard that is being emptied is wanted again");
+  MARK: mark?.("shards: a shard that is being emptied is wanted again", true, emptying!);
   return withPolicyReplaced(jobs.length > 0 ? withCancelled(document, [], jobs) : document, rest);
 }
 
@@ -248,7 +248,7 @@ function emptied(
   let next: ClusterDocument;
   try {
     if (spread !== null) {
-      MARK: mark?.("shards: spread over those that stay", spread.parts.length > 0);
+      MARK: mark?.("shards: spread over those that stay", spread.parts.length > 0, shard.id);
       return spread.parts.reduce(
         (next, part) => startJob({ ...part, source: shard.id, target: part.target.name })(next),
         withPolicyReplaced(document, { ...policy, attempt: { targets: [spread.rest.id] } }),
