@@ -21,8 +21,8 @@ export class Trimmer {
   /** Entries were lost by damage, and not trimmed by agreement. */
   isDamaged = false;
   /**
-   * Nodes that are receiving a checkpoint, by holder id, with the instance after which each will
-   * resume.
+   * Nodes that are loading a checkpoint, by holder id, with the instance after which each will
+   * resume. During a large start, this node is one of them.
    */
   readonly #holds = new Map<number, { readonly peer: NodeId; readonly instance: Instance }>();
   /** The instances up to which nothing is to be retained, ascending. */
@@ -134,7 +134,8 @@ export class Trimmer {
     // replicas.
     const awaited = this.#next === undefined ? [] : [this.#safeIn(this.#next.learners)];
     for (const { peer, instance } of context.full ? [] : this.#holds.values()) {
-      awaited.push(Math.max(instance, this.#group.beatOf(peer)?.safe ?? 0));
+      const safe = peer === context.self ? this.safe : this.#group.beatOf(peer)?.safe ?? 0;
+      awaited.push(Math.max(instance, safe));
     }
     // A node that is so slow that the log exceeds the bound must start again from a newer
     // checkpoint.

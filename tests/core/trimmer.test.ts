@@ -25,7 +25,7 @@ function trimming(): {
       return replicates(this.spec, 1);
     },
     history: { isDiverged: false },
-    beatOf: (node: number) => node <= 3 ? { safe: 80 } : null,
+    beatOf: (node: number) => node === 2 || node === 3 ? { safe: 80 } : null,
     node: { multiGroup: { firstNeeded: () => state.needed }, forgetting: () => {} },
     learner: { learned: 100, delivered: 100 },
     repeats: { trim: () => {} },
@@ -106,4 +106,13 @@ test("what follows a checkpoint is kept for a peer only until it has later ones 
   expect(learn({})).toBe(30);
   trimmer.hold(1, 4, null);
   expect(learn({})).toBe(60);
+});
+
+test("the hold of a starting node keeps only what its own checkpoints do not cover", () => {
+  const { trimmer, learn } = trimming();
+  trimmer.hold(0, 1, 0);
+  // The other two are a majority.
+  expect(learn({ learners: [1, 2, 3] })).toBe(0);
+  trimmer.checkpointed(60);
+  expect(learn({ learners: [1, 2, 3] })).toBe(60);
 });

@@ -68,6 +68,29 @@ slow.test.each([
   expect(cluster.notices.join()).toMatch(/Loading replica "main": \d+ of \d+ data files/);
 });
 
+slow.test("a node accepts more writes after a large start than its journal can hold", async () => {
+  await using cluster = await Cluster.start(topology, {
+    durability: "sync",
+    segmentBytes: 1 << 16,
+    limits: { retainBytes: 1, retainEntries: 1, sparseIndexEvery: 4 },
+    serviceLimits: { dataFileBytes: 16_000 },
+    options: () => ({
+      checkpoints: { largeItems: 10, everyBytes: 1 << 16, slackBytes: 1 << 20, lookMs: 50 },
+    }),
+  });
+  await cluster.settled();
+  const write = async (count: number): Promise<void> => {
+    for (let n = 0; n < count; n++, await cluster.sleep(25)) {
+      await cluster.node(3).kv.put(`k${n % 20}`, "v".repeat(8_000));
+    }
+  };
+  await write(20);
+  await cluster.node(3).components.checkpoints.makeAll();
+  await cluster.restart([3]);
+  await write(200);
+  expect(cluster.notices.filter((notice) => notice.includes("Writes are refused"))).toEqual([]);
+});
+
 test.each([[100_000, "ready", 100_000], [30_000, "joining", 50_000]])(
   "a standalone node whose replay of 100 s makes progress for %d ms is %s",
   async (progressMs, outcome, endMs) => {
