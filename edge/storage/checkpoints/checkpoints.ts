@@ -384,7 +384,8 @@ export class Checkpoints {
     // On a full disk, each compaction must free its space before the next one takes more.
     const mayWrite = (): boolean =>
       !this.#isShortOfSpace || this.#tracked.every((tracked) => this.#reclaim.fileBytes(tracked) === 0);
-    this.#maintenance.compact(this.#isShortOfSpace, mayWrite, () => {
+    const keepsJobs = this.#erasure.isCompacting && !node.isDiskFull();
+    this.#maintenance.compact(this.#isShortOfSpace, keepsJobs, mayWrite, () => {
       if (this.#isShortOfSpace) this.#pollNow();
     });
     void this.#round.then(() => {

@@ -31,6 +31,7 @@ interface Seen {
   notBefore: Millis;
   /** Failed attempts in a row. */
   failures: number;
+  servedAt?: Millis;
 }
 
 export class Maintenance {
@@ -51,14 +52,16 @@ export class Maintenance {
 
   /**
    * Compacts mostly dead files in the background. `mayWrite` is checked before each new file, and `done` is called
-   * when files have been released.
+   * when files have been released. `keepsJobs`: an erasure waits for jobs that new plans would put last again and again.
    */
-  compact(isDiskFull: boolean, mayWrite: () => boolean, done: () => void): void {
+  compact(isDiskFull: boolean, keepsJobs: boolean, mayWrite: () => boolean, done: () => void): void {
     if (this.#compacting !== null || this.#closed) return;
     const wasteful = this.#options.replicas.filter(({ files, isLost }) =>
-      !isLost && this.#hasJobs(files, isDiskFull)
+      !isLost && this.#hasJobs(files, isDiskFull, keepsJobs)
     );
     if (wasteful.length === 0) return;
+    // `mayWrite` may allow only one job, which must not always be the first replica's.
+    wasteful.sort((a, b) => (this.#seenOf(a.files).servedAt ?? 0) - (this.#seenOf(b.files).servedAt ?? 0));
     this.#compacting = this.#compact(wasteful, mayWrite).then((isSmaller) => {
       this.#compacting = null;
       if (isSmaller) done();
@@ -69,7 +72,7 @@ export class Maintenance {
    * Commands choose the jobs, so that all nodes produce the same files. Space freed by the last commands is
    * examined here once nothing more is being freed, when all nodes have the same state as well.
    */
-  #hasJobs(files: DataFiles, isDiskFull: boolean): boolean {
+  #hasJobs(files: DataFiles, isDiskFull: boolean, keepsJobs: boolean): boolean {
     const { clock, limits } = this.#options;
     const now = clock.now().mono;
     const { unexamined } = files;
@@ -79,7 +82,7 @@ export class Maintenance {
     const isCalm = now - seen.since >= limits.reclaimMs / 4;
     const isDue = unexamined >= files.fileBytes || unexamined > 0 && (isCalm || isDiskFull) ||
       seen.isDue && now >= seen.notBefore && (unexamined === 0 || isDiskFull);
-    if (isDue && (files.jobs.length === 0 || isDiskFull)) {
+    if (isDue && (files.jobs.length === 0 || isDiskFull && !keepsJobs)) {
       files.examine(isDiskFull);
       seen.isDue = false;
     }
@@ -172,6 +175,7 @@ export class Maintenance {
       try {
         if (!await compact(replica, { store: data, pause, pace, mayWrite })) continue;
         isSmaller = true;
+        seen.servedAt = clock.now().mono;
         // Items that were freed while being copied are dead space in the new files.
         Object.assign(seen, { isDue: true, notBefore: clock.now().mono + limits.reclaimMs / 4, failures: 0 });
       } catch (error) {

@@ -107,6 +107,10 @@ export class Erasure {
       : null;
   }
 
+  get isCompacting(): boolean {
+    return this.#rounds.some(({ waitsFor }) => waitsFor === "data files");
+  }
+
   /** What this node has yet to do for one purge or move. */
   report(query: ErasureQuery): ErasureReport {
     this.#ledger.collect();
