@@ -19,8 +19,8 @@ export class Receipts {
     this.#max = max;
   }
 
-  async has(name: string, options: ReadOptions): Promise<boolean> {
-    return await this.#kv.get(keyOf(name), options) !== null;
+  async versionOf(name: string, options: ReadOptions): Promise<string | undefined> {
+    return (await this.#kv.get(keyOf(name), options))?.version;
   }
 
   async add(name: string, options: CallOptions): Promise<void> {

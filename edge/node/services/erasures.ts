@@ -133,10 +133,11 @@ export class Erasures implements Erasing {
     // The same move may be made again, with the same id.
     const name = formatErasureId(id) + (id.kind === "purge" ? "" : ` ${document.version}`);
     // Before the reports, which could otherwise be older than the receipt.
-    const wasComplete = await receipts?.has(name, options);
-    const { remaining, returned, isUndone, copies } = await this.#gather(query, document, options);
+    const receipt = await receipts?.versionOf(name, options);
+    const asked = receipt === undefined ? query : { ...query, receipt };
+    const { remaining, returned, isUndone, copies } = await this.#gather(asked, document, options);
     const elsewhere = [backups, ...copies];
-    if (!wasComplete) {
+    if (receipt === undefined) {
       // A group that refuses writes, as on a full disk, must not keep an erasure from completing.
       if (remaining.length === 0) await receipts?.add(name, options).catch(ignoreRefusal);
       return { complete: remaining.length === 0, remaining, elsewhere };
@@ -149,7 +150,7 @@ export class Erasures implements Erasing {
   async #recalled(id: ErasureId, error: unknown, options: CallOptions): Promise<ErasureStatus> {
     if (!(error instanceof CarillonError)) throw error;
     const isComplete = id.kind === "purge" &&
-      await this.#receipts?.has(formatErasureId(id), { ...options, consistency: "local" }).catch(
+      await this.#receipts?.versionOf(formatErasureId(id), { ...options, consistency: "local" }).catch(
         ignoreErrors,
       );
     if (isComplete) return { complete: true, remaining: [], elsewhere: [backups] };

@@ -4,7 +4,8 @@
  */
 import type { AdvisoryOn } from "../../../../core/advisory.ts";
 import type { GroupId, Instance, NodeId } from "../../../../core/ids.ts";
-import { replicates, type Topology } from "../../../../core/topology.ts";
+import { formatPosition, start } from "../../../../core/position.ts";
+import { metaId, replicates, type Topology } from "../../../../core/topology.ts";
 import { type KeyRange, overlap } from "../../../../services/machines/keys.ts";
 import { mayHaveHad } from "../../../../services/machines/log/named_in.ts";
 import type { Replicas } from "../../../../services/replica/replicas.ts";
@@ -15,7 +16,7 @@ import { Backlog, type StoredBacklog } from "../backlog.ts";
 import type { Checkpointing } from "../checkpointing.ts";
 import { LogBacklog, type StoredLogBacklog } from "../log_backlog.ts";
 import type { TrackedReplica } from "../tracked.ts";
-import { InheritedFiles } from "./inherited.ts";
+import { InheritedFiles, type Settled } from "./inherited.ts";
 
 export type MovingMachines = Pick<Replicas, "kvs" | "logs" | "logMoves">;
 export type ErasureAdvisory = AdvisoryOn<"erase" | "erasing">;
@@ -50,7 +51,7 @@ interface Facts {
   readonly isForced?: boolean;
   /** For how long the oldest erasure has been running, in all incarnations. */
   readonly ageMs?: number;
-  readonly backlogs?: Readonly<Record<GroupId, StoredBacklog>>;
+  readonly backlogs?: Readonly<Record<GroupId, StoredBacklog & { readonly settled?: Settled }>>;
   /** Releases before 0.4.0 omit it, and have left the records of deleted and trimmed logs behind. */
   readonly logs?: Readonly<Record<GroupId, StoredLogBacklog>>;
   readonly owed?: readonly (readonly [GroupId, number])[];
@@ -113,10 +114,10 @@ export class ErasureLedger {
     this.ageMs = facts?.ageMs ?? 0;
     this.#follow();
     for (const group of stored) {
-      const { purge = 0, ranges = [] } = facts?.backlogs?.[group] ?? {};
+      const { purge = 0, ranges = [], settled } = facts?.backlogs?.[group] ?? {};
       const unerased = ranges.filter(([, , cause]) => cause === "purged").map(([from, to]) => ({ from, to }));
       const through = facts?.logs === undefined ? 0 : Math.max(purge, this.#asked.get(group) ?? 0);
-      this.inherited.add(group, through, unerased);
+      this.inherited.add(group, through, unerased, settled);
     }
     for (const [group, backlog] of this.backlogs) {
       const { machine } = backlog;
@@ -273,7 +274,7 @@ export class ErasureLedger {
 
   /** Writes the file if it is outdated. Resolves to false if that has failed. */
   save(erasures: () => Pick<Facts, "isDue" | "isForced" | "ageMs">): Promise<boolean> {
-    const { node: { disk }, crc32, log } = this.#options;
+    const { node: { disk }, machines, crc32, log } = this.#options;
     return this.#saving = this.#saving.then(async () => {
       if (disk === null) return true;
       // The file must not name a move whose range it lacks.
@@ -292,7 +293,11 @@ export class ErasureLedger {
       );
       if (summary === this.#summary && !isChanged) return true;
       this.#summary = null;
-      const backlogs = Object.fromEntries(all.map(({ group, backlog }) => [group, backlog.stored()]));
+      const receipts = formatPosition(machines.kvs.get(metaId)?.replica.applied ?? start);
+      const backlogs = Object.fromEntries(all.map(({ group, backlog, purge: through }) => {
+        const settled = backlog.isEmpty ? undefined : this.inherited.settled(group, { through, receipts });
+        return [group, { ...backlog.stored(), settled }];
+      }));
       const logs = Object.fromEntries(ofLogs.map(([group, backlog]) => [group, backlog.stored()]));
       await disk.replace(
         file,

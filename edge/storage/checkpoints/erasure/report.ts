@@ -19,6 +19,8 @@ export interface ErasureQuery extends KeyRange {
   /** After a move: who has the keys now, and the group that has got the logs. */
   readonly owners?: readonly (KeyRange & { readonly group: GroupId })[];
   readonly logsAt?: GroupId;
+  /** The version of the receipt, if the erasure has been complete. */
+  readonly receipt?: string;
 }
 
 export interface ErasureReport {

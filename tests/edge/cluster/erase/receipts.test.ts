@@ -4,10 +4,11 @@ import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { Receipts } from "../../../../edge/cluster/erase/receipts.ts";
 import { open } from "../../../../mod.ts";
-import type { Cluster } from "../../../harness/cluster.ts";
+import { type Cluster, wipe } from "../../../harness/cluster.ts";
 import { slow } from "../../../harness/slow.ts";
+import { until } from "../../../harness/until.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
-import { filesAt, hurried, kindsWith } from "../../storage/checkpoints/erasure_kit.ts";
+import { filesAt, hurried, kindsWith, pendingAt } from "../../storage/checkpoints/erasure_kit.ts";
 import { fill, prefix, start } from "./kit.ts";
 
 onVirtualTime();
@@ -19,6 +20,21 @@ async function erased(cluster: Cluster): Promise<string> {
   const id = (await cluster.node(1).erase(prefix)).erasure!;
   expect((await cluster.node(1).erasure(id, { waitMs: 120_000 })).remaining).toEqual([]);
   return id;
+}
+
+/** In place, as the snapshot of a volume is restored. */
+function restore(cluster: Cluster, snapshot: ReadonlyMap<string, Buffer>): Promise<void> {
+  return cluster.restart([3], (directory) => {
+    for (const [name] of filesAt(cluster, "fra-3")) if (!snapshot.has(name)) rmSync(join(directory, name));
+    for (const [name, bytes] of snapshot) writeFileSync(join(directory, name), bytes);
+  });
+}
+
+/** Gives fra-3 a peer's checkpoint, after which it erases all purged ranges again. */
+async function replaceDisk(cluster: Cluster): Promise<void> {
+  await cluster.restart([3], wipe);
+  await until("fra-3 is erasing", () => pendingAt(cluster, "fra-3") !== null);
+  await cluster.sleep(1_500);
 }
 
 slow.test("it stays complete at every node while nodes stop, lose their disks, or lack a quorum", async () => {
@@ -48,11 +64,7 @@ slow.test("a disk that returns with the values makes it incomplete, until they a
   await cluster.sleep(1_000);
   const snapshot = new Map(filesAt(cluster, "fra-3"));
   const id = await erased(cluster);
-  // In place, as the snapshot of a volume is restored.
-  await cluster.restart([3], (directory) => {
-    for (const [name] of filesAt(cluster, "fra-3")) if (!snapshot.has(name)) rmSync(join(directory, name));
-    for (const [name, bytes] of snapshot) writeFileSync(join(directory, name), bytes);
-  });
+  await restore(cluster, snapshot);
   await cluster.sleep(1_000);
   expect(kindsWith(cluster, secret, "fra-3")).not.toEqual([]);
   expect((await cluster.node(1).erasure(id)).remaining).toMatchObject([{ node: "fra-3" }]);
@@ -65,6 +77,43 @@ slow.test("a disk that returns with the values makes it incomplete, until they a
   expect((await cluster.node(1).erasure(id, { waitMs: 120_000 })).complete).toBe(true);
   expect(kindsWith(cluster, secret, "fra-3")).toEqual([]);
 });
+
+slow.test.each([
+  ["has got a peer's checkpoint", replaceDisk],
+  ["erases a later purge of the prefix", (cluster: Cluster) => cluster.node(3).kv.purge({ prefix })],
+])("it stays complete across the restarts of a node that %s", async (_, begin) => {
+  await using cluster = await start({ fra: 3 }, options);
+  await fill(cluster.node(1), prefix, 3, secret);
+  const id = await erased(cluster);
+  await begin(cluster);
+  for (let restarts = 0; restarts < 3; restarts++) {
+    await cluster.sleep(1_000);
+    await cluster.restart([3]);
+    expect(pendingAt(cluster, "fra-3")).not.toBeNull();
+    expect((await cluster.node(1).erasure(id)).remaining).toEqual([]);
+  }
+});
+
+slow.test.each(["before the purge", "during its erasure", "with a peer's values"])(
+  "a disk from %s still counts after it has learned of the completion, and restarted",
+  async (when) => {
+    await using cluster = await start({ fra: 3 }, options);
+    await fill(cluster.node(1), prefix, 3, secret);
+    await cluster.sleep(1_000);
+    let snapshot = new Map(filesAt(cluster, "fra-3"));
+    const id = (await cluster.node(1).erase(prefix)).erasure!;
+    await (when === "with a peer's values" ? replaceDisk(cluster) : cluster.sleep(1_000));
+    if (when !== "before the purge") snapshot = new Map(filesAt(cluster, "fra-3"));
+    expect((await cluster.node(1).erasure(id, { waitMs: 120_000 })).complete).toBe(true);
+    await restore(cluster, snapshot);
+    for (let restarts = 0; restarts < 2; restarts++) {
+      await cluster.sleep(3_000);
+      await cluster.restart([3]);
+    }
+    expect(kindsWith(cluster, secret, "fra-3")).not.toEqual([]);
+    expect((await cluster.node(1).erasure(id)).remaining).toMatchObject([{ node: "fra-3" }]);
+  },
+);
 
 slow.test("the erasure of a move stays complete while a former owner is down", async () => {
   await using cluster = await start({ fra: 3, sin: 1 }, options);
@@ -82,5 +131,6 @@ test("beyond their limit, the oldest receipts are dropped", async () => {
   const receipts = new Receipts(db.kv, 3);
   const names = ["a", "b", "c", "d"];
   for (const name of names) await receipts.add(name, {});
-  expect(await Promise.all(names.map((name) => receipts.has(name, {})))).toEqual([false, true, true, true]);
+  const versions = await Promise.all(names.map((name) => receipts.versionOf(name, {})));
+  expect(versions.map(Boolean)).toEqual([false, true, true, true]);
 });
