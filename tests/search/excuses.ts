@@ -324,11 +324,6 @@ export const excuses = {
     page: "design/placement.md",
     sentence: "A shard is not created while another region has too few nodes up for its votes",
   },
-  "unannounced-zone": {
-    covers:
-      "A region of two zones keeps its shape if a voter has died before it announced its zone, and the other two voters are in one zone each.",
-    finding: "unannounced-zone-blocks-repair",
-  },
   "catalog-in-lost-region": {
     covers:
       "If the catalog has no quorum without the first region, the others need only use an existing log.",
