@@ -274,6 +274,7 @@ export class LocalNode implements LocalCarillon, Extensions {
       node: this.#node,
       services: this.#services,
       checkpoints: this.#checkpoints,
+      history: this.#history,
       agent: this.#agent,
       access: () => this.#parts(),
     };

@@ -62,6 +62,7 @@ export interface Components {
   readonly node: RunningNode;
   readonly services: Services;
   readonly checkpoints: Checkpoints;
+  readonly history: { readonly isReclaiming: boolean };
   readonly agent: ClusterAgent;
   /** What the service boundary gets of the node. */
   readonly access: () => AccessOptions;

@@ -1,6 +1,7 @@
 /**
  * How long erasures may take at the end of a run. A hold does not shrink with the simulated time of an erasure, so the
- * time of a node that it delays counts from its release.
+ * time of a node that it delays counts from its release. The same goes for the 20 s in which a node that has dropped history
+ * compacts one file at a time.
  */
 import type { Millis } from "../../../core/ids.ts";
 import { holdMs } from "../../../edge/storage/checkpoints/provider.ts";
@@ -25,7 +26,7 @@ export class ErasureDeadline {
     this.#beganAt = this.#heldAt = now;
   }
 
-  /** Call this at every poll. `delayed`: as `Holds.delayed`. */
+  /** Call this at every poll. `delayed`: as `Holds.delayed`, and the nodes that reclaim space. */
   check(now: Millis, remainders: readonly Remainder[], delayed: readonly Remainder["node"][]): void {
     if (remainders.some(({ node }) => delayed.includes(node))) {
       this.#heldAt = Math.min(now, this.#beganAt + holdMs);

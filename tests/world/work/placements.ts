@@ -183,7 +183,13 @@ export class Placements implements Users {
       const incomplete = await this.#erasures.incomplete();
       const left = [...incomplete, ...world.reachable().flatMap((node) => this.#leftAt(node) ?? [])];
       if (left.length === 0) return;
-      deadline.check(queue.now, left, world.holds.delayed(world.topology, world.reachable()));
+      const reclaiming = world.topology.nodes.filter(({ id }) =>
+        world.reachable().includes(id) && world.operator.at(id).components.history.isReclaiming
+      ).map(({ name }) => name);
+      deadline.check(queue.now, left, [
+        ...world.holds.delayed(world.topology, world.reachable()),
+        ...reclaiming,
+      ]);
     }
   }
 
