@@ -22,6 +22,8 @@ interface Options {
   readonly limits?: Partial<Limits>;
   /** Replaces a message from or to n3; null loses it. */
   readonly change?: (message: Message, from: NodeId) => Message | null;
+  /** Another message that arrives just before this one. */
+  readonly also?: (message: Message) => Message | null;
   /** Each message from or to n3 arrives again after this time. */
   readonly againMs?: Millis;
 }
@@ -107,7 +109,9 @@ class Far {
       soon({ kind: "read", request, entries: node.journal.group(group).entries.slice(from - 1, from) });
     }
     for (const { to, message } of [...send, ...sendAfterPersist]) {
-      for (const receiver of to) this.#post(id, receiver, message);
+      for (const one of [this.#options.also?.(message), message]) {
+        if (one) { for (const receiver of to) this.#post(id, receiver, one); }
+      }
     }
   }
 
@@ -175,6 +179,19 @@ test.each([["entries", 1], ["fetch", 16]])("lost %s cost a timeout and at most o
     expect(far.catchUp()).toBeLessThanOrEqual(27);
     expect(far.chunks).toBeLessThanOrEqual(far.lacking + 17);
   }
+});
+
+test("a repeated response that overlaps the wanted one starts no second series of fetches", () => {
+  let count = 0;
+  const far = new Far({
+    roundTripMs: 2,
+    limits: { fetchBytes: 10 * fetchBytes },
+    // As after a timeout, two fetches are under way whose chunks begin at different entries.
+    also: (message) =>
+      message.kind === "fetch" && ++count === 2 ? { ...message, from: message.from - 2 } : null,
+  });
+  far.catchUp();
+  expect(far.chunks).toBeLessThanOrEqual(far.lacking / 10 + 3);
 });
 
 test("a fetch from a member that falls silent continues at another, without its timeout", () => {
