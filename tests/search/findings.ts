@@ -4,153 +4,8 @@
  */
 import type { Finding } from "./finding.ts";
 
-/** Failures of the simulators. */
-const seeds: readonly Finding[] = [{
-  name: "unconfirmed-clock-shifts-expiry",
-  summary:
-    "A node that cannot confirm the cluster's time reports expiry times by its own wall clock, so they are off by that clock's error. In the seed, one of three nodes is dead, and another has restarted with its clock an hour ahead. That lasts until just after the dead node is replaced. The excuse `unconfirmed-time` applies only if `plan.permanentFault` is set.",
-  harm: "wrong answer",
-  evidence: {
-    kind: "seed",
-    message: /reports an expiry that is off by .*, the error of an unconfirmed clock/,
-    counted: ["features: wrong-clocks", "permanent faults: early death"],
-    oracle: "durations",
-    seen: {
-      commit: "2355c9fc",
-      target: { simulator: "world" },
-      seed: 415169552,
-      message: "n2 reports an expiry that is off by 3600054.391764237 ms, the error of an unconfirmed clock",
-      plan: [
-        "features: groups,registers,write-once,watches,counts,backups,queues,durations,remote,batching,fail-over,busy,crowd,large-values,frequent-checkpoints,short-logs,small-files,range-layers,few-idempotency-keys,join,departure,key-moves,bad-network,slow-syncs,skew,stream-resets,at-mark,crash,cut,break,slow-path,black-out,failed-sync,spoil,client-cut,fast-restarts,lagging-node,wrong-clocks,dead-node,shuttles",
-        "1921.0 black-out downMs=[79.82617122703039,1536.5224648880314,40.006000112604674,132.5290307440678]",
-        "2623.3 clock-step target=2 byMs=3600000",
-        '2918.9 cut shape="deaf" target=0 lastsMs=258.65 breaks=true',
-        "3183.7 black-out downMs=[12.892920823397484,4.1461883658317475,30.515081856739663,1824.899523373762]",
-        '3754.0 order {"kind":"move-keys","from":"z-","to":null,"group":"g3"}',
-        "fails: n2 reports an expiry that is off by 3600055.079946559 ms",
-      ],
-    },
-  },
-}, {
-  name: "transact-passes-on-torn-view",
-  summary:
-    "A function of `transact` read two keys of different groups, saw one without the other's write, and threw. `transact` passed that error on instead of running the function again. The run used the unvoted multi-group commands of 0.1.1, read leases and key moves. The cause is not traced, and the plan is not shrunk.",
-  harm: "wrong answer",
-  evidence: {
-    kind: "seed",
-    message: /the tallies differ/,
-    counted: ["features: legacy-commit", "features: leases", "features: key-moves"],
-    oracle: "transact",
-    seen: {
-      commit: "f98c7f64",
-      target: { simulator: "world" },
-      seed: 415169867,
-      message: "the tallies differ: 0 and ",
-      plan: [
-        "features: regions,registers,watches,transfers,counts,relaxed-reads,eager-reads,deno-kv,remote,fail-over,etcd-port,hasty,legacy-commit,short-history,leases,key-moves,policies,region-loss,stalled-recovery,full-restore,drift,stream-resets,at-mark,crash,cut,pause,client-cut,lagging-node,silences,region-cuts,confined",
-        "fails: the tallies differ: 0 and ",
-      ],
-    },
-  },
-}, {
-  name: "erase-waits-for-data-files",
-  summary:
-    "A node whose disk had been full, and whose replicas were then replaced by state transfers, was still erasing 13 s after all faults were healed. It waited for its data files to be rewritten. Whether it ever completes is not known. The cause is not traced, and the plan is not shrunk.",
-  harm: "lasting",
-  evidence: {
-    kind: "seed",
-    message: /is not complete: .* continues when the data files are rewritten/,
-    counted: ["faults: full-disk", "marks: erasure: a replica was replaced meanwhile"],
-    oracle: "erasure",
-    seen: {
-      commit: "8deac6ac",
-      target: { simulator: "world" },
-      seed: 301730924,
-      message:
-        'the erase of b-home4/0/ is not complete: {"kind":"erasing","node":"n2","text":"n2 is still erasing, and continues when the data files are rewritten, which needs free disk space, and the old files are removed"}',
-      plan: [
-        "features: one-region,registers,pipelines,logs,watches,transfers,queues,job-listings,job-restores,deno-kv,remote,crowd,frequent-checkpoints,short-logs,state-checks,small-files,leases,key-moves,log-moves,cancels,replicas,skew,drift,cut,handover,full-disk,silences,confined,placements",
-        'fails: the erase of b-home4/0/ is not complete: {"kind":"erasing","node":"n2","text":"n2 is still erasing, and continues when the data files are rewritten, which needs free disk space, and the old files are removed"}',
-      ],
-    },
-  },
-}, {
-  name: "complete-erase-resumes",
-  summary:
-    "An erase that was `complete` was reported as running again by a node that had just restarted, while another node had lost its disk. No disk had its values then, which the oracle checks first. The cause is not traced, and the plan is not shrunk.",
-  harm: "wrong answer",
-  evidence: {
-    kind: "seed",
-    message: /the erase of \S+ was complete, and now has .* earlier erasures have ended/,
-    counted: ["features: region-loss", "marks: erasure: its check finds values"],
-    oracle: "erasure",
-    seen: {
-      commit: "8deac6ac",
-      target: { simulator: "world" },
-      seed: 301730958,
-      message:
-        'the erase of y-home4/0/ was complete, and now has [{"kind":"erasing","node":"n2","text":"n2 is still erasing, and continues when interrupted watches have had five minutes to resume, and earlier erasures have ended"}]',
-      plan: [
-        "features: regions,pipelines,transfers,counts,backups,remote,tokens,hasty,default-timers,frequent-checkpoints,short-logs,small-files,key-moves,cancels,policies,region-loss,fast-restarts,silences,confined,placements",
-        'fails: the erase of y-home4/0/ was complete, and now has [{"kind":"erasing","node":"n2","text":"n2 is still erasing, and continues when interrupted watches have had five minutes to resume, and earlier erasures have ended"}]',
-      ],
-    },
-  },
-}, {
-  name: "early-call-succeeds-late",
-  summary:
-    "A call that began 0.6 s after the cluster's first start took 2.4 s, although its node had a quorum. Not every node had every group. Another node was paused and restarted, but only from a second after the call began. The cause is not traced, and the plan is not shrunk.",
-  harm: "transient",
-  evidence: {
-    kind: "seed",
-    message:
-      /nothing explains timeout for the call of register \d+ at n\d from \d{3} to \d+ ms .*: it has succeeded, but too late/,
-    counted: ["features: sparse", "features: pause"],
-    oracle: "errors",
-    seen: {
-      commit: "dfbebc8e",
-      target: { simulator: "world" },
-      seed: 630837783,
-      message:
-        "nothing explains timeout for the call of register 1 at n4 from 591 to 2998 ms (disturbed: n2-n5 n3-n5 n4-n5 n5): it has succeeded, but too late",
-      plan: [
-        "features: sparse,registers,pipelines,write-once,watches,counts,backups,etcd,remote,crowd,async,tight-limits,stream-resets,crash,pause,confined",
-        "fails: nothing explains timeout for the call of register 1 at n4 from 591 to 2998 ms (disturbed: n2-n5 n3-n5 n4-n5 n5): it has succeeded, but too late",
-      ],
-    },
-  },
-}, {
-  name: "retry-finds-first-attempt-running",
-  summary:
-    "During the outage of a region, a retried put was refused with `in-progress`, because its first attempt was still running at the same node. No excuse explains that. It may be the node or the oracle. The cause is not traced, and the plan is not shrunk.",
-  harm: "transient",
-  evidence: {
-    kind: "seed",
-    message: /nothing explains in-progress for the call of register .* is still running here/,
-    counted: ["features: region-outage", "features: local-groups"],
-    oracle: "errors",
-    seen: {
-      commit: "dfbebc8e",
-      target: { simulator: "world" },
-      seed: 630838414,
-      message:
-        'nothing explains in-progress for the call of register 3 at n5 from 2576 to 2599 ms (disturbed: n2 n3 n4): Cannot put "a-d2-0" again: the first request with idempotency key "w#000000322#" is still running here',
-      plan: [
-        "features: large-regions,registers,pipelines,local-groups,region-outage",
-        'fails: nothing explains in-progress for the call of register 3 at n5 from 2576 to 2599 ms (disturbed: n2 n3 n4): Cannot put "a-d2-0" again: the first request with idempotency key "w#000000322#" is still running here',
-      ],
-    },
-  },
-}];
-
 /** Calls, storage, recoveries and changes of the cluster. */
 const cluster: readonly Finding[] = [{
-  name: "change-leaves-no-spare-vote",
-  summary:
-    "During repairs and a change of the number of shards, one version of the configuration left the configuration group without a spare vote. Seen once, and not traced: at 2c53d85a, with `npm run world -- --with restore --seed 900382813`.",
-  harm: "lasting",
-  evidence: { kind: "code", file: "tests/world/check/shards.ts", quote: "without a spare vote`" },
-}, {
   name: "disk-fills-before-reserve",
   summary:
     "A new node creates its reserve a second after its start. If its journal has taken nearly the whole disk by then, it stays full after the data is deleted: the peers' checkpoint, with its history, is larger than the data files that it would replace. In a trial in which the peers dropped more history, the node installed it, but its journal did not shrink. Seen in one of about 1 000 simulated runs, with a disk of eight segments.",
@@ -191,31 +46,23 @@ const cluster: readonly Finding[] = [{
   harm: "wrong answer",
   evidence: { kind: "code", file: "services/kv/renewed.ts", quote: "const step = this.#round?.next();" },
 }, {
+  name: "unconfirmed-clock-shifts-expiry",
+  summary:
+    "A node that starts with its clock behind its own timestamps cannot tell whether the clock is wrong or the timestamps were ahead, because core/timekeeper.ts does not store its shift. Until it has heard a peer's clock, it reports dates such as `expiresAtMs` by its own.",
+  harm: "wrong answer",
+  evidence: { kind: "test", file: "tests/world/clocks.test.ts" },
+}, {
   name: "change-ignores-unknown-hosts",
   summary:
-    "A drain or a change of policy before all nodes have announced their hosts can give one host a quorum. An unknown host counts as a separate one. Seen in seeds, which `ordered-placement` excuses.",
+    "An operator's drain or change of policy is planned with the hosts that nodes have announced so far, and `located` in edge/cluster/document/domains.ts counts an unknown host as a separate one. The change can then give one host a quorum. Only automatic changes ask such nodes first.",
   harm: "lasting",
-  evidence: { kind: "code", file: "edge/cluster/document/domains.ts", quote: "host = name }: Node" },
-}, {
-  name: "unannounced-zone-blocks-repair",
-  summary:
-    "In a region of two zones, a voter that dies before it has announced its zone is not replaced. Seen in seeds, which `unannounced-zone` excuses.",
-  harm: "lasting",
-  evidence: {
-    kind: "code",
-    file: "edge/cluster/document/domains.ts",
-    quote: "the host is alone in its zone",
-  },
+  evidence: { kind: "test", file: "tests/edge/cluster/unknown_hosts.test.ts" },
 }, {
   name: "new-group-lacks-a-voter",
   summary:
-    "A group that is added while an acceptor is down can lack a quorum even after that one returns, if a second dies before it has rejoined. Its incarnation was unknown. Seen in seeds, which `not-voting-yet` excuses.",
+    "Incarnations are not stored. If a group is added while a founder is down, and the other nodes have restarted since they saw it, edge/cluster/changes/regions/shards.ts records its incarnation as 0. That founder must then rejoin before it votes. If a second one dies first, the group has no quorum.",
   harm: "lasting",
-  evidence: {
-    kind: "code",
-    file: "edge/cluster/changes/new_groups.ts",
-    quote: "lastKnown(incarnations, node)",
-  },
+  evidence: { kind: "test", file: "tests/edge/cluster/new_groups.test.ts" },
 }, {
   name: "diverged-node-blocks-ring",
   summary:
@@ -323,12 +170,6 @@ const cluster: readonly Finding[] = [{
     file: "edge/storage/journal/space.ts",
     quote: "reuse(this.#options.disk, spare, file, bytes)",
   },
-}, {
-  name: "star-leaves-slow-replica-behind",
-  summary:
-    "In a `star` group that is saturated with entries of 32 KB, a slow replica can stay behind for as long as the load lasts. Seen in a benchmark of an earlier release, and unconfirmed since. Not traced: the place is where the shape is chosen.",
-  harm: "lasting",
-  evidence: { kind: "code", file: "core/topology.ts", quote: 'group.shape ?? "star"' },
 }, {
   name: "etcd-port-aborts-deno",
   summary:
@@ -605,16 +446,6 @@ const applications: readonly Finding[] = [{
   harm: "usability",
   evidence: { kind: "code", file: "services/dispatch/gather/revert.ts", quote: "async function step(" },
 }, {
-  name: "usage-misses-parked-write",
-  summary:
-    "Right after a transaction of several groups is acknowledged, `usage` can still lack it. Seen in a test; not traced.",
-  harm: "transient",
-  evidence: {
-    kind: "code",
-    file: "services/call/quotas/measure.ts",
-    quote: "export async function measureUsage(",
-  },
-}, {
   name: "forwarded-calls-have-no-holder",
   summary:
     "A replica counts the short calls from other nodes as one holder, so a tenant's flood through one node can get a neighbour's forwarded calls refused. A full node also sheds a JWT that it has not verified yet, or that is in the URL. Found by reading.",
@@ -853,4 +684,4 @@ const operations: readonly Finding[] = [{
   evidence: { kind: "code", file: "edge/requests/dispatched.ts", quote: "throw this.#signal.reason" },
 }];
 
-export const findings: readonly Finding[] = [...seeds, ...cluster, ...jobs, ...applications, ...operations];
+export const findings: readonly Finding[] = [...cluster, ...jobs, ...applications, ...operations];

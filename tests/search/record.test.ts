@@ -85,7 +85,7 @@ test("a release counts every recorded seed, and another search only its own", ()
 test("a recorded violation fails, also beyond the quota, until it is a finding", async () => {
   for (const result of [resultOf(1), resultOf(70, "durable")]) record.add(result);
   expect(await failedChecks(1)).toEqual(violation);
-  expect(printed).toContain("replay: npm run world -- --seed 70 --trace");
+  expect(printed).toContain("replay: npm run world -- --seed 70");
   const finding: Finding = {
     name: "wrong",
     summary: "It goes wrong.",
@@ -95,7 +95,9 @@ test("a recorded violation fails, also beyond the quota, until it is a finding",
       oracle: "durable",
       message: /went wrong/,
       counted: [],
-      seen: { ...resultOf(9).task, commit: "00000000", message: "", plan: [] },
+      seen: { ...resultOf(9).task, commit: "00000000", message: "" },
+      cause: { file: "", quote: "" },
+      test: "",
     },
   };
   expect(await failedChecks(1, { findings: [finding] })).toEqual([]);
