@@ -32,7 +32,7 @@ function world(...args: string[]) {
 }
 
 test.each([
-  "regions,transfers,watches,messages,key-moves,remote,batching,crash",
+  "regions,transfers,sequences,watches,messages,key-moves,remote,batching,crash",
   "groups,logs,jobs,job-listings,sinks,readers,bank,log-moves",
   "regions,registers,relaxed-reads,eager-reads,leases,tenants,backups,wrong-clocks",
 ])("recording does not change a run of %s", async (names) => {

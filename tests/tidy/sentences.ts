@@ -17,7 +17,7 @@ const readers: Readonly<Record<string, number>> = {
   "edge/cluster/document/refusals.ts": 1,
   // The messages of the oracles themselves.
   "tests/world/shrink.ts": 1,
-  "tests/world/report/follow.ts": 3,
+  "tests/world/report/follow.ts": 4,
   // etcd's protocol has fixed texts for codes.
   "tests/world/work/adapters.ts": 1,
 };

@@ -516,8 +516,12 @@ export class World {
   #machine(id: NodeId, prng: Prng): Machine {
     const { plan } = this;
     const disk = new SimDisk(`n${id}`, plan.disk, prng.split("disk"), this.#buggify, {
-      onSafe: (bytes) => this.acknowledged.safe(id, bytes, this.loop.queue.now),
+      onSafe: (bytes) => {
+        this.acknowledged.safe(id, bytes, this.loop.queue.now);
+        this.recorder?.stored(id, "has in its synced journal", bytes);
+      },
       onWritten: (bytes) => {
+        this.recorder?.stored(id, "begins to write", bytes);
         this.machines.get(id)!.writes++;
         this.residency.written(id, bytes);
       },

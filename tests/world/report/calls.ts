@@ -24,7 +24,22 @@ export interface Call {
 }
 
 /** Members that return a handle, whose methods are calls too. */
-const handles: ReadonlySet<string | symbol> = new Set(["kv", "logs", "log", "session", "consumer", "group"]);
+const handles: ReadonlySet<string | symbol> = new Set([
+  "kv",
+  "logs",
+  "log",
+  "session",
+  "consumer",
+  "admin",
+  "components",
+  "services",
+]);
+const originals = new WeakMap<object, object>();
+
+/** A client gets a new proxy for each recorded call. A workload that compares interfaces by identity must use this. */
+export function original<T extends object>(api: T): T {
+  return originals.get(api) as T | undefined ?? api;
+}
 
 export class Calls {
   readonly all: Call[] = [];
@@ -36,8 +51,9 @@ export class Calls {
 
   /** The caller gets the original promises, so its continuations keep their order. */
   observed<T extends object>(api: T, client: Caller, path = "", above: readonly unknown[] = []): T {
+    if (originals.has(api)) return api;
     // A proxy of the object itself could not replace the members of a frozen one.
-    return new Proxy(Object.create(api) as T, {
+    const proxy = new Proxy(Object.create(api) as T, {
       get: (_, name): unknown => {
         const member: unknown = Reflect.get(api, name);
         const below = (handle: unknown, text: string, args: readonly unknown[]): unknown =>
@@ -64,6 +80,8 @@ export class Calls {
         };
       },
     });
+    originals.set(proxy, api);
+    return proxy;
   }
 
   /** An embedded client has stopped waiting, or has found its process down. */

@@ -3,7 +3,7 @@
  * park. A command's header has its origin and the number of its request, so a command is named after that request at every node.
  */
 import type { Delivery } from "../../../core/effects.ts";
-import type { Millis, NodeId, Origin } from "../../../core/ids.ts";
+import type { GroupId, Millis, NodeId, Origin } from "../../../core/ids.ts";
 import { multiGroupBatch, readMultiGroup } from "../../../core/multi_group.ts";
 import { formatPosition, type Position } from "../../../core/position.ts";
 import type { RunningNode } from "../../../edge/node/start_node.ts";
@@ -12,9 +12,10 @@ import { type Claim, keysOf, logOf } from "../../../services/machines/parking/cl
 import { type Parked, readParked } from "../../../services/machines/parking/parked.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
 import type { Replica } from "../../../services/replica/replica.ts";
+import type { Replicas } from "../../../services/replica/replicas.ts";
 import type { Call } from "../../../services/replica/requests.ts";
 import type { Incarnation } from "../machine.ts";
-import { show, showError } from "./show.ts";
+import { show, showError, valuesIn } from "./show.ts";
 import type { Timeline } from "./timeline.ts";
 
 export interface Request {
@@ -134,6 +135,7 @@ export class Commands {
         services[command.service],
         header && `for ${header.parts.map(({ group }) => this.#timeline.nameOf(group)).join(" and ")}`,
         command.keyed && `idempotency key ${show(command.keyed.key)}`,
+        valuesIn(bytes.subarray(command.bodyAt)).slice(0, claimsShownMax).join(" "),
         replica.parking.find(command.name) && "is parked",
         this.#claimed(incarnation, replica, command.claims),
       ];
@@ -162,14 +164,11 @@ export class Commands {
     return `${formatPosition(position)} ${source}`;
   }
 
-  /** With the version that each written key has now, after the whole delivery. */
-  #claimed({ services }: Incarnation, replica: Replica, claims: readonly Claim[]): string {
-    const store = services!.context.replicas.kvs.get(replica.home)?.machine;
+  /** With the state that each written key and log has now, after the whole delivery. */
+  #claimed({ services }: Incarnation, { home }: Replica, claims: readonly Claim[]): string {
     const shown = claims.slice(0, claimsShownMax).map((claim) => {
-      const key = claim.writes && claim.to === null ? keysOf(claim)?.from : undefined;
-      if (key === undefined || store === undefined) return showClaim(claim);
-      const version = store.versionOf(key);
-      return `${showClaim(claim)} (now ${version === null ? "absent" : formatPosition(version)})`;
+      const state = claim.writes && claim.to === null && stateOf(services!.context.replicas, home, claim);
+      return showClaim(claim) + (state ? ` (now ${state})` : "");
     });
     return [...shown, ...claims.length > claimsShownMax ? [`${claims.length} claims in all`] : []].join(", ");
   }
@@ -193,6 +192,22 @@ export class Commands {
       `${asksQuorum ? "a quorum" : "the replica"} of ${this.#timeline.nameOf(replica.home)}`;
     return [awaited && `; waits for ${awaited}`, cause && `; ${cause}`].filter(Boolean).join("");
   }
+}
+
+function stateOf({ kvs, logs, queues }: Replicas, group: GroupId, claim: Claim): string | undefined {
+  const [key, log] = [keysOf(claim)?.from, logOf(claim)];
+  if (key !== undefined) {
+    const version = kvs.get(group)?.machine.versionOf(key);
+    return version === null ? "absent" : version && formatPosition(version);
+  }
+  const extent = log === null ? undefined : logs.get(group)?.machine.extent(log);
+  if (extent === undefined) return undefined;
+  const consumers = Array.from(
+    queues.get(group)?.machine.of(log!) ?? [],
+    ([name, { next, done, open }]) =>
+      `consumer ${show(name)} ${show({ next, done, open: [...open.keys()] })}`,
+  );
+  return [show(extent), ...consumers].join(", ");
 }
 
 function showClaim(claim: Claim): string {

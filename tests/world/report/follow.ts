@@ -35,7 +35,8 @@ export function subjectsIn(message: string, { calls }: Recorder): string[] {
   const known = new Set(calls.all.flatMap(({ subjects }) => subjects));
   const words = message.match(/[\w#~+/-]+/g) ?? [];
   const data = words.filter((word) => known.has(word) || /^[0-9a-f]{20}$|#\d+#|^[a-z]-\S*\w$/.test(word));
-  return [...new Set([...named.map(({ name }) => name), ...data])];
+  const quoted = Array.from(message.matchAll(/"([^"\s]{3,})"(?!:)/g), ([, text]) => text!);
+  return [...new Set([...named.map(({ name }) => name), ...data, ...quoted])];
 }
 
 /** Nothing links a call to the requests that it causes, so these are found by its keys and its time. */
@@ -52,7 +53,8 @@ function concerning(subject: string): (event: Event) => boolean {
   const claims = [keyClaim(subject), logClaim(subject)];
   const mentions = mentioning(subject);
   return (event) =>
-    mentions(event) || (event.claims ?? []).some((held) => claims.some((claim) => overlaps(held, claim)));
+    mentions(event) ||
+    (event.claims ?? []).some((held) => held.writes && claims.some((claim) => overlaps(held, claim)));
 }
 
 /** A subject that ends with a separator is a prefix. */

@@ -3,7 +3,7 @@
  * so the run is the same without it. That lets a search run without it, and replay only the seeds that fail.
  */
 import { Group } from "../../../core/group/group.ts";
-import type { Millis } from "../../../core/ids.ts";
+import type { Millis, NodeId } from "../../../core/ids.ts";
 import { allGroups } from "../../../core/topology.ts";
 import type { RunningNode } from "../../../edge/node/start_node.ts";
 import { Peers } from "../../../services/call/peers/peers.ts";
@@ -12,7 +12,7 @@ import type { Incarnation } from "../machine.ts";
 import type { World } from "../world.ts";
 import { Calls } from "./calls.ts";
 import { Commands } from "./commands.ts";
-import { show, showError } from "./show.ts";
+import { show, showError, valuesIn } from "./show.ts";
 import { States } from "./states.ts";
 import { Timeline } from "./timeline.ts";
 
@@ -30,6 +30,7 @@ export class Recorder implements Disposable {
   readonly states: States;
   readonly #commands: Commands;
   readonly #undo: (() => void)[] = [];
+  readonly #stored = new Set<string>();
   #polledAt: Millis = 0;
   #exchanges = 0;
 
@@ -82,6 +83,14 @@ export class Recorder implements Disposable {
     const node = Number(hostname.split(".").at(-1));
     const add = this.#exchange("http", node, `${method} ${decodeURIComponent(pathname)}${search}`);
     response.then(({ status }) => add(`gets ${status}`), (error) => add(`fails with ${showError(error)}`));
+  }
+
+  /** Records the first time that a process does this with each value. */
+  stored(node: NodeId, act: string, bytes: Uint8Array): void {
+    const process = `${node} ${this.world.machines.get(node)?.incarnations} ${act}`;
+    const values = valuesIn(bytes).filter((value) => !this.#stored.has(process + value));
+    for (const value of values) this.#stored.add(process + value);
+    if (values.length > 0) this.timeline.add({ kind: "disk", node, text: `${act} ${values.join(" ")}` });
   }
 
   poll(): void {

@@ -17,6 +17,11 @@ export function showError(error: unknown): string {
   return `${error.code} (outcome ${error.outcome}): ${error.message}`;
 }
 
+/** The marks by which check/durable.ts recognises the workloads' values. */
+export function valuesIn(bytes: Uint8Array): string[] {
+  return [...new Set(new TextDecoder().decode(bytes).match(/#\d{9}#/g))];
+}
+
 function nested(value: unknown, depth: number): string {
   if (typeof value === "string") return JSON.stringify(cut(value, textLengthMax));
   if (typeof value === "function") return "function";

@@ -39,7 +39,7 @@ export class States {
     };
     for (const view of node!.wholeView().groups) note(`group ${view.group}`, roleOf(view), view.group);
     for (const replica of services!.replicas) {
-      const troubles = troublesOf(replica).join(", ");
+      const troubles = troublesOf(incarnation, replica).join(", ");
       note(
         `the replica ${replica.name}`,
         troubles && `the replica ${replica.name} ${troubles}`,
@@ -81,7 +81,10 @@ export class States {
           }${isDraining ? ", drains unvoted commands" : ""}`
         ),
         ...services!.replicas.flatMap((replica) => [
-          [`replica ${replica.name}: applied ${formatPosition(replica.applied)}`, ...troublesOf(replica)]
+          [
+            `replica ${replica.name}: applied ${formatPosition(replica.applied)}`,
+            ...troublesOf(incarnation, replica),
+          ]
             .join(", "),
           ...Array.from(replica.parking.all, (parked) => `  parked ${this.#commands.describeParked(parked)}`),
         ]),
@@ -162,8 +165,10 @@ function logOf(view: GroupView): string {
   }`;
 }
 
-function troublesOf({ isLost, withheld, restoredAt }: Replica): string[] {
+function troublesOf({ services }: Incarnation, { home, isLost, withheld, restoredAt }: Replica): string[] {
+  const losses = services!.context.replicas.kvs.get(home)?.machine.losses.all ?? [];
   return [
+    losses.length > 0 && `knows of lost history ${show(losses)}`,
     isLost && "waits for a checkpoint",
     withheld !== null && `is withheld: ${withheld}`,
     restoredAt !== start && `began with a checkpoint at ${formatPosition(restoredAt)}`,

@@ -5,7 +5,18 @@ import { runningProcess } from "../machine.ts";
 import type { World } from "../world.ts";
 
 /** tests/world/README.md explains each. */
-export type Kind = "world" | "config" | "state" | "mark" | "call" | "http" | "peer" | "wait" | "log" | "park";
+export type Kind =
+  | "world"
+  | "config"
+  | "state"
+  | "mark"
+  | "call"
+  | "http"
+  | "peer"
+  | "wait"
+  | "log"
+  | "park"
+  | "disk";
 
 export interface Event {
   readonly at: Millis;

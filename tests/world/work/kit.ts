@@ -77,7 +77,7 @@ export interface Stream<T> {
  * Resolves to the error if the stream failed.
  */
 export function follow<T>(
-  { errors, loop }: World,
+  { errors, loop, recorder }: World,
   { api, incarnation }: Source,
   { who, open, options = {}, expects = [] }: Stream<T>,
   take: (item: T) => Promise<boolean> | boolean,
@@ -93,7 +93,9 @@ export function follow<T>(
     expects: options.signal?.aborted ? [...expects, "cancelled"] : expects,
   });
   const listen = async (): Promise<null> => {
-    const stream = open(api);
+    const stream = open(
+      recorder?.calls.observed(api, { name: who, where: `in n${incarnation?.machine.id}` }) ?? api,
+    );
     isEstablished = options.after !== undefined;
     for await (const item of stream) {
       // What the stream has survived does not explain its end.

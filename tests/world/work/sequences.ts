@@ -5,6 +5,7 @@
 import type { Millis } from "../../../core/ids.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Client, Times } from "../client.ts";
+import { original } from "../report/calls.ts";
 import { groupOfKey, type Kit, type Users } from "./kit.ts";
 
 interface Write {
@@ -78,7 +79,7 @@ export class Sequences implements Users {
       const isMultiGroup = index === 0 && client.prng.chance(0.2);
       const reply = await client.askEmbedded(async (services) => {
         // Not `client.node`: a paused node runs this after the client has moved on.
-        const process = services.components.services;
+        const process = original(services).components.services;
         const before = this.#latest.get(process) ?? "";
         const result = isMultiGroup
           ? await services.txn().put(key!, value).delete(`${other}-absent`).commit(options)
