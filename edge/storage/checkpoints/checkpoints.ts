@@ -25,6 +25,7 @@ import { FailedRemovals } from "./failed_removals.ts";
 import { type CheckpointLimits, defaultCheckpointLimits } from "./limits.ts";
 import { JournalWatch } from "./journal_watch.ts";
 import {
+  dropDamaged,
   holdsBack,
   type ReplicaCheckpoint,
   safeEnds,
@@ -491,7 +492,7 @@ export class Checkpoints {
     try {
       await this.#store.check(newest.file, () => {}, () => {});
     } catch (error) {
-      return await this.#dropDamaged(tracked, newest, error).catch((error) =>
+      return await dropDamaged(this.#store, tracked, newest, error).catch((error) =>
         this.#options.log(`Cannot remove damaged checkpoint "${newest.file}": ${describeSystemError(error)}`)
       );
     }
@@ -510,25 +511,13 @@ export class Checkpoints {
         try {
           await this.#store.check(stored.file, () => {}, () => {});
         } catch (error) {
-          await this.#dropDamaged(tracked, stored, error).catch((error) =>
+          await dropDamaged(this.#store, tracked, stored, error).catch((error) =>
             this.#options.log(`Cannot check the checkpoints for damage: ${describeSystemError(error)}`)
           );
         }
       }
     }
     this.#maintenance.scrub((id) => this.#repairFile(id));
-  }
-
-  /**
-   * Deletes a damaged checkpoint, leaving at most one. The next poll writes a new one, even if nothing has been
-   * ordered.
-   */
-  async #dropDamaged(tracked: TrackedReplica, stored: Stored, error: unknown): Promise<void> {
-    const isNewest = this.#store.of(tracked.replica.name)[0] === stored;
-    await this.#store.dropDamaged(stored, error);
-    const isLast = this.#store.of(tracked.replica.name).length === 0;
-    if (isNewest) tracked.head = isLast ? null : tracked.before;
-    Object.assign(tracked, { before: null, bytesBefore: -Infinity, spanBytes: Infinity });
   }
 
   async #write(tracked: TrackedReplica): Promise<void> {

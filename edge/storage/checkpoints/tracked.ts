@@ -5,6 +5,7 @@ import { groupById, replicates, type Topology } from "../../../core/topology.ts"
 import type { Replica } from "../../../services/replica/replica.ts";
 import type { Head } from "./blocks.ts";
 import { resumeOf } from "./store.ts";
+import type { CheckpointStore, Stored } from "./store.ts";
 
 /** The newest checkpoint of a replica. */
 export interface ReplicaCheckpoint {
@@ -147,4 +148,18 @@ function membersOf(topology: Topology, groups: readonly GroupId[]): NodeId[] {
   return topology.nodes.map(({ id }) => id).filter((node) =>
     groups.every((group) => replicates(groupById(topology, group), node))
   );
+}
+
+/** Deletes a damaged checkpoint, leaving at most one. The next poll writes a new one, even if nothing has been ordered. */
+export async function dropDamaged(
+  store: CheckpointStore,
+  tracked: TrackedReplica,
+  stored: Stored,
+  error: unknown,
+): Promise<void> {
+  const isNewest = store.of(tracked.replica.name)[0] === stored;
+  await store.dropDamaged(stored, error);
+  const isLast = store.of(tracked.replica.name).length === 0;
+  if (isNewest) tracked.head = isLast ? null : tracked.before;
+  Object.assign(tracked, { before: null, bytesBefore: -Infinity, spanBytes: Infinity });
 }
