@@ -4,8 +4,7 @@ import type { GroupId, Instance, Millis, NodeId } from "../../../core/ids.ts";
 import { groupById, replicates, type Topology } from "../../../core/topology.ts";
 import type { Replica } from "../../../services/replica/replica.ts";
 import type { Head } from "./blocks.ts";
-import { resumeOf } from "./store.ts";
-import type { CheckpointStore, Stored } from "./store.ts";
+import { type CheckpointStore, resumeOf, type Stored } from "./store.ts";
 
 /** The newest checkpoint of a replica. */
 export interface ReplicaCheckpoint {
