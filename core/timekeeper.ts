@@ -47,8 +47,6 @@ export interface Times {
   readonly error: Micros;
   /** The steady time minus the cluster's time. Negative only while that is unconfirmed. */
   readonly shift: Micros;
-  /** A timestamp minus its date. It is `shift`, unless the time is unconfirmed and this node's wall clock is in doubt. */
-  readonly dateShift: Micros;
   readonly steady: Micros;
   /** The hybrid clock minus the steady time, as after a crash. */
   readonly ahead: Micros;
@@ -57,15 +55,7 @@ export interface Times {
 }
 
 /** The times of a node that has no clock. */
-export const noTimes: Times = {
-  trust: "unknown",
-  error: 0,
-  shift: 0,
-  dateShift: 0,
-  steady: 0,
-  ahead: 0,
-  leaps: [],
-};
+export const noTimes: Times = { trust: "unknown", error: 0, shift: 0, steady: 0, ahead: 0, leaps: [] };
 
 export class Timekeeper implements Times {
   trust: Trust = "unknown";
@@ -83,8 +73,6 @@ export class Timekeeper implements Times {
   #backedAt: Millis = 0;
   /** Timestamps from here on may omit a downtime; 0 if none do. */
   #blindSince: Stamp = 0;
-  /** The shift by a peer's wall clock, while that is more credible than this node's. */
-  #peerShift: Micros | null = null;
   /** The last jump of the wall clock ahead, which is also how a suspension of the machine looks. */
   #jumped: { readonly at: Millis; readonly steady: Micros } = { at: -Infinity, steady: 0 };
 
@@ -95,13 +83,6 @@ export class Timekeeper implements Times {
 
   get steady(): Micros {
     return Math.round(this.#time + this.shift);
-  }
-
-  get dateShift(): Micros {
-    if (this.trust === "confirmed") return this.shift;
-    const shift = this.#peerShift ?? this.shift;
-    // Whether there was a downtime or the wall clock is ahead, the deadlines of the last incarnation keep their dates.
-    return this.trust === "unknown" ? Math.max(0, shift) : shift;
   }
 
   get ahead(): Micros {
@@ -129,7 +110,7 @@ export class Timekeeper implements Times {
     this.#mono = mono;
     if (this.error !== 0 || Math.abs(jump) > toleranceMicros) {
       if (this.trust === "confirmed") this.error += jump;
-      else [this.shift, this.#reviewAt] = [this.shift - jump, mono];
+      else this.shift -= jump;
       if (jump > toleranceMicros) this.#jumped = { at: mono, steady: this.steady };
     }
     if (this.shift > 0) this.shift = Math.max(0, this.shift - elapsed * slew);
@@ -185,11 +166,6 @@ export class Timekeeper implements Times {
     else this.#confirm(all);
     this.#align(all);
     const to = this.steady;
-    if (this.trust !== "confirmed" && all.length > 1) {
-      const { wall, delay } = this.#witnesses.likeliest(all, to);
-      const shift = Math.abs(to - wall) <= nearMicros ? 0 : to - wall;
-      this.#peerShift = agrees(this.#wall, wall, delay) ? null : shift;
-    }
     if (before !== "unknown") this.#note({ since: this.#shortenedSince(to), from, to, isInherited: false });
     else if (this.trust !== "unknown") {
       this.#note({ since: 0, from: Math.round(this.#time), to, isInherited: true });

@@ -44,13 +44,12 @@ export class Witnesses {
 
   /** The wall-clock time on which most of the witnesses agree, if they are enough. */
   agreed(all: readonly Witness[]): Micros | null {
-    const best = this.#mostSupported(all);
+    const camps = all.map(({ wall }) => ({
+      wall,
+      weight: this.#weight(all.filter((other) => agrees(wall, other.wall, other.delay))),
+    }));
+    const best = camps.reduce((a, b) => b.weight > a.weight ? b : a);
     return best.weight >= this.#enough() ? best.wall : null;
-  }
-
-  /** The witness with whose wall clock most agree, however few. A tie favours the clock that is nearest to `steady`. */
-  likeliest(all: readonly Witness[], steady: Micros): Witness {
-    return this.#mostSupported(all.toSorted((a, b) => Math.abs(a.wall - steady) - Math.abs(b.wall - steady)));
   }
 
   /** The latest time that enough wall clocks have reached. */
@@ -58,14 +57,6 @@ export class Witnesses {
     const sorted = all.toSorted((a, b) => b.wall - a.wall);
     const enough = this.#enough();
     return sorted.find((_, index) => this.#weight(sorted.slice(0, index + 1)) >= enough)?.wall ?? null;
-  }
-
-  /** A tie favours the first. */
-  #mostSupported(all: readonly Witness[]): Witness & { readonly weight: number } {
-    return all.map((one) => ({
-      ...one,
-      weight: this.#weight(all.filter((other) => agrees(one.wall, other.wall, other.delay))),
-    })).reduce((a, b) => b.weight > a.weight ? b : a);
   }
 
   /** The machines of a region often share a time source, so each of several regions counts once. */

@@ -5,14 +5,14 @@ import { type Leap, nearMicros, noTimes, type Times } from "../../core/timekeepe
 import type { Context } from "./context.ts";
 
 /** Converts a deadline or a recent timestamp to whole Unix milliseconds. */
-export function unixMs(at: Micros, { dateShift }: Times = noTimes): number {
-  return wallBeginsAtMs + Math.ceil((at - dateShift) / 1_000);
+export function unixMs(at: Micros, { shift }: Times = noTimes): number {
+  return wallBeginsAtMs + Math.ceil((at - shift) / 1_000);
 }
 
 /** Corrects the Unix time of a past event if it lies in the future, because timestamps were ahead. */
 export function pastMs(ms: number, times: Times): number {
-  const isAhead = times.dateShift > 0 && ms > unixMs(times.steady + nearMicros, times);
-  return isAhead ? ms - Math.round(times.dateShift / 1_000) : ms;
+  const isAhead = times.shift > 0 && ms > unixMs(times.steady + nearMicros, times);
+  return isAhead ? ms - Math.round(times.shift / 1_000) : ms;
 }
 
 /** The timestamp that was current `age` ago, or an earlier one. Time that the clock has skipped does not count. */

@@ -26,7 +26,7 @@ export function positionAt(context: Context, moment: Moment): Version {
     });
   }
   const age = parsed.kind === "time"
-    ? now - times.dateShift - parsed.time
+    ? now - times.shift - parsed.time
     : parsed.kind === "ago"
     ? parsed.age
     : 0;
@@ -49,7 +49,7 @@ export function timeAt(context: Context, { major }: Position): number | undefine
 
 /** In Unix milliseconds. */
 export function timeOfStamp(stamp: Micros, times: Times): number {
-  return wallBeginsAtMs + Math.floor((stamp + skippedSince(stamp, times) - times.dateShift) / 1_000);
+  return wallBeginsAtMs + Math.floor((stamp + skippedSince(stamp, times) - times.shift) / 1_000);
 }
 
 /** How far timestamps have leapt since this one, without any time passing. */

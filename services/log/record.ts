@@ -22,6 +22,6 @@ export class OneRecord extends Reading implements LogRecord {
 
 /** Corrects an append time that comes from a timestamp which was ahead of the real time. */
 export function dated(record: StoredRecord, times: Times): StoredRecord {
-  if (times.dateShift <= 0 || record.appendedAtMs !== timeOfMajor(record.position.major)) return record;
+  if (times.shift <= 0 || record.appendedAtMs !== timeOfMajor(record.position.major)) return record;
   return { ...record, appendedAtMs: pastMs(record.appendedAtMs, times) };
 }

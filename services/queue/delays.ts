@@ -37,7 +37,7 @@ export function storedId(id: string): string {
 }
 
 export function stampAt(ms: number, times?: Times): Micros {
-  const stamp = (ms - wallBeginsAtMs) * 1_000 + Math.round(times?.dateShift ?? 0);
+  const stamp = (ms - wallBeginsAtMs) * 1_000 + Math.round(times?.shift ?? 0);
   return Math.max(0, Math.min(stamp, Number.MAX_SAFE_INTEGER));
 }
 

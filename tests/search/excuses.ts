@@ -236,6 +236,11 @@ export const excuses = {
     page: "design/store.md",
     sentence: "It takes longer while one of the node's groups lacks a majority of its replicas",
   },
+  "unconfirmed-time": {
+    covers:
+      "While a node stays broken, an expiry time may be off by the error of a clock whose node cannot confirm the time.",
+    finding: "unconfirmed-clock-shifts-expiry",
+  },
   "whole-unvoted-commands": {
     covers:
       "Where values are stored is not checked in a run with the multi-group commands of 0.1.1, which give every group the whole command.",

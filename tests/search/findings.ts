@@ -48,9 +48,22 @@ const cluster: readonly Finding[] = [{
 }, {
   name: "unconfirmed-clock-shifts-expiry",
   summary:
-    "A node that starts with its clock behind its own timestamps cannot tell whether the clock is wrong or the timestamps were ahead, because core/timekeeper.ts does not store its shift. Until it has heard a peer's clock, it reports dates such as `expiresAtMs` by its own.",
+    "A node does not store its shift, but derives it from its wall clock at each start. Until enough clocks agree to confirm the time, it reports dates such as `expiresAtMs` with that clock's error. Its peers' clocks are no cure: one that is an hour ahead looks like a right one after an hour's downtime.",
   harm: "wrong answer",
-  evidence: { kind: "test", file: "tests/world/clocks.test.ts" },
+  evidence: {
+    kind: "seed",
+    cause: { file: "core/timekeeper.ts", quote: "clockAheadMicros / 4) - wall" },
+    test: "tests/world/clocks.test.ts",
+    oracle: "durations",
+    message: /reports an expiry that is off by .*, the error of an unconfirmed clock/,
+    counted: ["features: wrong-clocks", "permanent faults: early death"],
+    seen: {
+      commit: "2355c9fc",
+      target: { simulator: "world" },
+      seed: 415169552,
+      message: "n2 reports an expiry that is off by 3600054.391764237 ms, the error of an unconfirmed clock",
+    },
+  },
 }, {
   name: "change-ignores-unknown-hosts",
   summary:

@@ -188,87 +188,42 @@ for (const [layout, wrong] of sample(1, [["abc", [3]], ["aa", [1]], ["abb", [2, 
   }
 }
 
-for (const layout of sample(1, ["aaa", "abc"])) {
-  for (const hours of [24, -24]) {
-    story(
-      `${layout}: dates are right while an unconfirmed clock is off by ${hours} h`,
-      layout,
-      async (cluster) => {
-        const { world } = cluster;
-        const key = layout[1]!;
-        await cluster.start();
-        const { expiresAtMs } = await cluster.at(2).kv.put(key, "x", { ttlMs: 10 * minuteMs }) as Written;
-        const expectDates = async (): Promise<void> => {
-          const dates = await Promise.all(
-            [1, 2].map(async (node) => (await cluster.at(node).kv.get(key))!.expiresAtMs),
-          );
-          expect(dates).toEqual([expiresAtMs, expiresAtMs]);
-          expect(cluster.at(2).context.times().trust).toBe("assumed");
-        };
-        world.crash(world.machines.get(3)!, "kill");
-        cluster.step(hours * 3_600_000, 2);
-        await cluster.restart(0, 1, 2);
-        await expectDates();
-        const log = cluster.at(2).log("jobs");
-        await log.create({ group: key });
-        await log.append("", { dueAt: Math.round(cluster.unixMs) + 8_000 });
-        expect(Math.abs((await log.read()).records[0]!.appendedAtMs! - cluster.unixMs)).toBeLessThan(5_000);
-        expect((await log.consumer("w").take()).jobs).toHaveLength(0);
-        await cluster.sleep(9_000);
-        expect((await log.consumer("w").take()).jobs).toHaveLength(1);
-        cluster.step(-2 * hours * 3_600_000, 2);
-        await expectDates();
-        // It remembers what its peer's clock has shown.
-        cluster.isolate(2);
-        await cluster.sleep(5_000);
-        expect((await cluster.at(2).kv.get(key, { consistency: "local" }))!.expiresAtMs).toBe(expiresAtMs);
-      },
-    );
-  }
+const offBy = (ms: Millis): string => `off by ${Math.round(ms / 3_600_000) + 0} h`;
+
+for (const hours of [24, -24]) {
+  const wrongDate = (body: (cluster: Cluster) => Promise<void>) =>
+    expectedFailure("unconfirmed-clock-shifts-expiry", new RegExp(`off by ${hours} h`), body);
+
+  story(
+    `a date is right while an unconfirmed clock is off by ${hours} h`,
+    "abc",
+    wrongDate(async (cluster) => {
+      await cluster.start();
+      const { expiresAtMs } = await cluster.at(2).kv.put("b", "x", { ttlMs: 10 * minuteMs }) as Written;
+      cluster.world.crash(cluster.world.machines.get(3)!, "kill");
+      cluster.step(hours * 3_600_000, 2);
+      await cluster.restart(0, 1, 2);
+      expect(offBy((await cluster.at(2).kv.get("b"))!.expiresAtMs! - expiresAtMs!)).toBe(offBy(0));
+    }),
+  );
 }
 
-/** The node is its group's only acceptor, so it responds before it has heard of another clock. */
-async function expectFirstDate(cluster: Cluster, byMs: Millis): Promise<void> {
-  const machine = cluster.world.machines.get(2)!;
-  await cluster.start();
-  const { expiresAtMs } = await cluster.at(2).kv.put("b", "x", { ttlMs: minuteMs }) as Written;
-  cluster.world.crash(machine, "kill");
-  cluster.step(byMs, 2);
-  await cluster.sleep(100);
-  cluster.world.start(machine);
-  while (!machine.incarnation?.services) await cluster.sleep(1);
-  const offMs = (await cluster.at(2).kv.get("b"))!.expiresAtMs! - expiresAtMs!;
-  expect(`off by ${Math.round(offMs / 3_600_000) + 0} h`).toBe("off by 0 h");
-}
-
+// To n1, this looks like the case above. So following the peer's clock there would make this one wrong.
 story(
-  "the first read after a start with a clock that is ahead has the right date",
+  "after a downtime, a right clock gives right dates beside one that has stood still",
   "abc",
-  (cluster) => expectFirstDate(cluster, dayMs),
-);
-
-story(
-  "the first read after a start with a clock that is behind has the right date",
-  "abc",
-  expectedFailure(
-    "unconfirmed-clock-shifts-expiry",
-    /off by -24 h/,
-    (cluster: Cluster) => expectFirstDate(cluster, -dayMs),
-  ),
-);
-
-story(
-  "after a downtime, two unconfirmed clocks outweigh a third that shows the old time",
-  "aaaaa",
   async (cluster) => {
     await cluster.start();
-    for (const node of [4, 5]) cluster.world.crash(cluster.world.machines.get(node)!, "kill");
-    cluster.step(-dayMs, 3);
-    await cluster.restart(dayMs, 1, 2, 3);
-    for (const node of [1, 3]) {
-      const { expiresAtMs } = await cluster.at(node).kv.put("a", "x", { ttlMs: minuteMs }) as Written;
-      expect(Math.abs(expiresAtMs! - minuteMs - dayMs - cluster.unixMs)).toBeLessThan(5_000);
-    }
+    const log = () => cluster.at(1).log("jobs");
+    await log().create({ group: "a" });
+    cluster.world.crash(cluster.world.machines.get(3)!, "kill");
+    cluster.step(-dayMs, 2);
+    await cluster.restart(dayMs, 1, 2);
+    const { expiresAtMs } = await cluster.at(1).kv.put("a", "x", { ttlMs: minuteMs }) as Written;
+    expect(offBy(expiresAtMs! - dayMs - cluster.unixMs)).toBe(offBy(0));
+    await log().append("", { dueAt: Math.round(cluster.unixMs) + dayMs + 8_000 });
+    await cluster.sleep(30_000);
+    expect((await log().consumer("w").take()).jobs).toHaveLength(1);
   },
 );
 

@@ -44,7 +44,7 @@ export async function declareSchedule(
     // No command, so that a program can also start on a full disk, or at its quota.
     if (row !== undefined && hash === hashOf(rule, body)) return scheduleOf(row, applied);
     const slots = await slotsOf(rule);
-    const shift = Math.max(0, Math.round(context.times().dateShift));
+    const shift = Math.max(0, Math.round(context.times().shift));
     const appliedMs = wallBeginsAtMs + Math.floor((applied.major - shift) / 1_000);
     const nowMs = Math.max(scheduleTimeMs(context), appliedMs, passedMs);
     const nextMs = slots.after(nowMs + marginMs) ??

@@ -24,5 +24,5 @@ export async function slotsOf(rule: string): Promise<Slots> {
 
 /** The cluster's time. While a downtime is unconfirmed, it is left out, because the clock may be wrong instead. */
 export function scheduleTimeMs({ now, times }: Context): number {
-  return wallBeginsAtMs + Math.floor((now() - Math.max(0, times().dateShift)) / 1_000);
+  return wallBeginsAtMs + Math.floor((now() - Math.max(0, times().shift)) / 1_000);
 }

@@ -244,7 +244,7 @@ const own: Record<string, Case> = {
     // Setting the clocks back would disturb the cases that run meanwhile.
     const { dated } = records;
     using _ = spyOn(records, "dated")
-      .mockImplementation((record, times) => dated(record, { ...times, dateShift: 3.6e9, steady: 0 }));
+      .mockImplementation((record, times) => dated(record, { ...times, shift: 3.6e9, steady: 0 }));
     const timeOf = async (options: object) => (await s.call(options)).records[0].appendedAtMs;
     expect(await timeOf({ rawTimes: true }) - await timeOf({})).toBe(3_600_000);
   },

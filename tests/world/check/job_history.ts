@@ -186,7 +186,7 @@ export class JobHistory {
     for (const { incarnation } of this.#world.machines.values()) {
       const context = incarnation?.services?.context;
       if (context === undefined) continue;
-      const shiftMs = context.times().dateShift / 1_000;
+      const shiftMs = context.times().shift / 1_000;
       this.#latestMs = Math.max(this.#latestMs, timeOfMajor(context.now()));
       this.#shift = [
         Math.min(this.#shift[0], Math.floor(shiftMs)),

@@ -1,6 +1,7 @@
 /** Measures TTLs, leases and delays in true time. They must not depend on what a minority of the clocks shows. */
 import type { Millis } from "../../../core/ids.ts";
 import { unixMillis } from "../../../edge/runtime.ts";
+import { excused } from "../../search/excusing.ts";
 import { wallStart } from "../../sim/clocks.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Versions } from "../check/versions.ts";
@@ -41,10 +42,13 @@ export class Durations implements Users {
     while ((expiresAtMs = await this.#put(client, shortMs)) === null) await client.pause(20);
     const dueAt = client.now + shortMs;
     const offMs = expiresAtMs - unixMillis(wallStart) - dueAt;
+    const isUnconfirmed = this.#unknownErrors().some((errorMs) => Math.abs(offMs - errorMs) < lateMsMax);
+    const cause = isUnconfirmed ? ", the error of an unconfirmed clock" : "";
     demand(
-      Math.abs(offMs) < lateMsMax,
+      Math.abs(offMs) < lateMsMax ||
+        isUnconfirmed && this.#kit.world.plan.permanentFault !== "none" && excused("unconfirmed-time"),
       "durations",
-      () => `n${client.node} reports an expiry that is off by ${offMs} ms`,
+      () => `n${client.node} reports an expiry that is off by ${offMs} ms${cause}`,
     );
     for (const key of this.#short.splice(0)) {
       for (let askedAt = client.now; await this.#has(client, key); askedAt = client.now) {
@@ -61,6 +65,17 @@ export class Durations implements Users {
   }
 
   check(): void {}
+
+  /**
+   * How wrong the wall clocks are whose nodes still have to use them. With a node permanently gone, too few clocks may
+   * agree to confirm the date (docs/operating/clocks.md).
+   */
+  #unknownErrors(): Millis[] {
+    const { machines, loop: { queue: { now } } } = this.#kit.world;
+    return [...machines.values()]
+      .filter(({ incarnation }) => incarnation?.services?.context.times().trust === "assumed")
+      .map(({ clock }) => (clock.now(now).wall - wallStart) / 1_000 - now);
+  }
 
   async #repeat(name: string, act: (client: Client) => Promise<unknown>): Promise<void> {
     const client = this.#kit.client(name);

@@ -214,7 +214,7 @@ export class Jobs implements Users {
       if (schedule.lastAtMs !== first.lastAtMs) return this.#count("slots after healing");
       const context = client.incarnation()?.services?.context;
       const aheadMs = context ? schedule.nextAtMs - scheduleTimeMs(context) : 0;
-      if (aheadMs > 5_000 && context!.times().dateShift > 0 && excused("slot-after-set-back")) return;
+      if (aheadMs > 5_000 && context!.times().shift > 0 && excused("slot-after-set-back")) return;
       demand(
         client.now - first.at < slotWithinMs,
         "jobs",
