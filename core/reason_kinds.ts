@@ -23,6 +23,7 @@ export type ErrorKind =
   | "history-lost"
   | "messages-evicted"
   | "unchecked-position"
+  | "group-not-known-yet"
   | "unknown-token"
   | "damaged-file"
   | "unsaved-group"

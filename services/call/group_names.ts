@@ -41,16 +41,19 @@ export function parseGroup(context: Context, name: string): GroupSpec {
   const { groups } = context.orderer.topology;
   const group = groups.find((candidate) => candidate.name === name);
   if (group !== undefined) return group;
-  const about = { kind: "unknown-group", subject: name } as const;
   const action = `find group ${JSON.stringify(name)}`;
   if (context.orderer.mayLackGroups?.()) {
     const text = "this node is still catching up with the cluster's configuration";
-    throw errorFrom("joining", { ...about, action: `${action} yet`, text }, {
-      retryable: true,
-      facts: { group: name },
-    });
+    throw errorFrom(
+      "joining",
+      { kind: "group-not-known-yet", subject: name, action: `${action} yet`, text },
+      {
+        retryable: true,
+        facts: { group: name },
+      },
+    );
   }
-  throw errorFrom("not-found", { ...about, action, text: "it does not exist" }, {
+  throw errorFrom("not-found", { kind: "unknown-group", subject: name, action, text: "it does not exist" }, {
     facts: { group: name, groups: groups.map((candidate) => candidate.name) },
   });
 }

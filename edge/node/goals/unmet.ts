@@ -151,7 +151,7 @@ export const erasureOutlooks: Readonly<Record<ErasureHealth["waitsFor"], string>
   "moves": "the moves of these keys have ended",
   "backups or transfers": "no backup or state transfer reads the old files",
   "checkpoints of other nodes":
-    "a majority of each of its groups has written two more checkpoints, which takes idle nodes up to 20 minutes",
+    "a majority of each group whose log it stores has written two more checkpoints, which takes idle nodes up to 20 minutes",
 };
 
 function overdueErasure(node: string, erasure: ErasureHealth | null): UnmetReason[] {

@@ -12,7 +12,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import { comparePositions, formatPosition, type Position } from "../../../core/position.ts";
 import type { GroupId } from "../../../core/ids.ts";
-import { reworded } from "../../../core/reasons.ts";
+import { reasonOf, reworded } from "../../../core/reasons.ts";
 import { hasGroup, metaId } from "../../../core/topology.ts";
 import type { CallOptions } from "../../api.ts";
 import { peerCall } from "../peers/operations.ts";
@@ -80,8 +80,9 @@ async function checkBorrowed(
   })).catch(({ errors }: AggregateError) => {
     // A group that does not respond may have it.
     const failure = errors.find((error) => error !== unknown);
-    if (!(failure instanceof CarillonError)) throw failure ?? unknown;
-    throw reworded(failure, { kind: "unchecked-position" });
+    if (!(failure instanceof CarillonError) || !failure.retryable) throw failure ?? unknown;
+    const hasOwnKind = (reasonOf(failure)?.kind ?? failure.code) !== failure.code;
+    throw hasOwnKind ? failure : reworded(failure, { kind: "unchecked-position" });
   });
 }
 

@@ -241,7 +241,7 @@ export class Errors {
     const table: Table = explanations[kind];
     const usual = table[facts.code] ?? [];
     // A node that has just started may not know a group that was added later. It cannot open a stream of that group either.
-    if (facts.code === "joining" && facts.kind === "unknown-group" && kind !== "final read") {
+    if (facts.kind === "group-not-known-yet" && kind !== "final read") {
       return [...usual, "a restart"];
     }
     if (!kind.endsWith("call")) return usual;

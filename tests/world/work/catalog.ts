@@ -203,7 +203,7 @@ export class CatalogUsers implements Users {
   /** The errors for a group that has yet to be added, or is removed. */
   #absence(group: string): Expected {
     const isLasting = this.#kit.world.plan.topology.groups.some(({ name }) => name === group);
-    return isLasting ? [] : [because("unknown-group", "being-removed")];
+    return isLasting ? [] : [because("unknown-group", "group-not-known-yet", "being-removed")];
   }
 
   #mayBeIn(name: string, group: string, createdIn: string): boolean {
