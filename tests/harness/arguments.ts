@@ -41,7 +41,9 @@ export class CommandLine {
       const taken = Object.keys(options).find((name) =>
         process.env[`npm_config_${name.replaceAll("-", "_")}`]
       );
-      if (taken !== undefined) this.complain(`npm has taken --${taken}. Put -- before the options`);
+      if (taken !== undefined) {
+        this.complain(`npm has taken an option as its own --${taken}. Put -- before the options`);
+      }
     }
     try {
       const parsed = parseArgs({

@@ -17,9 +17,11 @@ test.each([
   ["world --seed 1 --seeds 5", {}, "use --from and --seeds"],
   ["leases --seed 1 --shrink", {}, "leases has no --shrink"],
   ["world --follow a-key", {}, "--follow needs a name and one run"],
+  ["world --seed 1 --follow a --follow b", {}, "--follow is given twice"],
+  ["regions --trace", {}, "regions has no --trace"],
   ["world --plan missing.json", {}, "no such file"],
   ["world --plan plan.json --with logs", {}, "--with draws a plan"],
-  ["world", { npm_config_keep_going: "true" }, "npm has taken --keep-going"],
+  ["world", { npm_config_keep_going: "true" }, "as its own --keep-going"],
 ])("%s is a usage error with the variables %j", (args, env, message) => {
   const { status, stderr } = spawnSync(process.execPath, [cli, ...args.split(" ")], {
     env: { ...process.env, ...env },

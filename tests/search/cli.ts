@@ -12,9 +12,9 @@ import { featureNames } from "../world/features/all.ts";
 import { parsePlan } from "../world/saved_plan.ts";
 import { findings } from "./findings.ts";
 import { Report, reportMarks } from "./report.ts";
-import { writePlan } from "./report_file.ts";
+import { freeName, writePlan } from "./report_file.ts";
 import { shrinkWith } from "./shrinking.ts";
-import { commandOf, readTarget, type Target, targetFlags } from "./target.ts";
+import { commandOf, hasTrace, readTarget, type Target, targetFlags } from "./target.ts";
 import { planOf, type Task } from "./task.ts";
 import { fromSource, type Result, runTasks, tasksOf, workerScript } from "./workers.ts";
 
@@ -68,6 +68,10 @@ for (const flag of ["plan", "follow", "shrink"]) {
   const isGiven = commandLine.has(flag) || commandLine.text(flag) !== null;
   if (isGiven && drawn.simulator !== "world") commandLine.complain(`${drawn.simulator} has no --${flag}`);
 }
+if (commandLine.has("trace") && !hasTrace(drawn)) commandLine.complain(`${drawn.simulator} has no --trace`);
+if (process.argv.filter((word) => /^--follow(=|$)/.test(word)).length > 1) {
+  commandLine.complain("--follow is given twice. Run the command once for each name");
+}
 const saved = readPlan();
 const target: Target = { ...drawn, ...saved && { plan: saved.file } };
 const planted = commandLine.oneOf("planted", allRules);
@@ -101,24 +105,33 @@ function readPlan(): { readonly file: string; readonly text: string; readonly se
     if ("problem" in decoded) throw new Error(decoded.problem);
     return { file, text: decoded.text, seed: parsePlan(decoded.text).seed };
   } catch (error) {
-    const advice = file.endsWith(".txt") ? ". Use the .json file beside the report" : "";
-    return commandLine.complain(`${file} is no valid plan: ${(error as Error).message}${advice}`);
+    const syntax = error instanceof SyntaxError
+      ? ". JSON allows no comments, and no comma after the last item"
+      : "";
+    const advice = file.endsWith(".txt") ? ". Use the .json file beside the report" : syntax;
+    return commandLine.complain(`the plan ${file} cannot be used: ${(error as Error).message}${advice}`);
   }
 }
 
-/** Prints each step, and saves its plan, so that Ctrl-C loses nothing. */
+/** Saves the plan after each step, so that Ctrl-C loses nothing. */
 async function shrink(command: readonly string[], { task, failure }: Result): Promise<void> {
   const pool = { command, workers: commandLine.whole("workers") ?? availableParallelism() };
-  const name = `world-${task.seed}-shrunk`;
+  const name = freeName(`world-${task.seed}-shrunk`, null);
   const file = writePlan(planOf(task), name);
+  const { simulator, withdraw } = target;
+  const shrunkTarget: Target = { simulator, ...withdraw && { withdraw }, plan: file };
   console.log(`\nShrinking seed ${task.seed} into ${file}`);
+  console.log(`After Ctrl-C, resume with: ${commandOf(shrunkTarget, ...plantedFlags, "--shrink")}`);
+  let steps = 0;
   await shrinkWith(pool, task, failure!, (plan, progress) => {
+    steps++;
     writePlan(plan, name);
     console.log(`It still fails with ${progress}.`);
   });
-  const { simulator, withdraw } = target;
+  console.log(`No ${steps > 0 ? "further " : ""}part can be removed without changing the failure.`);
+  if (steps === 0) return;
   const shrunk: Task = {
-    target: { simulator, ...withdraw && { withdraw }, plan: file },
+    target: shrunkTarget,
     seed: task.seed,
     plan: readFileSync(file, "utf8"),
     records: "all",
@@ -141,15 +154,17 @@ async function search(): Promise<number> {
     trace,
   }));
   const failed: Result[] = [];
+  let unfollowed: string | undefined;
   const finished = new Set<number>();
   const conclude = (): number => {
     let next = from;
     while (finished.has(next)) next++;
     const left = from + seeds - next;
-    // One run has its report instead.
-    if (seeds > 1) report.printCoverage();
+    // One run or one plan covers little by design.
+    const isSearch = seeds > 1 && saved === null;
+    if (isSearch) report.printCoverage();
     // After an early stop, the long list of marks would only hide the violation.
-    if (seeds > 1 && left === 0) reportMarks([report]);
+    if (isSearch && left === 0) reportMarks([report]);
     console.log(report.summary());
     if (left > 0) {
       const flags = [
@@ -164,6 +179,9 @@ async function search(): Promise<number> {
   for (const signal of ["SIGINT", "SIGTERM"] as const) process.on(signal, () => exit(conclude()));
   if (seed === null) console.log(`seeds ${from} to ${from + seeds - 1}`);
   await runTasks({ command, workers }, tasks, (result) => {
+    const { followed = [] } = result;
+    if ("problem" in followed) unfollowed = followed.problem;
+    else if (followed.length > 0) console.log(followed.join("\n"));
     report.add(result);
     finished.add(result.task.seed);
     if (result.failure !== null) failed.push(result);
@@ -171,6 +189,11 @@ async function search(): Promise<number> {
     if (seeds === 1 && result.digest !== undefined) console.log(`digest: ${result.digest}`);
     return report.failedSeeds.length === 0 || commandLine.has("keep-going");
   });
-  for (const result of commandLine.has("shrink") ? failed : []) await shrink(command, result);
-  return conclude();
+  if (commandLine.has("shrink")) {
+    if (failed.length === 0) console.log("Nothing has failed, so there is nothing to shrink.");
+    for (const result of failed) await shrink(command, result);
+  }
+  const code = conclude();
+  if (unfollowed !== undefined) console.error(unfollowed);
+  return unfollowed === undefined ? code : 2;
 }

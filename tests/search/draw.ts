@@ -1,6 +1,5 @@
 /** Decides which recorded seeds count towards a quota, and which seeds have to run. */
-import { isUnfinished } from "./record.ts";
-import type { Result } from "./workers.ts";
+import { isUnfinished, type Result } from "./workers.ts";
 
 export interface Wanted {
   readonly from: number;

@@ -79,9 +79,11 @@ export function findingOf(result: Omit<Result, "cpuMs">, open: readonly Finding[
 /** What the finding needs, and the run lacks. */
 export function mismatches(
   { task, failure, counts }: Omit<Result, "cpuMs">,
-  { oracle, message, counted, seen: { target: { simulator } } }: SeedEvidence,
+  { cause, oracle, message, counted, seen: { target: { simulator } } }: SeedEvidence,
 ): string[] {
   return [
+    // Bun does not check types.
+    ...cause ? [] : ["its `cause`"],
     ...simulator === task.target.simulator ? [] : [`the simulator ${simulator}`],
     ...oracle === failure?.check ? [] : [`the oracle "${oracle}"`],
     ...failure !== null && failure.message.search(message) >= 0 ? [] : [`a message that matches ${message}`],

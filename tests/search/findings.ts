@@ -313,7 +313,7 @@ const cluster: readonly Finding[] = [{
 }, {
   name: "deno-outgrows-small-limit",
   summary:
-    "On Deno with a limit of 256 MiB, 300 stalled watchers of 900 kB values take the node to 215 to 250 MiB, and got it killed in 2 of 24 runs. Deno uses more memory when idle than the other runtimes, and its server's buffers can fill between two polls of the memory guard. Reproduced; the cause is unconfirmed.",
+    "On Deno with a limit of 256 MiB, 300 stalled watchers of 900 kB values take the node to 215 to 250 MiB, and got it killed in 2 of 24 runs. Deno uses more memory when idle than the other runtimes, and its server's buffers can fill between two polls of the memory guard. Reproduced, but the share of each is not measured.",
   harm: "transient",
   evidence: { kind: "code", file: "edge/runtime/deno.ts", quote: "streamBufferBytes: 256 << 10" },
 }, {

@@ -8,10 +8,16 @@ import { excuses } from "./excuses.ts";
 import { countExcuses, type Excuse, excused, excuseNames } from "./excusing.ts";
 import { blocksRelease, type Evidence, type Finding, harms, type SeedEvidence } from "./finding.ts";
 import { findings } from "./findings.ts";
+import { declaredMarks } from "./marks.ts";
 import { unwrapped } from "../harness/markdown.ts";
+import { featureNames } from "../world/features/all.ts";
 
 const root = join(import.meta.dir, "../..");
 const read = (path: string): string => readFileSync(join(root, path), "utf8");
+const knownCounts = [
+  ...featureNames.map((name) => `features: ${name}`),
+  ...declaredMarks().map((name) => `marks: ${name}`),
+];
 const simulators = [...new Bun.Glob("tests/{world,sim,regions}/**/*.ts").scanSync(root)]
   .filter((path) => !path.endsWith(".test.ts")).map(read).join("\n");
 
@@ -74,8 +80,13 @@ test.each<[string, object, string]>([
     { ...traced, cause: { file: "tests/world/world.ts", quote: "class World" } },
     "mend the oracle",
   ],
+  ["It fails.", { ...traced, counted: ["feature: logs"] }, "that does not exist"],
   ["It fails.", traced, "does not expect this failure"],
   ["The cause is not traced.", place, "must give the cause"],
+  ["It hasn't been traced.", place, "must give the cause"],
+  ["The cause was not found.", place, "must give the cause"],
+  ["Seen once in `world`, with 900382813.", place, "mentions a seed"],
+  ["It fails.", { kind: "code", file: "tests/world/world.ts", quote: "class World" }, "only the symptom"],
   ["It may be the node or the oracle. Its cause is unknown.", place, "must give the cause"],
   ["`npm run world -- --seed 7` shows it.", place, "mentions a seed"],
 ])("the list takes no seed without a cause (%#)", (summary, evidence, problem) => {
@@ -143,12 +154,14 @@ test.each([["transient", 0], ["lost data", 1]])(
 
 function problemsIn({ name, summary, evidence }: Finding): string[] {
   const untraced =
-    /\b(not|n't|never|yet to be) (been |yet )*traced|untraced|cause (is |remains )?(unknown|not known|unclear)|unknown cause/i;
+    /traced|\bcause\b[^.]*\b(unknown|unclear|unconfirmed|not (yet )?(known|found))|unknown cause/i;
   const problems = {
     "its summary must give the cause. Trace it first: see CONTRIBUTING.md": untraced.test(summary),
     // That would bring in a seed past the rules for its evidence.
     "its summary mentions a seed, so it needs the evidence of a seed or a test": evidence.kind === "code" &&
-      /\bseeds?\b/i.test(summary),
+      /\bseeds?\b|\b\d{8,}\b/i.test(summary),
+    "its place is in a simulator, which shows only the symptom": evidence.kind === "code" &&
+      /^tests\/(world|sim|regions)\//.test(evidence.file),
     ...problemsOf(name, evidence),
   };
   return Object.entries(problems).flatMap(([problem, holds]) => holds ? [`${name}: ${problem}`] : []);
@@ -165,6 +178,9 @@ function problemsOf(name: string, evidence: Evidence): Record<string, boolean> {
       ...problemsOf(name, { kind: "test", file: test }),
       "its cause is in a test, so mend the oracle instead of listing it": cause.file.startsWith("tests/"),
       "it names no count that its defect needs": counted.length === 0,
+      "it counts a feature or a mark that does not exist": counted.some((count) =>
+        /^(feature|mark)/.test(count) && !knownCounts.includes(count)
+      ),
       "commit first, and replay the seed": !/^[0-9a-f]{8,}$/.test(seen.commit),
       "its pattern does not match seen.message": seen.message.search(message) < 0,
       "its pattern must quote at least three words": (message.source.match(/[a-z]{2,}/gi) ?? []).length < 3 ||

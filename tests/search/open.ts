@@ -24,6 +24,10 @@ if (commandLine.has("help")) {
 for (const { name, harm } of findings.filter(({ harm }) => !(harm in harms))) {
   commandLine.complain(`${name} has the harm "${harm}". Use one of: ${Object.keys(harms).join(", ")}`);
 }
+for (const { name, evidence } of findings) {
+  if (evidence.kind !== "seed" || evidence.cause && evidence.test) continue;
+  commandLine.complain(`${name} has a seed, so it needs a \`cause\` and a \`test\`: see CONTRIBUTING.md`);
+}
 // The worst come last, where a terminal or the end of a log shows them.
 for (const [harm, blocks] of Object.entries(harms).reverse()) {
   const group = findings.filter((finding) => finding.harm === harm);

@@ -3,7 +3,7 @@ import { appendFileSync, mkdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { keepNewest } from "../harness/cache.ts";
 import type { Simulator } from "./target.ts";
-import type { Result } from "./workers.ts";
+import { isUnfinished, type Result } from "./workers.ts";
 
 /** That of a release has about 20 MB. */
 export const recordsMax = 10;
@@ -32,11 +32,6 @@ export class SeedRecord {
       .filter(({ task }) => task.target.simulator === simulator).sort((a, b) => rank(a) - rank(b));
     return [...new Map(results.map((result) => [result.task.seed, result])).values()];
   }
-}
-
-/** The machine may be the cause, for example by running out of memory, so such a seed must run again. */
-export function isUnfinished({ failure }: Result): boolean {
-  return failure?.check === "crash" || failure?.check === "hang";
 }
 
 function parseLine(line: string): Result[] {

@@ -1,14 +1,14 @@
 /** Adds up the results of a search, and prints what it has found and covered. */
 import { basename } from "node:path";
+import { parsePlan } from "../world/saved_plan.ts";
 import { excuseNames } from "./excusing.ts";
 import { type Finding, findingOf, mismatches } from "./finding.ts";
 import { declaredMarks, scenarioMarks } from "./marks.ts";
-import { isUnfinished } from "./record.ts";
-import { writePlan, writeReport } from "./report_file.ts";
+import { freeName, writePlan, writeReport } from "./report_file.ts";
 import { keepCopy } from "./source.ts";
-import { commandOf } from "./target.ts";
+import { commandOf, hasTrace } from "./target.ts";
 import { planOf } from "./task.ts";
-import type { Result } from "./workers.ts";
+import { isUnfinished, type Result } from "./workers.ts";
 
 const progressEveryMs = 30_000;
 
@@ -73,14 +73,15 @@ export class Report {
   /** Writes the report of a recorded run, and the plan of a run of `world`. */
   save(result: Result): void {
     const { task, task: { target, seed }, sections } = result;
+    const plan = target.simulator === "world" ? planOf(task) : null;
     const stem = target.plan === undefined ? target.simulator : basename(target.plan, ".json");
-    const name = stem.includes(String(seed)) ? stem : `${stem}-${seed}`;
+    const isSaved = task.plan !== undefined && parsePlan(task.plan).seed === seed;
+    const name = isSaved ? stem : freeName(`${stem}-${seed}`, plan);
     const replay = commandOf(target, ...this.#replayFlags, `--seed ${seed}`);
-    if (sections !== undefined) console.log(`report: ${writeReport(result, name, replay)}`);
-    // A plan that was read from a file may have the same name, and must not be replaced.
-    if (target.simulator === "world" && target.plan === undefined) {
-      console.log(`plan: ${writePlan(planOf(task), name)}`);
-    }
+    // The check of a fix must not replace the report of the failure.
+    const reportName = result.failure === null ? `${name}-passed` : name;
+    if (sections !== undefined) console.log(`report: ${writeReport(result, reportName, replay)}`);
+    if (plan !== null && !isSaved) console.log(`plan: ${writePlan(plan, name)}`);
   }
 
   #reportFailure(result: Result): void {
@@ -92,7 +93,7 @@ export class Report {
     if (check === "exception" || check === "assertion") console.log(stack);
     if (result.sections !== undefined || isUnfinished(result)) this.save(result);
     const replay = commandOf(target, ...this.#replayFlags, `--seed ${seed}`);
-    console.log(`replay: ${replay}${isUnfinished(result) ? " --trace" : ""}`);
+    console.log(`replay: ${replay}${isUnfinished(result) && hasTrace(target) ? " --trace" : ""}`);
     const open = findingOf(result, this.#findings)?.name;
     for (const { name, evidence } of open === undefined ? this.#findings : []) {
       if (evidence.kind !== "seed") continue;

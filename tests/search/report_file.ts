@@ -1,5 +1,5 @@
 /** Writes the report of one run, and its plan. */
-import { mkdirSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { Plan } from "../world/plan.ts";
 import type { Section } from "../world/report/sections.ts";
@@ -36,6 +36,15 @@ export function writeReport(result: Result, name: string, replay: string): strin
     return entry;
   });
   return write(`${name}.txt`, [...contents, "", ...bodies].join("\n"));
+}
+
+/** The same seed draws another plan after a change of the code or the flags, which must not replace the saved one. */
+export function freeName(stem: string, plan: Plan | null): string {
+  for (let turn = 1;; turn++) {
+    const name = turn === 1 ? stem : `${stem}.${turn}`;
+    const file = join(folder, `${name}.json`);
+    if (!existsSync(file) || plan !== null && readFileSync(file, "utf8") === formatPlan(plan)) return name;
+  }
 }
 
 export function writePlan(plan: Plan, name: string): string {

@@ -42,6 +42,12 @@ test.each([
   expect(recorded).toEqual(await runTask(task));
 });
 
+test("a report shows how the configuration changes", async () => {
+  const target = { simulator: "world", only: ["groups", "key-moves"], seconds: 1 } as const;
+  const { sections } = await runTask({ target, seed: 1, records: "all" });
+  expect(sections![0]![1].join("\n")).toMatch(/adopts configuration [1-9]\d*\n(.*\n)* +openMoves: /);
+});
+
 test("a saved plan gives the run of its seed, and --follow shows a key at every node", () => {
   const first = world("--only", "one-region,write-once", "--seconds", "1", "--seed", "110001");
   const { stdout } = world("--plan", first.files[1]!, "--follow", "a-once-3");
@@ -56,6 +62,13 @@ test("a saved plan gives the run of its seed, and --follow shows a key at every 
     }
   }
   expect(stdout).not.toContain('"a-once-30"');
+});
+
+test("another plan of the same seed does not replace the saved one", () => {
+  const planOf = (layout: string) => world("--only", layout, "--seconds", "0", "--seed", "110003").files[1];
+  const first = planOf("single-node");
+  expect(planOf("one-region")).not.toBe(first);
+  expect(planOf("single-node")).toBe(first);
 });
 
 test("a failure gets a report, and is shrunk to what it needs", () => {

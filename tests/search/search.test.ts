@@ -87,6 +87,23 @@ slow.test.each([
   expect(conclude(verdict)).toBe(failed.length);
 });
 
+slow.test.each([
+  ["result.sections = [['All events', []]]", ["All events"]],
+  ["process.exit(1)", ["The run is not deterministic"]],
+])(
+  "a failure runs again for its report, and stays the result if that run does `%s`",
+  async (again, titles) => {
+    const results: unknown[] = [];
+    const task = { target: { simulator: "world" }, seed: 1, records: "failures" } as const;
+    await runTasks(
+      scripted(`${lostWrite}; if (task.records === "all") ${again}`),
+      [task],
+      ({ failure, sections }) => results.push([failure?.check, sections?.map(([title]) => title)]) > 0,
+    );
+    expect(results).toEqual([["durable", titles]]);
+  },
+);
+
 test("seeds that hang fail, and a search that stops has run a prefix of its seeds", async () => {
   const taken: string[] = [];
   await runTasks({ ...scripted("return"), timeoutMs: 10 }, tasksOf({ simulator: "sim" }, 1, 9), (result) => {

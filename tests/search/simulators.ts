@@ -23,31 +23,18 @@ const runners: Readonly<Record<Simulator, (task: Task) => Outcome | Promise<Outc
   bank: (task) => traced(task, (trace) => runBankSeed(task.seed, trace)),
 };
 
-/** Runs one seed. Only one may run at a time in a process. */
+/** Runs one seed, and counts its `marks` and `excuses` under those topics. Only one may run at a time in a process. */
 export async function runTask(task: Task): Promise<Outcome> {
-  const outcome = await runCounted(task);
-  if (outcome.failure === null || task.records !== "failures") return outcome;
-  const { sections = [], digest, failure } = await runCounted({ ...task, records: "all" });
-  if (digest === outcome.digest && failure?.message === outcome.failure.message) {
-    return { ...outcome, sections };
-  }
-  const warning = `The following is from a second run, which differs: ${
-    failure?.message ?? "it has no violation"
-  }`;
-  return { ...outcome, sections: [["The run is not deterministic", [warning]], ...sections] };
-}
-
-/** Counts the run's `marks` and `excuses` under those topics. */
-async function runCounted(task: Task): Promise<Outcome> {
   const marks = new Map<string, number>();
   const stop = onMark((name) => marks.set(name, (marks.get(name) ?? 0) + 1));
   const excuses = countExcuses(task.target.withdraw);
   try {
-    const { failure, digest, counts: own, sections } = await runners[task.target.simulator](task);
+    const { failure, digest, counts: own, sections, followed } = await runners[task.target.simulator](task);
     const counts = { ...own, ...underTopic("marks", marks), ...underTopic("excuses", excuses) };
     return {
       failure,
       ...digest && { digest },
+      ...followed && { followed },
       counts,
       ...task.records === "all" && { sections: sections ?? [] },
     };
@@ -64,7 +51,6 @@ async function runWorld(task: Task): Promise<Outcome> {
     recorders.push(new Recorder(world, task.trace ? console.log : null));
     return recorders.at(-1)!;
   });
-  if (task.follow !== undefined) console.log(follow(recorders, task.follow).join("\n"));
   // A restore has a second cluster.
   const shown = failure
     ? recorders.at(-1)
@@ -73,6 +59,7 @@ async function runWorld(task: Task): Promise<Outcome> {
     failure,
     digest,
     counts: { ...counts, ...underTopic("runtime faults", Object.entries(takeStrikes())) },
+    ...task.follow !== undefined && { followed: follow(recorders, task.follow) },
     ...shown && { sections: sectionsOf(shown, failure?.message ?? "") },
   };
 }

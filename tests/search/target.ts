@@ -79,6 +79,10 @@ export function readTarget(commandLine: CommandLine): Target {
   return target;
 }
 
+export function hasTrace({ simulator }: Target): boolean {
+  return simulator !== "regions" && simulator !== "leases";
+}
+
 /** The command that runs the target, with these further arguments. */
 export function commandOf({ simulator, ...options }: Target, ...more: readonly string[]): string {
   const flags = Object.entries(options).map(([flag, value]) =>

@@ -14,7 +14,7 @@ export interface Task {
   readonly records?: "all" | "failures";
   /** Prints the events of a recorded run as they happen. */
   readonly trace?: boolean;
-  /** Prints the life of this key, log or call after a recorded run. */
+  /** The key, log or call whose life a recorded run returns. */
   readonly follow?: string;
 }
 
@@ -25,6 +25,8 @@ export interface Outcome {
   readonly digest?: string;
   /** What the run has covered. A name `TOPIC: WHAT` has a topic. */
   readonly counts: Readonly<Record<string, number>>;
+  /** The lines for `follow`, or why there are none. */
+  readonly followed?: readonly string[] | { readonly problem: string };
   /** Present if the run was recorded. */
   readonly sections?: readonly Section[];
 }

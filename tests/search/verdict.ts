@@ -5,7 +5,7 @@ import type { Finding } from "./finding.ts";
 import type { SeedRecord } from "./record.ts";
 import { Report, reportMarks, reportUnneeded } from "./report.ts";
 import { keepCopy } from "./source.ts";
-import { commandOf, type Simulator } from "./target.ts";
+import { commandOf, hasTrace, type Simulator } from "./target.ts";
 import type { Task } from "./task.ts";
 import { type Pool, type Result, runTasks } from "./workers.ts";
 
@@ -114,7 +114,11 @@ async function differences(pool: Pool, earlier: readonly Result[]): Promise<stri
     const { target, seed } = result.task;
     if (!isDeepStrictEqual(essence(result), expected.get(seed))) {
       keepCopy();
-      problems.push(`compare with and without --compiled: ${commandOf(target, `--seed ${seed} --trace`)}`);
+      problems.push(
+        `compare with and without --compiled: ${
+          commandOf(target, `--seed ${seed}${hasTrace(target) ? " --trace" : ""}`)
+        }`,
+      );
     }
     return true;
   });

@@ -44,10 +44,29 @@ export async function runTasks(
   const lane = async (): Promise<void> => {
     await using worker = new Worker(pool);
     for (let next = waiting.next(); !next.done && !isStopped; next = waiting.next()) {
-      if (!take(await worker.run(next.value))) isStopped = true;
+      if (!take(await runExplained(worker, next.value))) isStopped = true;
     }
   };
   await Promise.all(Array.from({ length: pool.workers }, lane));
+}
+
+/** The recorded run has a new process, and nothing that happens to it changes the result. */
+async function runExplained(worker: Worker, task: Task): Promise<Result> {
+  const result = await worker.run(task);
+  if (result.failure === null || task.records !== "failures" || isUnfinished(result)) return result;
+  const { sections, digest, failure } = await worker.run({ ...task, records: "all" });
+  if (digest === result.digest && failure?.message === result.failure.message) {
+    return { ...result, ...sections && { sections } };
+  }
+  const difference = `The recorded run differs from the one that has failed: ${
+    failure?.message ?? "it has no violation"
+  }`;
+  return { ...result, sections: [["The run is not deterministic", [difference]], ...sections ?? []] };
+}
+
+/** The machine may be the cause, for example by running out of memory, so such a seed must run again. */
+export function isUnfinished({ failure }: Result): boolean {
+  return failure?.check === "crash" || failure?.check === "hang";
 }
 
 class Worker {
@@ -88,8 +107,8 @@ class Worker {
         else fail("hang", `no result after ${timeoutMs / 1_000} s`);
       };
       let timer = setTimeout(onTimeout, timeoutMs);
-      // The output may wait for a pager.
-      if (task.trace || task.follow !== undefined) clearTimeout(timer);
+      // A trace may wait for a pager.
+      if (task.trace) clearTimeout(timer);
       child.on("exit", onExit).on("message", finish).send(task);
     });
   }

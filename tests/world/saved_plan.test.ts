@@ -50,6 +50,9 @@ test.each<[Edit, string]>([
   ],
   [(plan) => plan.faults = [{ at: 1, kind: "failed-sync", target: "n1" }], "must be 0 or one of 1, 2, 3"],
   [(plan) => plan.orders[0].kind = "move-key", 'did you mean "move-keys"?'],
+  [(plan) => plan.durability = "asnc", '"durability" must be one of sync, async, memory'],
+  [(plan) => plan.faults[0].how = "powr", '"how" must be one of power, kill, stop'],
+  [(plan) => plan.faults[0].downMs = -5, '"downMs" of fault 1 must not be negative'],
   [(plan) => delete plan.topology, 'it has no "topology"'],
 ])("a mistake in a plan is named (%#)", (edit, message) => {
   expect(() => parsePlan(edited(edit))).toThrow(message);

@@ -62,6 +62,16 @@ const orderFields: Needs<Order> = {
   "shuttle": ["from", "to", "groups"],
 };
 
+/** The fields that take one of a few words. */
+const words: Readonly<Record<string, readonly string[]>> = {
+  "durability": ["sync", "async", "memory"] satisfies Plan["durability"][],
+  "link": ["h2", "udp", "auto"] satisfies Plan["link"][],
+  "sealing": ["real", "cheap"] satisfies Plan["sealing"][],
+  "permanentFault": ["none", "dead", "cut"] satisfies Plan["permanentFault"][],
+  "fronts.token": ["none", "root", "scoped"] satisfies Plan["fronts"]["token"][],
+  "how": ["power", "kill", "stop"],
+};
+
 /** A plain plan has none of these. */
 const optional = [
   ...["founding", "visitors", "membership", "death", "edit", "sharding", "upgradedAt", "loss", "wipe"],
@@ -107,6 +117,7 @@ function merged(usual: object, given: Fields, above: string): Fields {
     checkName(path, [...Object.keys(usual).map((one) => above + one), ...optional], "field");
     const plain = (usual as Fields)[name];
     check(typeOf(value) === typeOf(plain), `"${path}" must be ${typeOf(plain)}, but is ${typeOf(value)}`);
+    checkWord(path, value);
     const isNested = typeOf(plain) === "an object" && !opaque.includes(path);
     return [name, isNested ? merged(plain as object, value as Fields, `${path}.`) : value];
   });
@@ -126,6 +137,12 @@ function checkStep(
     check(name in step, `${what} has no "${name}"`);
     const isNumber = [step[name]].flat().every((one) => typeof one === "number");
     check(isNumber || !/^at$|Ms$/.test(name), `"${name}" of ${what} must be a number of milliseconds`);
+    // Only a clock can go back.
+    check(
+      name === "byMs" || name === "target" || !(step[name] as number < 0) || !/^at$|Ms$/.test(name),
+      `"${name}" of ${what} must not be negative`,
+    );
+    checkWord(name, step[name]);
   }
   const { target = 0, fault } = step;
   check(
@@ -133,6 +150,11 @@ function checkStep(
     `"target" of ${what} must be 0 or one of ${nodes.join(", ")}`,
   );
   if (fault !== undefined) checkStep(fault, what, kinds, nodes, []);
+}
+
+function checkWord(path: string, value: unknown): void {
+  const known = words[path];
+  check(known?.includes(value as string) ?? true, `"${path}" must be one of ${known?.join(", ")}`);
 }
 
 function checkName(name: unknown, known: readonly string[], what: string): void {

@@ -30,6 +30,11 @@ const dimensions: Readonly<Record<string, (plan: Plan) => Dimension<unknown>>> =
   faults: (plan) => ({ parts: plan.faults, keep: (faults: Plan["faults"]) => ({ ...plan, faults }) }),
   orders: (plan) => ({ parts: plan.orders, keep: (orders: Plan["orders"]) => ({ ...plan, orders }) }),
   settings,
+  // Each stands for a doubling of the clients' calls.
+  "doublings of the load": (plan) => ({
+    parts: [1, 2, 3],
+    keep: ({ length }) => ({ ...plan, work: { ...plan.work, turns: plan.work.turns / 2 ** (3 - length) } }),
+  }),
 };
 
 /** `onSmaller` gets each plan that is kept, so that an interrupted run has a result. */

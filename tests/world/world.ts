@@ -215,11 +215,7 @@ export class World {
     this.isHealed = true;
     this.faults.heal();
     this.#buggify.heal();
-    this.say(() =>
-      `${
-        this.faults.broken.size === 0 ? "nobody" : [...this.faults.broken].map((node) => `n${node}`).join(" ")
-      } stays ${this.plan.permanentFault}`
-    );
+    for (const node of this.faults.broken) this.say(() => `n${node} stays ${this.plan.permanentFault}`);
     await this.#until(queue.now + afterMs);
     if (this.plan.sharding !== undefined) {
       await this.#complete(

@@ -85,7 +85,10 @@ export class Commands {
         pending.delete(request);
         add(request, `after ${(this.#timeline.now - request.beganAt).toFixed(1)} ms ${how}`);
       };
-      answer.then((value) => end(`gets ${show(value)}`), (error) => end(`fails with ${showError(error)}`));
+      answer.then(
+        (value) => end(value === undefined ? "succeeds" : `gets ${show(value)}`),
+        (error) => end(`fails with ${showError(error)}`),
+      );
       return answer;
     };
     requests.enterPhase = (number, phase) => {

@@ -26,12 +26,13 @@ export function inContext(life: readonly Event[], all: readonly Event[]): Event[
 
 /** The calls, keys, logs, positions and values that a failure's message names. */
 export function subjectsIn(message: string, { calls }: Recorder): string[] {
-  const named = calls.all.filter(({ client, calledAt }) =>
-    message.includes(client.name) &&
-    Array.from(message.matchAll(/(?:from |\()(\d+(?:\.\d+)?) to \d/g)).some(([, ms]) =>
-      Math.abs(+ms! - calledAt) < 1
-    )
+  const times = Array.from(
+    message.matchAll(/(?:from |\()(\d+(?:\.\d+)?)(?: ms| to \d|–)/g),
+    ([, ms]) => Number(ms),
   );
+  const begun = calls.all.filter(({ calledAt }) => times.some((ms) => Math.abs(ms - calledAt) < 1));
+  const ofClient = begun.filter(({ client }) => message.includes(client.name));
+  const named = (ofClient.length > 0 ? ofClient : begun).slice(0, 2);
   const known = new Set(calls.all.flatMap(({ subjects }) => subjects));
   const words = message.match(/[\w#~+/-]+/g) ?? [];
   const data = words.filter((word) => known.has(word) || /^[0-9a-f]{20}$|#\d+#|^[a-z]-\S*\w$/.test(word));

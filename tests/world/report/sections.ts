@@ -31,16 +31,21 @@ export function sectionsOf(recorder: Recorder, message: string): Section[] {
       `Nodes at ${timeline.now.toFixed(2)} ms`,
       [...world.machines.values()].flatMap((machine) => states.describe(machine)),
     ],
-    ...lives.map(([subject, life]): Section => [`Life of ${subject}`, lastOf(lines(life), lifeLinesMax)]),
-    ["Failed, slow and pending calls", lastOf(notable.map(describeCall), callsMax)],
+    ...lives.map((
+      [subject, life],
+    ): Section => [`Life of ${subject}`, lastOf(lines(life), lifeLinesMax, `--follow ${subject}`)]),
+    ["Failed, slow and pending calls", lastOf(notable.map(describeCall), callsMax, "All events")],
     ["Marks", marksOf(timeline)],
     ["Last events", lines(events.slice(-lastEventsMax))],
     ["All events", lines(events)],
   ];
 }
 
-/** What `--follow` prints. */
-export function follow(recorders: readonly Recorder[], subject: string): string[] {
+/** What `--follow` prints, or why it cannot. */
+export function follow(
+  recorders: readonly Recorder[],
+  subject: string,
+): string[] | { readonly problem: string } {
   const lines = recorders.flatMap((recorder) => {
     const { timeline } = recorder;
     const life = lifeOf(recorder, subject);
@@ -50,7 +55,7 @@ export function follow(recorders: readonly Recorder[], subject: string): string[
   const known = [...new Set(recorders.flatMap(({ calls }) => calls.all.flatMap(({ subjects }) => subjects)))];
   const advice = didYouMean(subject, known) ||
     `. Name a call such as call-1, or a key or log such as ${known[0]}`;
-  return [`Cannot follow ${JSON.stringify(subject)}: no event of this run names it${advice}`];
+  return { problem: `Cannot follow ${JSON.stringify(subject)}: no event of this run names it${advice}` };
 }
 
 function overviewOf(events: readonly Event[]): Event[] {
@@ -70,9 +75,7 @@ function marksOf(timeline: Timeline): string[] {
       `n${node ?? "?"}${group === undefined ? "" : ` ${timeline.nameOf(group)}`}`
     );
     const [first, last] = [all[0]!.at.toFixed(2), all.at(-1)!.at.toFixed(2)];
-    return `${name}: ${all.length} times from ${first} to ${last}, at ${
-      [...new Set(places)].sort().join(", ")
-    }`;
+    return `${name}: ${all.length} from ${first} to ${last}, at ${[...new Set(places)].sort().join(", ")}`;
   });
 }
 
@@ -81,8 +84,8 @@ function describeCall({ name, client, text, calledAt, endedAt, error }: Call): s
   return `${calledAt.toFixed(2).padStart(9)} ${name} by ${client.name} ${client.where}: ${text}: ${end}`;
 }
 
-function lastOf(lines: readonly string[], count: number): readonly string[] {
+function lastOf(lines: readonly string[], count: number, rest: string): readonly string[] {
   return lines.length <= count
     ? lines
-    : [`(${lines.length - count} earlier lines are omitted)`, ...lines.slice(-count)];
+    : [`(${lines.length - count} earlier lines are omitted: see ${rest})`, ...lines.slice(-count)];
 }

@@ -16,7 +16,7 @@ export class States {
   readonly #commands: Commands;
   /** The last description of each part of a node. */
   readonly #last = new Map<string, string>();
-  readonly #topologies = new WeakMap<Incarnation, Topology>();
+  readonly #versions = new WeakMap<Incarnation, unknown>();
   /** The configurations that have been printed in full. */
   readonly #configurations = new Set<string>();
   /** Their parts. */
@@ -98,8 +98,8 @@ export class States {
   /** The first node that adopts a configuration prints the parts that have changed. */
   #pollConfiguration(incarnation: Incarnation): void {
     const topology = topologyOf(incarnation);
-    if (topology === this.#topologies.get(incarnation)) return;
-    this.#topologies.set(incarnation, topology);
+    if (versionOf(topology) === this.#versions.get(incarnation)) return;
+    this.#versions.set(incarnation, versionOf(topology));
     for (const { id, name } of allGroups(topology)) this.#timeline.name(id, name);
     const parts = partsOf(topology);
     const isNew = !this.#configurations.has(parts.join());
@@ -117,7 +117,9 @@ function partsOf(topology: Topology): string[] {
     readonly version?: unknown;
   };
   return [
-    `nodes: ${nodes.map(({ name, region }) => region ? `${name} in ${region}` : name).join(", ")}`,
+    ...nodes.map(({ name, ...node }) =>
+      `${name}: ${show({ ...node, id: undefined, link: undefined, http: undefined })}`
+    ),
     ...allGroups(topology).map(specOf),
     ...Object.entries(rest).filter(([, value]) => typeof value === "object").map(([name, value]) =>
       `${name}: ${show(value)}`
