@@ -66,6 +66,11 @@ export function hasNothingLeft({ kind, outcome, next }: Facts): boolean {
   return kind === "nothing-lost" || kind === "reachable" && outcome === "none" && next !== undefined;
 }
 
+/** A node refuses the last step of a recovery, which an earlier request may have applied. */
+export function isRefusedRepetition({ code, outcome, details }: Facts): boolean {
+  return code === "bad-request" && outcome === "unknown" && details["after"] === "finish";
+}
+
 /** Further nodes have lost their data, which they may have reported only during the recovery. */
 export function findsMoreLosses(facts: Facts): boolean {
   return facts.details["isEmptied"] === true ||
@@ -122,7 +127,8 @@ export class Operator {
 
   /** What `carillon recover --json` proposes. */
   async advice(node: NodeId): Promise<Proposal> {
-    return JSON.parse(await this.#run(node, "recover", { json: true }, recover, exits.precondition)).proposal;
+    const printed = await this.#run(node, "recover", { json: true }, recover, exits.precondition);
+    return JSON.parse(printed).proposal ?? { lose: [], giveUp: [] };
   }
 
   recover(node: NodeId, flags: Flags): Promise<string> {

@@ -27,6 +27,7 @@ import {
   findsMoreLosses,
   type Flags,
   hasNothingLeft,
+  isRefusedRepetition,
   needsRepair,
   pollMs,
   type Proposal,
@@ -468,9 +469,7 @@ export class Wipes {
   /** Repeats a recovery that fails, or runs the command that its error names, until nothing is left to do. */
   async #insist(flags: Flags): Promise<void> {
     // The repetition of a step whose response was lost finds the wiped nodes healthy again.
-    const interrupted = this.#plan.interruptMs === undefined
-      ? []
-      : [({ code, outcome }: Facts) => code === "bad-request" && outcome === "unknown"];
+    const interrupted = this.#plan.interruptMs === undefined ? [] : [isRefusedRepetition];
     const { operator, coverage } = this.#world;
     await operator.until(
       "the recovery",

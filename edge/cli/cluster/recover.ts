@@ -43,6 +43,8 @@ import {
   showLosses,
 } from "./recover/notes.ts";
 
+type Step = "force" | "finish" | "give-up";
+
 const pollMs = 300;
 const withinMs = 60_000;
 
@@ -151,7 +153,7 @@ async function carryOut(
       throw error;
     }
     if (error.outcome === "unknown" && error.code !== "bad-request") throw error;
-    throw partlyApplied(error, "it may have been applied");
+    throw partlyApplied(error, "finish", "it may have been applied");
   });
   if (givenUp.length === 0) return result;
   await persistently(call, () => checkGivenUp(call, admin, givenUp)).catch(async (error) => {
@@ -276,7 +278,7 @@ function repair(call: Call): Promise<number> {
 /** Throws a retryable error while commands may still wait for a group that was given up. */
 async function checkGivenUp(call: Call, admin: Admin, givenUp: readonly Uncopied[]): Promise<void> {
   const afterwards = (error: unknown): never => {
-    throw error instanceof CarillonError ? partlyApplied(error, "the give-up was applied") : error;
+    throw error instanceof CarillonError ? partlyApplied(error, "give-up", "the give-up was applied") : error;
   };
   const config = await admin.config(timeoutOf(call)).catch(afterwards);
   const pending = config.pendingReasons.find(({ kind }) => kind === "giving-up")?.text;
@@ -393,14 +395,14 @@ async function regainQuorums(
         continue;
       }
       if (!hasBegun || !(error instanceof CarillonError) || error.outcome !== "none") throw error;
-      throw partlyApplied(error, "some groups were recovered");
+      throw partlyApplied(error, "force", "some groups were recovered");
     }
     await sleep(call.clock, pollMs);
   }
 }
 
 /** The error of a later step, without its claim that nothing was changed. */
-function partlyApplied(error: CarillonError, done: string): CarillonError {
+function partlyApplied(error: CarillonError, after: Step, done: string): CarillonError {
   const { code, facts } = error;
   const proposal = proposalOf(error);
   const { kind, action = "recover", text: cause } = proposal ?? partsOf(error);
@@ -409,7 +411,7 @@ function partlyApplied(error: CarillonError, done: string): CarillonError {
     action: "finish the recovery",
     text: `${done}, but then ${what} (Cannot ${action}: ${cause})`,
   };
-  const details = { outcome: "unknown", facts, cause: error } as const;
+  const details = { outcome: "unknown", facts: { ...facts, after }, cause: error } as const;
   return proposal === undefined
     ? errorFrom(code, { ...parts, kind, next: "carillon doctor" }, details)
     : proposing(

@@ -295,7 +295,8 @@ function nameOf({ groups }: ClusterDocument, id: GroupId): string {
 
 function checkRange(from: string, to: string | null): void {
   if (to !== null && isBefore(to, from, true)) {
-    refuse(`the range from ${quote(from)} to ${quote(to)} is empty`, "keys ls", { kind: "invalid-value" });
+    const about = { kind: "invalid-value", facts: { isEmptyRange: true } } as const;
+    refuse(`the range from ${quote(from)} to ${quote(to)} is empty`, "keys ls", about);
   }
 }
 

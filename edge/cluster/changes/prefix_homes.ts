@@ -197,7 +197,9 @@ function targetOf(document: ClusterDocument, name: string): GroupSpec {
   refuse(
     `${quote(name)} cannot be the home of a prefix; the choices are ${names.join(", ")}`,
     "regions ls",
-    successor === undefined ? { kind: "not-a-home" } : { kind: "leaving-target", subject: name },
+    successor === undefined
+      ? { kind: "not-a-home" }
+      : { kind: "leaving-target", subject: name, facts: { region: name } },
   );
 }
 

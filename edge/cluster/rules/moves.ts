@@ -46,7 +46,7 @@ export function checkLeavingTarget(before: ClusterDocument, after: ClusterDocume
     refuse(
       `shard ${quote(about.subject)} is being emptied, so choose another of region ${quote(policy.name)}`,
       "regions ls",
-      about,
+      { ...about, facts: { shard: about.subject } },
     );
   }
 }

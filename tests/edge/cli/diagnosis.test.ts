@@ -47,6 +47,15 @@ async function expectRow(
   const { diagnosis } = printed.error ?? printed;
   expect({ ...diagnosis, code }).toMatchObject({ kind, nodes, code: exit });
   expect(stderr).toContain(`Diagnosis: ${kind}: `);
+  if (exit === 4) {
+    // The simulated operator follows `proposal`, and a person the printed command.
+    const { lose, giveUp } = printed.proposal;
+    const command = `carillon recover --lose ${lose}${
+      giveUp.length > 0 ? ` --give-up ${giveUp}` : ""
+    } --url `;
+    const text = await cluster.carillon(1, ["recover"]);
+    expect([text.code, text.stderr]).toEqual([4, expect.stringContaining(`stored:\n  ${command}`)]);
+  }
   if (kind !== "none" && kind !== "lost-minority") {
     expect(stderr).not.toMatch(
       /so nothing is lost|nodes remove|in a few seconds|try: carillon rollout restore/,

@@ -60,8 +60,23 @@ test("a failure after the give-up says that it was applied, and how to restore",
   );
   const { stdout, stderr } = await giveUp(cluster, "sin", "monday");
   expect(stdout).toContain('"outcome":"applied"');
+  expect(stdout).toContain('"after":"give-up"');
   expect(stderr).toContain("The cluster has given up sin");
   expect(stderr).toContain("carillon backup restore monday --group sin");
+});
+
+slow.test("a refusal of the last step says that this step may have been applied", async () => {
+  await using cluster = await start();
+  const { finishRecovery } = RecoveryControl.prototype;
+  using _ = spyOn(RecoveryControl.prototype, "finishRecovery").mockImplementation(
+    async function (this: RecoveryControl, ...given) {
+      await finishRecovery.apply(this, given);
+      throw new CarillonError("bad-request", "Cannot recover: it is Friday");
+    },
+  );
+  const { stdout } = await giveUp(cluster, "sin", "monday");
+  expect(JSON.parse(stdout.trim().split("\n").at(-1)!).error)
+    .toMatchObject({ code: "bad-request", outcome: "unknown", after: "finish" });
 });
 
 slow.test("a repeated finishRecovery does not deny the first, even after a restart", async () => {

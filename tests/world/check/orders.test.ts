@@ -1,6 +1,7 @@
 /** The oracle of orders, against the product's refusals and against wrong ones. */
 import { expect, spyOn, test } from "bun:test";
 import { readFileSync } from "node:fs";
+import type { ErrorKind } from "../../../core/reason_kinds.ts";
 import { errorFrom } from "../../../core/reasons.ts";
 import type { KeyRange } from "../../../core/topology.ts";
 import type { Change } from "../../../edge/cluster/document/change.ts";
@@ -61,6 +62,29 @@ test.each<[string, Change, ClusterDocument, ClusterDocument]>([
     reason,
     undefined,
   ]);
+});
+
+test("a refusal is not judged as another of its kind", () => {
+  const closed = {
+    ...calm,
+    groups: calm.groups.map((group) => ({ ...group, closed: [], keys: [{ from: "a", to: "c" }] })),
+  };
+  const reasonOf = (kind: ErrorKind, facts = {}): string | undefined =>
+    validReason(
+      factsOfThrown(errorFrom("bad-request", { kind, subject: "g2", text: "it is Friday" }, { facts })),
+      closed,
+      { from: "c", to: "a" },
+    );
+  expect([
+    reasonOf("being-removed"),
+    reasonOf("not-empty"),
+    reasonOf("invalid-value", { isEmptyRange: true }),
+  ])
+    .toEqual(["closed group", "group with keys", "empty range"]);
+  expect(reasonOf("being-removed", { region: "g2" })).toBeUndefined();
+  expect(reasonOf("not-empty", { region: "g2" })).toBeUndefined();
+  expect(reasonOf("leaving-target")).toBeUndefined();
+  expect(reasonOf("invalid-value")).toBeUndefined();
 });
 
 test.each(

@@ -59,13 +59,20 @@ export const reasons: Readonly<Record<string, Reason>> = {
   "empty range": {
     manual: unknown,
     kinds: ["invalid-value"],
-    holds: ({ subject }) => !overlaps(subject, subject),
+    holds: ({ subject, refusal }) => "isEmptyRange" in refusal.details && !overlaps(subject, subject),
   },
   "closed group": {
     manual: closing,
-    kinds: ["being-removed", "leaving-target"],
-    holds: ({ document, group }) =>
-      group && (group.closed ?? policyOf(document, group.id)?.successor) !== undefined,
+    kinds: ["being-removed"],
+    holds: ({ document, group, refusal }) =>
+      group && lacks(refusal, "region") &&
+      (group.closed ?? policyOf(document, group.id)?.successor) !== undefined,
+  },
+  "leaving target": {
+    manual: closing,
+    kinds: ["leaving-target"],
+    holds: ({ document, group, refusal }) =>
+      group && lacks(refusal, "region", "shard") && policyOf(document, group.id)?.successor !== undefined,
   },
   "closed global data": {
     manual: closing,
@@ -79,7 +86,8 @@ export const reasons: Readonly<Record<string, Reason>> = {
   "emptied shard": {
     manual: "moves into the shard are refused",
     kinds: ["leaving-target"],
-    holds: ({ document, group }) => group && document.regions?.some(({ emptying }) => emptying === group.id),
+    holds: ({ document, group, refusal }) =>
+      group && "shard" in refusal.details && document.regions?.some(({ emptying }) => emptying === group.id),
   },
   "several shards": {
     manual: "`1`, and then `off`",
@@ -159,7 +167,7 @@ export const reasons: Readonly<Record<string, Reason>> = {
   "group with keys": {
     manual: "The command refuses one that still has keys or logs",
     kinds: ["not-empty"],
-    holds: ({ group, refusal }) => group && group.keys.length > 0 && !("logs" in refusal.details),
+    holds: ({ group, refusal }) => group && group.keys.length > 0 && lacks(refusal, "logs", "region"),
   },
   "only acceptor": {
     manual: needed,
@@ -198,6 +206,11 @@ export function validReason(refusal: Facts, document: ClusterDocument, subject: 
 
 export function isInvited({ keys }: ClusterNode): boolean {
   return keys.some((key) => key.startsWith("cj1_"));
+}
+
+/** Refusals that share a kind differ in their details. A region may have the name of a group. */
+function lacks({ details }: Facts, ...names: readonly string[]): boolean {
+  return !names.some((name) => name in details);
 }
 
 function groupIn({ groups }: ClusterDocument, name: unknown): GroupSpec | undefined {

@@ -124,7 +124,7 @@ export function removeRegion(
         other === undefined
           ? `${command} --keep-group`
           : `${command} --to ${quoted(policyOf(document, other.id)?.name ?? other.name)}`,
-        { kind: "not-empty", subject: name },
+        { kind: "not-empty", subject: name, facts: { region: name } },
       );
     }
     if (policyOf(document, target.id)?.successor !== undefined) {
@@ -390,7 +390,8 @@ function policyNamed({ regions, nodes }: ClusterDocument, name: string): RegionP
     });
   }
   if (policy.successor !== undefined) {
-    refuse(`region ${quote(name)} is being removed`, "regions ls", { kind: "being-removed", subject: name });
+    const about = { kind: "being-removed", subject: name, facts: { region: name } } as const;
+    refuse(`region ${quote(name)} is being removed`, "regions ls", about);
   }
   return policy;
 }
