@@ -67,13 +67,15 @@ export class JobHistory {
       const times = { appliedAt: world.loop.queue.now, answeredAt: Number.MAX_VALUE };
       this.#deliveries.set(name, { consumer, offset, lease, tries, ...times, isReceived: false });
     });
-    observeLeaps((leap) => {
+    observeLeaps(log, (leap) => {
       const { now } = world.loop.queue;
       const what = `a leap of ${Math.ceil((leap.to - leap.from) / 1_000)} ms`;
       // The replica may take this long to reach the leap.
       const answeredAt = now + (lastBefore(leap) - leap.from) / 1_000;
       const event = { what, calledAt: now, answeredAt, step: leapt(leap) };
-      for (const consumer of leasesMs.keys()) this.#add([consumer, null], event);
+      return () => {
+        for (const consumer of leasesMs.keys()) this.#add([consumer, null], event);
+      };
     });
   }
 
