@@ -6,6 +6,7 @@
 import type { Millis } from "../../../core/ids.ts";
 import { holdMs } from "../../../edge/storage/checkpoints/provider.ts";
 import { demand } from "../../sim/oracle/violation.ts";
+import type { World } from "../world.ts";
 
 /** What should have been erased, or reported as erased. */
 export interface Remainder {
@@ -42,4 +43,12 @@ export class ErasureDeadline {
       );
     }
   }
+}
+
+/** The names of the nodes that reclaim space. A simulated disk reports no free space, so only a refused write is a reason. */
+export function reclaiming(world: World): string[] {
+  return world.topology.nodes.filter(({ id }) =>
+    world.reachable().includes(id) && world.machines.get(id)!.disk.refusals > 0 &&
+    world.operator.at(id).components.history.isReclaiming
+  ).map(({ name }) => name);
 }

@@ -4,7 +4,8 @@ import { parseTopology } from "../../../core/topology.ts";
 import type { Checkpointing } from "../../../edge/storage/checkpoints/checkpointing.ts";
 import type { Order } from "../orders.ts";
 import { hasMovedOn } from "../work/erasures.ts";
-import { ErasureDeadline } from "./erasure_deadline.ts";
+import type { World } from "../world.ts";
+import { ErasureDeadline, reclaiming } from "./erasure_deadline.ts";
 import { Holds } from "./holds.ts";
 
 const topology = parseTopology({
@@ -47,4 +48,14 @@ test.each([
   };
   for (let second = 0; second < overdueAt; second++) poll(second);
   expect(() => poll(overdueAt)).toThrow(`${nodes.at(-1)} has a value`);
+});
+
+test("a node that reclaims space counts as delayed only if its disk has refused a write", () => {
+  const world = {
+    topology,
+    reachable: () => [1, 2, 3],
+    machines: new Map([1, 2, 3].map((id) => [id, { disk: { refusals: id === 2 ? 0 : 1 } }])),
+    operator: { at: (id: number) => ({ components: { history: { isReclaiming: id !== 3 } } }) },
+  };
+  expect(reclaiming(world as unknown as World)).toEqual(["n1"]);
 });

@@ -9,7 +9,7 @@ import { isGlobal } from "../../../edge/cluster/document/policy.ts";
 import { prefixEnd } from "../../../services/machines/keys.ts";
 import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
-import { ErasureDeadline, type Remainder } from "../check/erasure_deadline.ts";
+import { ErasureDeadline, reclaiming, type Remainder } from "../check/erasure_deadline.ts";
 import { because, type Facts, factsOf } from "../check/facts.ts";
 import { continuesInBackground } from "../check/recorded.ts";
 import { validReason } from "../check/refusals.ts";
@@ -183,12 +183,9 @@ export class Placements implements Users {
       const incomplete = await this.#erasures.incomplete();
       const left = [...incomplete, ...world.reachable().flatMap((node) => this.#leftAt(node) ?? [])];
       if (left.length === 0) return;
-      const reclaiming = world.topology.nodes.filter(({ id }) =>
-        world.reachable().includes(id) && world.operator.at(id).components.history.isReclaiming
-      ).map(({ name }) => name);
       deadline.check(queue.now, left, [
         ...world.holds.delayed(world.topology, world.reachable()),
-        ...reclaiming,
+        ...reclaiming(world),
       ]);
     }
   }
