@@ -202,7 +202,7 @@ export const excuses = {
   },
   "lost-history": {
     covers:
-      "`compacted`, `not-found` and `past-tail` for keys, logs and messages of a group that a loss has reached.",
+      "`compacted`, `not-found`, `past-tail`, `joining` on a stream, and the reasons `history-lost`, `records-evicted` and `outcome-forgotten`, after one of the call's groups may have lost writes. A call that may wait for any group counts after any loss. The oracles of retention accept `compacted` only for a group that a loss has reached.",
     page: "reference/lost-history.md",
     sentence: "The affected groups record the loss, and a reader that reaches across it gets `compacted`.",
   },

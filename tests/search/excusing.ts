@@ -28,6 +28,17 @@ export function excused(name: ExcuseName): boolean {
   return true;
 }
 
+/** For a check that a later one repeats, which would count each use again. */
+export function uncounted(check: () => void): void {
+  const counts = applied;
+  applied = new Map();
+  try {
+    check();
+  } finally {
+    applied = counts;
+  }
+}
+
 /** Begins a run without these excuses. The returned counts grow until the next call. */
 export function countExcuses(without: readonly string[] = []): ReadonlyMap<ExcuseName, number> {
   withdrawn = without;

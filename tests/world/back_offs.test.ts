@@ -5,8 +5,10 @@ import { Client } from "./client.ts";
 import { drawPlan } from "./plan.ts";
 import { World } from "./world.ts";
 
-/** Puts a key at a calm node, which refuses it twice, or orders it 2 s late. Resolves to the violation, or null. */
-async function violationOf(delay: "refusals" | "stall", parkedCommands?: number): Promise<string | null> {
+type Delay = "refusals" | "stall" | "a refusal, then a stall" | "a stall beside the refusal of another call";
+
+/** Puts a key at a calm node, which refuses it twice, or orders it late. Resolves to the violation, or null. */
+async function violationOf(delay: Delay, parkedCommands?: number): Promise<string | null> {
   const plan = drawPlan(1, { only: ["single-node"] });
   const world = new World({
     ...plan,
@@ -22,16 +24,22 @@ async function violationOf(delay: "refusals" | "stall", parkedCommands?: number)
     await loop.sleep(10_000);
     const { orderer } = machines.get(1)!.incarnation!.services!.context;
     const propose = orderer.propose.bind(orderer);
-    let refusals = 2;
+    const refusedKey = delay === "a stall beside the refusal of another call" ? "z-other" : "a-r0-0";
+    let refusals = delay === "refusals" ? 2 : delay === "stall" ? 0 : 1;
     spyOn(orderer, "propose").mockImplementation((group, bytes, refused, ...rest) => {
       const act = (): void => propose(group, bytes, refused, ...rest);
-      if (!Buffer.from(bytes).includes("a-r0-0")) act();
-      else if (delay === "stall") loop.queue.after(2_000, () => machines.get(1)!.incarnation!.now(act));
-      else if (refusals-- > 0) refused(tooMany(3));
-      else act();
+      if (Buffer.from(bytes).includes(refusedKey) && refusals-- > 0) refused(tooMany(3));
+      else if (delay === "refusals" || !Buffer.from(bytes).includes("a-r0-0")) act();
+      else loop.queue.after(delay === "stall" ? 2_000 : 3_000, () => machines.get(1)!.incarnation!.now(act));
     });
     const client = new Client(world, "a client", world.work.prng, 4_000);
-    const reply = await client.askAs(undefined, ({ kv }) => kv.put("a-r0-0", ""));
+    const asking = client.askAs(undefined, ({ kv }) => kv.put("a-r0-0", "", { timeoutMs: 8_000 }));
+    await loop.sleep(100);
+    await new Client(world, "another", world.work.prng, 4_000).askAs(
+      undefined,
+      ({ kv }) => kv.put("z-other", ""),
+    );
+    const reply = await asking;
     expect([reply.ok, reply.answeredAt - reply.calledAt >= 2_000]).toEqual([true, true]);
     await loop.sleep(1);
     isDone = true;
@@ -48,3 +56,10 @@ test("a late success is a violation if nothing explains its refusals, or if ther
   expect(await violationOf("refusals")).toContain("it has succeeded, but too late");
   expect(await violationOf("stall", 3)).toContain("it has succeeded, but too late");
 });
+
+test.each(["a refusal, then a stall", "a stall beside the refusal of another call"] as const)(
+  "a back-off explains only its own wait: %s",
+  async (delay) => {
+    expect(await violationOf(delay, 3)).toContain("it has succeeded, but too late");
+  },
+);

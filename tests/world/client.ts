@@ -203,6 +203,8 @@ export class Client {
       embeddedIn: front === "embedded" ? node : undefined,
       nodes: this.#failsOver || uses.isUnused ? fronts.addressedSince(calledAt) : [node],
       key: uses.soleKey,
+      caller: this.name,
+      idempotencyKey: uses.idempotencyKey,
     };
     errors.ended(attempt, reply.ok, !isHealed);
     const isAnswer = reply.ok || reply.error !== null && isExpected(expects ?? [], reply.error);

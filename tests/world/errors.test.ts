@@ -5,8 +5,9 @@ import type { Millis } from "../../core/ids.ts";
 import { reworded } from "../../core/reasons.ts";
 import { inProgress } from "../../services/call/idempotency/idempotency.ts";
 import { tooMany } from "../../services/machines/parking/errors.ts";
-import type { Expected, Failure } from "./check/facts.ts";
+import { type Expected, factsOf, type Failure } from "./check/facts.ts";
 import { Client } from "./client.ts";
+import { isRefusedRepetition } from "./operator.ts";
 import { drawPlan } from "./plan.ts";
 import { follow } from "./work/kit.ts";
 import { World } from "./world.ts";
@@ -96,14 +97,21 @@ test("an operator's error and an exception that a node survives are violations",
 });
 
 test("a retry may find its first attempt running after the node that forwarded it has ended", async () => {
-  const fail = (key: string, failure: Failure): Story => ({ errors, loop }) =>
-    errors.judge({ who: "a client", calledAt: loop.queue.now, key, expects: ["reset"] }, failure);
+  const fail =
+    (key: string, failure: Failure, caller = "a client", idempotencyKey = "w1"): Story =>
+    ({ errors, loop }) =>
+      errors.judge(
+        { who: caller, caller, idempotencyKey, calledAt: loop.queue.now, key, expects: ["reset"] },
+        failure,
+      );
   const reset = fail("a", { code: "reset", message: "no response" });
   const running = inProgress("put", "w1");
   const other = new CarillonError("in-progress", "Cannot do it");
 
   expect(await unexplained(reset, fail("a", running))).toBeNull();
   expect(await unexplained(reset, fail("b", running))).toBe("in-progress");
+  expect(await unexplained(reset, fail("a", running, "another client"))).toBe("in-progress");
+  expect(await unexplained(reset, fail("a", running, "a client", "w2"))).toBe("in-progress");
   expect(await unexplained(reset, fail("a", other))).toBe("in-progress");
   expect(await unexplained(reset, wait(4_500), fail("a", running))).toBe("in-progress");
 });
@@ -120,4 +128,10 @@ test("an error is judged by its reason, whatever its message says", async () => 
   expect(await unexplained(lower, fail(new CarillonError(parked.code, parked.message)))).toBe("overloaded");
   expect(await unexplained(lower, fail(reworded(parked, { kind: "checkpoint-due" })))).toBe("overloaded");
   expect(await unexplained(lower, call("compacted"))).toBe("compacted");
+});
+
+test("an interrupted recovery excuses only a refusal of its last step", () => {
+  const refusedAfter = (after: string): boolean =>
+    isRefusedRepetition(factsOf({ code: "bad-request", message: "", outcome: "unknown", facts: { after } }));
+  expect(["force", "finish", "give-up"].filter(refusedAfter)).toEqual(["finish"]);
 });

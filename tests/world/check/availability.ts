@@ -4,6 +4,7 @@
  */
 import type { GroupId, Millis, NodeId } from "../../../core/ids.ts";
 import { type GroupSpec, metaId } from "../../../core/topology.ts";
+import type { CallSettings } from "../../../edge/client/call.ts";
 import { kvOperations } from "../../../services/operations/kv.ts";
 import type { Api } from "../fronts.ts";
 import type { World } from "../world.ts";
@@ -109,10 +110,19 @@ export class Availability {
   }
 }
 
+const targets = new WeakMap<Api, Api>();
+
 /** Notes what a workload does with the interface during one call. */
 export class Uses {
   /** The key of each operation, or undefined for another use. */
   readonly #keys: (string | undefined)[] = [];
+  /** That of its last operation on keys. */
+  idempotencyKey: string | undefined;
+
+  /** Each call gets a new proxy. A workload that compares interfaces by identity must use this. */
+  static targetOf(api: Api): Api {
+    return targets.get(api) ?? api;
+  }
 
   /** A remote call that ignores the interface has a client of its own. */
   get isUnused(): boolean {
@@ -126,13 +136,15 @@ export class Uses {
   of(api: Api): Api {
     const kv = new Proxy(api.kv, {
       get: (target, name: keyof Api["kv"] & keyof typeof kvOperations) => (...args: unknown[]): unknown => {
+        const options = args.at(-1) as CallSettings | null | undefined;
+        this.idempotencyKey = options?.idempotencyKey;
         // A strict call also waits for the other groups to pass its position.
-        const isStrict = (args.at(-1) as { readonly strict?: boolean } | null | undefined)?.strict === true;
+        const isStrict = options?.strict === true;
         this.#keys.push(kvOperations[name].scope === "key" && !isStrict ? args[0] as string : undefined);
         return Reflect.apply(target[name], target, args);
       },
     });
-    return new Proxy(api, {
+    const proxy = new Proxy(api, {
       get: (target, name: keyof Api): unknown => {
         if (name === "kv") return kv;
         this.#keys.push(undefined);
@@ -140,6 +152,8 @@ export class Uses {
         return typeof member === "function" ? member.bind(target) : member;
       },
     });
+    targets.set(proxy, api);
+    return proxy;
   }
 }
 

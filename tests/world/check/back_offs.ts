@@ -6,37 +6,50 @@ import type { CarillonError } from "../../../core/errors.ts";
 import type { Millis } from "../../../core/ids.ts";
 import { Attempts } from "../../../edge/client/attempts.ts";
 
-interface BackOff {
+export interface BackOff {
   readonly refusal: CarillonError;
   readonly from: Millis;
-  readonly until: Millis;
+  readonly waitMs: Millis;
 }
 
 /** Only one run is in progress in a process. */
-let onBackOff: (refusal: CarillonError, waitMs: Millis) => void = () => {};
+let current: BackOffs | null = null;
 
-const { failed } = Attempts.prototype;
+const { failed, succeeded } = Attempts.prototype;
 Attempts.prototype.failed = function (error, ...rest) {
   const next = failed.call(this, error, ...rest);
   if (error.code === "overloaded" && typeof next === "number" && next >= (error.retryAfterMs ?? Infinity)) {
-    onBackOff(error, next);
+    current?.add(this, error, next);
   }
   return next;
+};
+Attempts.prototype.succeeded = function () {
+  succeeded.call(this);
+  current?.succeeded(this);
 };
 
 export class BackOffs {
   readonly #now: () => Millis;
-  readonly #all: BackOff[] = [];
+  readonly #ofCall = new WeakMap<Attempts, BackOff[]>();
+  /** The calls that have succeeded after back-offs, by the time of their success. */
+  readonly #successes = new Map<Millis, (readonly BackOff[])[]>();
 
   constructor(now: () => Millis) {
     this.#now = now;
-    onBackOff = (refusal, waitMs) => this.#all.push({ refusal, from: now(), until: now() + waitMs });
+    current = this;
   }
 
-  /** The refusals whose whole wait lies within a call that ends now. Callers share clients, so it may have been another call's. */
-  since(calledAt: Millis): CarillonError[] {
-    return this.#all.filter(({ from, until }) => from >= calledAt && until <= this.#now()).map((
-      { refusal },
-    ) => refusal);
+  add(call: Attempts, refusal: CarillonError, waitMs: Millis): void {
+    this.#ofCall.set(call, [...this.#ofCall.get(call) ?? [], { refusal, from: this.#now(), waitMs }]);
+  }
+
+  succeeded(call: Attempts): void {
+    const [backOffs, now] = [this.#ofCall.get(call), this.#now()];
+    if (backOffs !== undefined) this.#successes.set(now, [...this.#successes.get(now) ?? [], backOffs]);
+  }
+
+  /** The back-offs of a call that succeeds now. Its times identify it, so the calls of one batch may give several candidates. */
+  ofSuccess(calledAt: Millis): (readonly BackOff[])[] {
+    return (this.#successes.get(this.#now()) ?? []).filter(([first]) => first!.from >= calledAt);
   }
 }

@@ -3,6 +3,7 @@
  * and its report shows the nodes as they were then. They stop at the first loss, whose reach is known only later.
  */
 import type { Millis } from "../../../core/ids.ts";
+import { uncounted } from "../../search/excusing.ts";
 import type { World } from "../world.ts";
 import { checkNoFailedMoves } from "./cluster.ts";
 
@@ -28,17 +29,20 @@ export class EarlyChecks {
 
   /** A loss excuses nothing that has happened before it. */
   beforeLoss(): void {
-    this.#world.coverage.add("checked despite a loss: workloads up to it");
+    const { coverage, work } = this.#world;
+    for (const _ of work.checkedEarly) coverage.add("checked despite a loss: workloads up to it");
     this.#check();
   }
 
   #check(): void {
     const world = this.#world;
     try {
-      world.work.checkSoFar();
-      world.residency.check();
-      world.shardChanges.check();
-      checkNoFailedMoves(world);
+      uncounted(() => {
+        world.work.checkSoFar();
+        world.residency.check();
+        world.shardChanges.check();
+        checkNoFailedMoves(world);
+      });
     } catch (error) {
       world.loop.fail(error);
     }

@@ -21,6 +21,10 @@ export { type Code, type Expected, isExpected };
 
 export interface Attempt extends Scope {
   readonly who: string;
+  /** The client, whichever node it calls. */
+  readonly caller?: string;
+  /** Known only for operations of `kv`. */
+  readonly idempotencyKey?: string | undefined;
   /** Default `call`. */
   readonly kind?: keyof typeof explanations;
   /** The node in whose process the caller runs. */
@@ -34,7 +38,7 @@ export interface Attempt extends Scope {
  * `a recovery`: one of its groups has lost writes, and the cluster has not settled since.
  * `an earlier change`: at any time, since the first attempt of a resend may be of any age.
  * `a lowered limit`: see limits.ts.
- * `a forwarded attempt`: a process has ended during a call on the same key, which it may have passed to another node.
+ * `a forwarded attempt`: a process has ended during an earlier attempt of the call, which it may have passed to another node.
  */
 type Explanation =
   | Exclude<Cause, "a disturbance">
@@ -168,8 +172,8 @@ export class Errors {
   readonly causes: Causes;
   readonly #world: World;
   readonly #backOffs = new BackOffs(() => this.#world.loop.queue.now);
-  /** When a call on each key was last reset. Calls that have no single key share one entry. */
-  readonly #resetAt = new Map<string | undefined, Millis>();
+  /** When an attempt of each call was last reset. */
+  readonly #resetAt = new Map<string, Millis>();
 
   constructor(world: World) {
     this.#world = world;
@@ -180,7 +184,7 @@ export class Errors {
   judge(attempt: Attempt, failure: Failure): void {
     const isExplained = isExpected(attempt.expects ?? [], failure) || this.#explain(attempt, failure);
     if (["timeout", "patience", "cancelled"].includes(failure.code)) this.causes.abandoned();
-    if (failure.code === "reset") this.#resetAt.set(attempt.key, this.#world.loop.queue.now);
+    if (failure.code === "reset") this.#resetAt.set(callOf(attempt), this.#world.loop.queue.now);
     if (isExplained) return;
     const { loop } = this.#world;
     const { who, calledAt, kind = "call" } = attempt;
@@ -201,8 +205,7 @@ export class Errors {
       );
     }
     if (hasSucceeded && this.causes.availability.isLocal(attempt) && !this.#applies("haste", attempt)) {
-      const refusals = attempt.embeddedIn === undefined ? this.#backOffs.since(attempt.calledAt) : [];
-      if (refusals.some((refusal) => this.#explain(attempt, refusal))) return;
+      if (attempt.embeddedIn === undefined && this.#hasBackedOff(attempt)) return;
       this.judge(attempt, { code: "timeout", message: "it has succeeded, but too late" });
     }
   }
@@ -224,6 +227,17 @@ export class Errors {
       const attempt = { who: `a client of n${node}`, calledAt: this.#world.loop.queue.now };
       this.judge(attempt, { code: "internal", message, facts });
     };
+  }
+
+  /** Whether the call is fast enough without its waits after explained refusals. Each of them allows another attempt. */
+  #hasBackedOff(attempt: Attempt): boolean {
+    const { calledAt } = attempt;
+    const { calmCallMs } = this.causes;
+    return this.#backOffs.ofSuccess(calledAt).some((backOffs) => {
+      const allowedMs = backOffs.filter(({ refusal }) => this.#explain(attempt, refusal))
+        .reduce((sum, { waitMs }) => sum + waitMs + calmCallMs, calmCallMs);
+      return this.#world.loop.queue.now - calledAt < allowedMs;
+    });
   }
 
   #explain(attempt: Attempt, failure: Failure): boolean {
@@ -308,7 +322,7 @@ export class Errors {
       case "a lowered limit":
         return true;
       case "a forwarded attempt":
-        return calledAt <= (this.#resetAt.get(attempt.key) ?? -Infinity) + lingerMs;
+        return calledAt <= (this.#resetAt.get(callOf(attempt)) ?? -Infinity) + lingerMs;
       case "an earlier change":
         return causes.lastAt("a change") > -Infinity;
       case "a cut to the clients":
@@ -317,4 +331,9 @@ export class Errors {
         return isRecent(explanation, availability.nodesOf(scope));
     }
   }
+}
+
+/** What all attempts of a call have in common. */
+function callOf({ caller, key, idempotencyKey }: Attempt): string {
+  return JSON.stringify([caller, key, idempotencyKey]);
 }

@@ -10,6 +10,7 @@ import { demand } from "../../sim/oracle/violation.ts";
 import { isDamaged, judgeCompacted, mayEvict } from "../check/message_retention.ts";
 import type { Client } from "../client.ts";
 import type { Incarnation } from "../machine.ts";
+import { Uses } from "../check/availability.ts";
 import { original } from "../report/calls.ts";
 import { follow, type Kit, newValue, type Users } from "./kit.ts";
 import { Once, sendWith } from "./once.ts";
@@ -144,7 +145,7 @@ export class Messages implements Users {
       isRepeated = tries > 0;
       const reply = await client.ask(async (api) => {
         // An attempt may get the position of another. At a paused node, even the first may begin after a repetition.
-        const places = [original(api), ...groups];
+        const places = [original(Uses.targetOf(api)), ...groups];
         const earlier = places.map((place) =>
           !isRepeated && this.#chains ? this.#latest.get(place) ?? "" : ""
         );

@@ -130,6 +130,11 @@ export class Workload implements Kit {
     return this.#users.map(([, users]) => users.counts);
   }
 
+  /** The workloads that `checkSoFar` covers. */
+  get checkedEarly(): Kind[] {
+    return this.#users.flatMap(([kind, users]) => users.checkSoFar === undefined ? [] : kind);
+  }
+
   /** The name seeds the client's random stream. */
   client(name: string): Client {
     const { timeoutMs, hastyMs = timeoutMs } = this.world.plan.work;
