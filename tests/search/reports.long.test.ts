@@ -34,7 +34,7 @@ function world(...args: string[]) {
 test.each([
   "regions,transfers,sequences,watches,messages,key-moves,remote,batching,crash",
   "groups,logs,jobs,job-listings,sinks,readers,bank,log-moves",
-  "regions,registers,relaxed-reads,eager-reads,leases,tenants,backups,wrong-clocks",
+  "regions,registers,relaxed-reads,eager-reads,leases,tenants,backups,wrong-clocks,at-mark,silences",
 ])("recording does not change a run of %s", async (names) => {
   const task: Task = { target: { simulator: "world", only: names.split(","), seconds: 1 }, seed: 1 };
   const { sections, ...recorded } = await runTask({ ...task, records: "all" });

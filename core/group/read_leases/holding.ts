@@ -79,7 +79,6 @@ export class Holding {
   holds(now: Now): boolean {
     const lease = this.#lease;
     if (lease === null || lease.since !== this.#term?.since || this.#group.history.isDiverged) return false;
-    MARK: mark?.("read lease: expired at its holder", now.mono >= lease.askedAt.mono + servesMs);
     // The monotonic clock of a suspended machine may stop.
     return now.mono < lease.askedAt.mono + servesMs && now.wall < lease.askedAt.wall + servesMs * 1_000;
   }
@@ -88,6 +87,10 @@ export class Holding {
   undelivered(first: Instance, now: Now): Undelivered | null {
     const { log, context: { limits } } = this.#group;
     const isNear = first >= log.first && first + limits.windowEntries > log.decided;
+    MARK: mark?.(
+      "read lease: expired at its holder",
+      now.mono >= (this.#lease?.askedAt.mono ?? Infinity) + servesMs,
+    );
     return isNear && this.holds(now) ? { first, log } : null;
   }
 
