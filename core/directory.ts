@@ -188,12 +188,21 @@ export class Directory implements IndirectLiveness {
     const ballot = Math.max(0, ...latest.map(({ coordinates }) => coordinates));
     const acceptors = latest[0]?.acceptors ?? spec.acceptors;
     const stalls = ballot === 0 ? latest.filter(({ missing }) => missing.length > 0) : [];
+    const reports = this.#byGroup.get(spec.id) ?? [];
+    const isHolder = (node: NodeId): boolean => hasRole(spec, node) || acceptors.includes(node);
+    // A wiped node is back in the first epoch, and stays there if the others have only a trimmed log to give it.
+    const earlier = stalls.length === 0
+      ? []
+      : reports.filter((report) =>
+        !latest.includes(report) && report.missing.length > 0 && isHolder(report.node) &&
+        !peers.suspected(report.node, now)
+      );
+    stalls.push(...earlier);
     const stalled = stalls.find(({ fullest }) => fullest !== 0) ?? stalls[0];
     // Only a node's own report counts, because the others may just be unable to reach it.
     const emptied = stalls.filter(({ node, missing, fullest }) =>
-      fullest === 0 && (hasRole(spec, node) || acceptors.includes(node)) || missing.includes(node)
+      fullest === 0 && isHolder(node) || missing.includes(node)
     );
-    const reports = this.#byGroup.get(spec.id) ?? [];
     const epoch = latest[0]?.epoch ?? Math.max(0, ...reports.map((report) => report.epoch));
     const isSettled = epoch === 0 || reports.some((report) => report.epoch === epoch && report.isSettled);
     return {

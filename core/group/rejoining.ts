@@ -6,7 +6,7 @@ import type { Ballot, Instance, Millis, NodeId } from "../ids.ts";
 import { incarnationIn } from "../incarnations.ts";
 import { mark } from "../mark.ts";
 import type { Beat } from "../message.ts";
-import { metaId, newcomersOf } from "../topology.ts";
+import { metaId, newcomersOf, replicates } from "../topology.ts";
 import type { Group } from "./group.ts";
 
 /**
@@ -131,6 +131,15 @@ export class Rejoining {
   isNewcomer(node: NodeId): boolean {
     const { spec } = this.#group;
     return newcomersOf(spec).includes(node) && !spec.acceptors.includes(node);
+  }
+
+  /** A node that has lost its roles may host the group a while longer. Its checkpoint goes, so a trimmed log is no copy. */
+  hasOnlyTail(node: NodeId): boolean {
+    const { spec, log, epochs: { wanted }, context: { self } } = this.#group;
+    const { trimmed = 0 } = (node === self ? log : this.#group.beatOf(node)) ?? {};
+    // An empty log is in the first epoch, whose acceptors may have left the group.
+    const { acceptors } = log.last === 0 && wanted !== null ? wanted : spec;
+    return trimmed > 0 && !acceptors.includes(node) && !replicates(spec, node);
   }
 
   /** The journal is empty, or was adopted or quarantined (`lost`). */
@@ -424,14 +433,14 @@ export class Rejoining {
   }
 
   /**
-   * The reachable nodes that are configured to hold the log, if all their logs are empty. `spec.acceptors` does not name
+   * The reachable nodes that are configured to hold the log, if no member has a copy. `spec.acceptors` does not name
    * them: an empty log is in the first epoch, whose acceptors may have left the group.
    */
   get #emptyHolders(): NodeId[] {
     const { id, spec, log, epochs: { wanted }, context: { self, peers, now } } = this.#group;
     if (log.last > 0 || wanted === null || id === metaId || !this.hasLostHistory) return [];
     const reachable = spec.members.filter((node) => !peers.suspected(node, now));
-    if (reachable.some((node) => this.#group.beatOf(node)?.last)) return [];
+    if (reachable.some((node) => this.#group.beatOf(node)?.last && !this.hasOnlyTail(node))) return [];
     const holders = reachable.filter((node) =>
       (wanted.acceptors.includes(node) || spec.learners.includes(node)) && !this.isNewcomer(node)
     );

@@ -141,7 +141,7 @@ function emptiedIn(group: Group): readonly NodeId[] {
   const { spec, context: { self, peers, now } } = group;
   const missing = missingIn(group);
   const lost = missing.length > 0 && fullestOf(group) === 0
-    ? spec.members.filter((node) => !group.rejoining.isNewcomer(node) && !hasOnlyTail(group, node))
+    ? spec.members.filter((node) => !group.rejoining.isNewcomer(node) && !group.rejoining.hasOnlyTail(node))
     : missing;
   return lost.filter((node) => node === self || group.beatOf(node) !== null && !peers.suspected(node, now));
 }
@@ -168,7 +168,7 @@ function fullestOf(group: Group): NodeId {
   const { recovering, hasLostHistory } = group.rejoining;
   if (hasLostHistory && logs.every(({ last }) => last === 0)) return 0;
   const nonEmpty = logs.filter(({ last }) => last > 0);
-  if (nonEmpty.length > 0 && nonEmpty.every(({ node }) => hasOnlyTail(group, node))) {
+  if (nonEmpty.length > 0 && nonEmpty.every(({ node }) => group.rejoining.hasOnlyTail(node))) {
     MARK: mark?.("recovery: only a former replica has some of the log");
     return 0;
   }
@@ -179,13 +179,4 @@ function fullestOf(group: Group): NodeId {
   // A node without a replica has no checkpoint either. If it has trimmed entries that every replica lacks, none could follow it.
   const replica = logs.find(({ node, last }) => last > 0 && replicates(spec, node));
   return logs.find((one) => one === replica || one.trimmed <= (replica?.decided ?? Infinity))!.node;
-}
-
-/** A node that has lost its roles may host the group a while longer. Its checkpoint goes, so a trimmed log is no copy. */
-function hasOnlyTail(group: Group, node: NodeId): boolean {
-  const { spec, log, epochs: { wanted }, context: { self } } = group;
-  const { trimmed = 0 } = (node === self ? log : group.beatOf(node)) ?? {};
-  // An empty log is in the first epoch, whose acceptors may have left the group.
-  const { acceptors } = log.last === 0 && wanted !== null ? wanted : spec;
-  return trimmed > 0 && !acceptors.includes(node) && !replicates(spec, node);
 }

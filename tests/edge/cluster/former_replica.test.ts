@@ -82,6 +82,30 @@ slow.test(
   ),
 );
 
+slow.test(
+  "a node outside the group sees the loss, although the wiped node reports an earlier epoch than the former replica",
+  reaching(
+    ["recovery: only a former replica has some of the log"],
+    () =>
+      giveUpAfter((cluster) => cluster.restart(["n3"], wipe), {
+        acceptors: ["n3", "n2"],
+        asked: ["n1"],
+      }),
+  ),
+);
+
+slow.test(
+  "a wiped node reports its loss beside a former replica, although the first acceptor has left the group",
+  reaching(
+    ["recovery: only a former replica has some of the log"],
+    () =>
+      giveUpAfter((cluster) => cluster.restart(["n3"], wipe), {
+        acceptors: ["n1"],
+        asked: ["n3", "n2", "n1"],
+      }),
+  ),
+);
+
 const keys = 200;
 
 /** Returns shortly before n2 drops its replica of `own`. Its log is whole, and n3 needs longer than that to fetch it. */
