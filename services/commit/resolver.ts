@@ -63,7 +63,7 @@ export class Resolver {
   /** The commands to examine in the next flush. */
   readonly #queue: Entry[] = [];
   /** Decisions that are to be proposed at the end of this flush. */
-  readonly #proposals = new Map<Replica, Parked[]>();
+  readonly #proposals = new Map<Replica, Set<Parked>>();
   /** For which groups this node speaks during this flush. */
   readonly #speaks = new Map<GroupId, boolean>();
   #isFlushDue = false;
@@ -237,7 +237,7 @@ export class Resolver {
       parked.decision !== null || isReadLock(parked) || isMisrouted(parked),
       "Cannot propose a decision: only a read lock or a part on moved data may be given up without all commit votes",
     );
-    if (!this.#proposals.get(replica)?.push(parked)) this.#proposals.set(replica, [parked]);
+    if (!this.#proposals.get(replica)?.add(parked)) this.#proposals.set(replica, new Set([parked]));
   }
 
   #propose(): void {
@@ -246,7 +246,7 @@ export class Resolver {
       const { home } = replica;
       if (!hasGroup(orderer.topology, home) || replica.withheld !== null) continue;
       if (!groupById(orderer.topology, home).proposers.includes(orderer.self)) continue;
-      const all = planned.map((parked) => {
+      const all = Array.from(planned, (parked) => {
         const { position, origin, decision, isVoid } = parked;
         return {
           position,
@@ -312,10 +312,25 @@ export class Resolver {
         this.#stalls.mark(replica, parked, watch, isStuck, known);
         isAllBlocked &&= parked.blockedBy !== null;
       }
+      if (this.#proposals.has(replica)) this.#planOthers(replica);
       for (const [group, commands] of queries) this.#exchange.ask(replica.home, group, commands);
     }
     this.#flush();
     this.#arm(isAllBlocked);
+  }
+
+  /**
+   * Adds the decisions that would be due within `stepInMs` to an overdue one. In a slow group all are overdue, and a
+   * command for each from every replica would sustain the queue that delays them.
+   */
+  #planOthers(replica: Replica): void {
+    const dueMs = this.#ledger.nowMs + stepInMs;
+    for (const parked of replica.parking.all) {
+      if (parked.decision === null || parked.outcome !== null) continue;
+      if (dueMs - (this.#proposedMs.get(parked) ?? -Infinity) < repeatMs) continue;
+      this.#watches.get(parked)!.dueMs = dueMs;
+      this.#plan(replica, parked);
+    }
   }
 
   /** Counts from the last tick, which was `ms` ago. */

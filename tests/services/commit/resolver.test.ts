@@ -7,7 +7,8 @@ import { fenceOf } from "../../../services/commit/fence.ts";
 import { Resolver, type ResolverOptions } from "../../../services/commit/resolver.ts";
 import { encodeNote, type Note } from "../../../services/commit/vote_notes.ts";
 import type { VoteStatus } from "../../../services/commit/votes.ts";
-import { txnService } from "../../../services/machines/command.ts";
+import { headerBytes, txnService } from "../../../services/machines/command.ts";
+import { readResolve } from "../../../services/machines/parking/command.ts";
 import { nameOf, type Parked, readParked } from "../../../services/machines/parking/parked.ts";
 import type { MultiGroupId } from "../../../services/machines/parking/parking.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
@@ -26,25 +27,30 @@ function commandAt(major: number, participants: readonly number[]): MultiGroupId
 
 const [earlier, later] = [commandAt(10, [2, 3]), commandAt(20, [1, 2])];
 
+/** A command on which group 1 has voted yes. */
+function parkedAs(command: MultiGroupId): Parked {
+  const taken = {
+    ...command,
+    bytes: new Uint8Array(32).fill(txnService, 0, 1),
+    isShared: false,
+    isDelegated: true,
+  };
+  return Object.assign(readParked(taken, null, new Reader())!, { vote: { isYes: true, result: {} } });
+}
+
 /** A node with a replica of group 1, which has voted yes on `later`. Group 2 has voted yes after `earlier`. */
 async function setUp(
   orderer: Partial<Orderer> = {},
   after: ResolverOptions["after"] = () => () => {},
 ) {
-  const taken = {
-    ...later,
-    bytes: new Uint8Array(32).fill(txnService, 0, 1),
-    isShared: false,
-    isDelegated: true,
-  };
-  const parked = Object.assign(readParked(taken, null, new Reader())!, { vote: { isYes: true, result: {} } });
+  const parked = parkedAs(later);
   const parking = {
     all: [parked],
-    find: (name: string) => name === later.name ? parked : undefined,
+    find: (name: string): Parked | undefined => parking.all.find((one) => one.name === name),
     certainVotes: { of: ({ vote }: Parked) => vote },
     commits: { size: 0 },
     block() {},
-    decide: (_: Parked, commits: boolean) => parked.decision = commits,
+    decide: (one: Parked, commits: boolean) => one.decision = commits,
   };
   const replica = { home: 1, withheld: null, applied: later.position, parking };
   let onNote = (_from: NodeId, _bytes: Uint8Array): void => {};
@@ -66,7 +72,11 @@ async function setUp(
   };
   resolver.changed(parked);
   expect(await hear(2, later, { kind: "yes", predecessors: [earlier] })).toBeNull();
-  return Object.assign(hear, { fence: fenceOf(node) });
+  const park = (command: MultiGroupId): void => {
+    parking.all.push(parkedAs(command));
+    resolver.changed(parking.all.at(-1)!);
+  };
+  return Object.assign(hear, { fence: fenceOf(node), park });
 }
 
 test("a command waits for all votes on its predecessor", async () => {
@@ -114,3 +124,35 @@ test.each([["pending", 3], ["refused", 20]])(
     expect(proposals).toBe(times);
   },
 );
+
+test("in a slow group, a replica repeats overdue decisions together, and none of them late", async () => {
+  let [nowMs, next] = [0, (): void => {}];
+  const proposals: { atMs: number; majors: number[] }[] = [];
+  const hear = await setUp({
+    coordinatorOf: () => 1,
+    propose(_group, payload) {
+      const { decisions } = readResolve(new Reader().reset(payload, headerBytes))!;
+      proposals.push({ atMs: nowMs, majors: decisions.map(({ position }) => position.major) });
+    },
+  }, (ms, tick) => {
+    next = () => {
+      nowMs += ms;
+      tick();
+    };
+    return () => {};
+  });
+  // A command is decided in every tick, and the group logs nothing.
+  const decided: number[] = [];
+  while (nowMs < 1_000) {
+    const command = commandAt(1_000 + nowMs, [1, 2]);
+    hear.park(command);
+    await hear(2, command, { kind: "yes" });
+    decided.push(command.position.major);
+    next();
+  }
+  while (nowMs < 3_000) next();
+  expect(proposals).toEqual([
+    { atMs: 500, majors: decided.slice(0, 10) },
+    { atMs: 1_000, majors: decided.slice(10) },
+  ]);
+});
