@@ -40,3 +40,24 @@ test("a value on the disk of a node outside its group is a violation", () => {
   residency.written(2, Buffer.from(value));
   expect(() => residency.check()).toThrow("never had a role in g1");
 });
+
+test("a log that had moved to a lost group may be restored into its successor", () => {
+  const topology = parseTopology({
+    nodes: [{ name: "n1" }, { name: "n2" }, { name: "n3" }],
+    groups: [
+      { name: "g1", acceptors: ["n1"], learners: ["n1"], keys: [{ to: "m" }] },
+      { name: "g2", acceptors: ["n2"], learners: ["n2"], keys: [{ from: "m" }] },
+    ],
+  });
+  const residency = new Residency({ ...drawPlan(1, { only: [] }), topology });
+  const adopt = (changes: object) =>
+    residency.started({ configure() {} } as never, { ...topology, ...changes });
+  const value = "#000000001#.....";
+  residency.destine(value, { logs: ["moved"], groups: ["g1"] });
+  residency.written(3, Buffer.from(value));
+  adopt({ version: 1, logMoves: [{ number: 1, target: 2, selection: { name: "moved" } }] });
+  expect(() => residency.check()).toThrow("never had a role in g1 or g2");
+  const successor = { ...topology.groups[1], id: 3, acceptors: [3], learners: [3] };
+  adopt({ version: 2, groups: [topology.groups[0], successor], lostGroups: [{ id: 2, successor: 3 }] });
+  residency.check();
+});

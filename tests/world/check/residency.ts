@@ -165,6 +165,12 @@ export class Residency {
       this.#history.get(target)?.logs.set(JSON.stringify(selection), selection);
       if (isOver) logs.add(number);
     }
+    // The backup of a group that was given up is restored into its successor, with the logs that had moved there.
+    for (const { id, successor } of topology.lostGroups ?? []) {
+      for (const [name, logs] of this.#history.get(id)?.logs ?? []) {
+        if (successor !== undefined) this.#history.get(successor)?.logs.set(name, logs);
+      }
+    }
     for (const { id, closed } of topology.groups) if (closed !== undefined) groups.add(id);
     this.counts.keyMovesCompleted = keys.size;
     this.counts.logMovesCompleted = logs.size;
