@@ -22,11 +22,12 @@ export function sectionsOf(recorder: Recorder, message: string): Section[] {
   const lines = (some: readonly Event[]): string[] => some.map((event) => timeline.line(event));
   const lives = subjectsIn(message, recorder).map((subject) => [subject, lifeOf(recorder, subject)] as const)
     .filter(([, life]) => life.length > 0).slice(0, subjectsMax);
+  const overview = new Set(overviewOf(events));
   const notable = calls.all.filter(({ error, isStream, calledAt, endedAt }) =>
     error !== null || !isStream && (endedAt ?? Infinity) - calledAt > slowMs
   );
   return [
-    ["Overview: faults, configurations, changes of state and the first marks", lines(overviewOf(events))],
+    ["Overview: faults, configurations, changes of state and the first marks", lines([...overview])],
     [
       `Nodes at ${timeline.now.toFixed(2)} ms`,
       [...world.machines.values()].flatMap((machine) => states.describe(machine)),
@@ -36,7 +37,10 @@ export function sectionsOf(recorder: Recorder, message: string): Section[] {
     ): Section => [`Life of ${subject}`, lastOf(lines(life), lifeLinesMax, `--follow ${subject}`)]),
     ["Failed, slow and pending calls", lastOf(notable.map(describeCall), callsMax, "All events")],
     ["Marks", marksOf(timeline)],
-    ["Last events", lines(events.slice(-lastEventsMax))],
+    [
+      "Last events",
+      lines(events.filter((event) => event.kind !== "mark" || overview.has(event)).slice(-lastEventsMax)),
+    ],
     ["All events", lines(events)],
   ];
 }

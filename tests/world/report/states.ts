@@ -37,7 +37,15 @@ export class States {
       this.#last.set(key, text);
       this.#timeline.add({ kind: "state", node: id, group, text: text || `${part} is in order` });
     };
-    for (const view of node!.wholeView().groups) note(`group ${view.group}`, roleOf(view), view.group);
+    const { groups, outside = [] } = node!.wholeView();
+    for (const { group, missing, emptied } of outside) {
+      note(
+        `group ${group}`,
+        `does not host it, missing ${nodes(missing)}${emptied ? `, emptied ${nodes(emptied)}` : ""}`,
+        group,
+      );
+    }
+    for (const view of groups) note(`group ${view.group}`, roleOf(view), view.group);
     for (const replica of services!.replicas) {
       const troubles = troublesOf(incarnation, replica).join(", ");
       note(
@@ -72,9 +80,7 @@ export class States {
           show(leaps)
         }`,
         ...groups.map((view) => `group ${name(view.group)}: ${roleOf(view)}; ${logOf(view)}`),
-        ...outside.map(({ group, coordinator, missing }) =>
-          `outside ${name(group)}: coordinator ${nodes([coordinator])}, missing ${nodes(missing)}`
-        ),
+        ...outside.map(({ group, ...summary }) => `outside ${name(group)}: ${show(summary)}`),
         ...subscriptions.map(({ groups, delivered, blockedOn, lag, isDraining }) =>
           `merge of ${groups.map(name).join(" ")}: delivered ${formatPosition(delivered)}, lag ${lag}${
             blockedOn === 0 ? "" : `, waits for ${name(blockedOn)}`
