@@ -9,7 +9,7 @@ import type { Entry } from "./entry.ts";
 import type { ErrorCode } from "./errors.ts";
 import type { Repetition, SnapshotMetadata, SparseIndexEntry } from "./snapshot_metadata.ts";
 import type { Ballot, GroupId, Instance, Lsn, Micros, Millis, NodeId, Origin, Stamp } from "./ids.ts";
-import type { Message } from "./message.ts";
+import type { Message, Named } from "./message.ts";
 import type { Attempt } from "./multi_group.ts";
 import type { Position } from "./position.ts";
 import type { Topology } from "./topology.ts";
@@ -177,6 +177,9 @@ export type Input =
   /** The host uses these nodes, so their liveness and round-trip time are measured for a while. */
   | { readonly kind: "watch"; readonly nodes: readonly NodeId[] }
   | { readonly kind: "wake" };
+
+/** Where a decided log, or a checkpoint of it, ends. */
+export type LogEnd = { readonly group: GroupId; readonly snapshotMetadata: Named };
 
 /** How far a checkpoint goes in one group. */
 export interface Resume {

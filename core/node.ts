@@ -10,7 +10,7 @@ import { Confirmations } from "./confirm.ts";
 import { Contacts } from "./contacts.ts";
 import type { Context, Standing } from "./context.ts";
 import { Directory } from "./directory.ts";
-import type { Cursor, Effects, Input, JournalRecord, Resume } from "./effects.ts";
+import type { Cursor, Effects, Input, JournalRecord, LogEnd } from "./effects.ts";
 import type { Group, GroupNode } from "./group/group.ts";
 import type { Undelivered } from "./group/read_leases/holding.ts";
 import { Heartbeats } from "./heartbeats.ts";
@@ -415,8 +415,12 @@ export class CoreNode {
     return [...this.#groups.values()].flatMap(({ decidedHint }) => decidedHint.unrecorded);
   }
 
-  /** Whether this node has decided other entries than a checkpoint that ends here was made from. */
-  contradicts({ group, snapshotMetadata }: Resume): boolean {
+  decidedEnds(groups: readonly GroupId[]): LogEnd[] {
+    return groups.flatMap((group) => this.#groups.get(group)?.history.decidedEnd ?? []);
+  }
+
+  /** Whether this node has decided other entries than the log or checkpoint that ends here. */
+  contradicts({ group, snapshotMetadata }: LogEnd): boolean {
     return this.#groups.get(group)?.history.sharesHistory(snapshotMetadata) === false;
   }
 

@@ -4,6 +4,7 @@
  * that. So members exchange consistency probes in heartbeats: the newest entry that both know to be
  * decided, and the most that the receiver has ever acknowledged.
  */
+import type { LogEnd } from "../effects.ts";
 import type { Entry } from "../entry.ts";
 import { mark } from "../mark.ts";
 import type { SnapshotMetadata, Started } from "../snapshot_metadata.ts";
@@ -64,6 +65,12 @@ export class History {
 
   get divergent(): readonly NodeId[] {
     return [...this.#divergent];
+  }
+
+  get decidedEnd(): LogEnd {
+    const { id, log, learner: { learned }, frontier: { started } } = this.#group;
+    const { ballot = 0, stamp = 0 } = log.summary(learned) ?? {};
+    return { group: id, snapshotMetadata: { instance: learned, ballot, stamp, started } };
   }
 
   /**

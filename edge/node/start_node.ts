@@ -489,6 +489,7 @@ export class RunningNode {
       retireSegments: () => this.#parts.journal.retire(),
       // With `sync`, a quorum has every decided entry on disk.
       syncDecided: () => this.#options.durability === "async" ? host.syncDecided() : Promise.resolve(),
+      decidedEnds: (groups) => host.decidedEnds(groups),
       contradicts: (end) => host.contradicts(end),
       ...this.#parts.disk?.snapshot && { setAside: (groups) => this.aside.keep(groups) },
       crash: (error) => host.crash(error),

@@ -11,11 +11,11 @@ import type {
   Envelope,
   Input,
   JournalRecord,
+  LogEnd,
   Lost,
   Miss,
   ReadRequest,
   Refusal,
-  Resume,
 } from "../../../core/effects.ts";
 import type { Departure } from "../../../core/hosting.ts";
 import type { GroupId, Lsn, Micros, Millis, Stamp } from "../../../core/ids.ts";
@@ -167,7 +167,11 @@ export class Host {
     return this.#core.takeDepartures();
   }
 
-  contradicts(end: Resume): boolean {
+  decidedEnds(groups: readonly GroupId[]): LogEnd[] {
+    return this.#core.decidedEnds(groups);
+  }
+
+  contradicts(end: LogEnd): boolean {
     return this.#core.contradicts(end);
   }
 

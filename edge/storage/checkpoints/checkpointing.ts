@@ -1,5 +1,5 @@
 /** The interface between checkpoints and their node. */
-import type { Input, Resume } from "../../../core/effects.ts";
+import type { Input, LogEnd } from "../../../core/effects.ts";
 import type { Departure } from "../../../core/hosting.ts";
 import type { Note } from "../../../core/message.ts";
 import type { GroupId, NodeId } from "../../../core/ids.ts";
@@ -21,8 +21,9 @@ export interface Checkpointing {
   takeDepartures(): readonly Departure[];
   /** Resolves when a power loss can no longer make the cluster forget what this node has decided so far. */
   syncDecided(): Promise<void>;
-  /** Whether this node has decided other entries than a checkpoint that ends here was made from. */
-  contradicts(end: Resume): boolean;
+  decidedEnds(groups: readonly GroupId[]): LogEnd[];
+  /** Whether this node has decided other entries than the log or checkpoint that ends here. */
+  contradicts(end: LogEnd): boolean;
   /** Call before discarding writes of these groups that peers may lack. Absent if the disk cannot keep a copy. */
   readonly setAside?: (groups: readonly GroupId[]) => Promise<void>;
   /** Stops the node after an unrecoverable error. */

@@ -3,8 +3,9 @@
  * there and broadcasts the hash, so each judges itself from first-hand results, and one round serves all. Checks
  * order no commands, and a state confirmed by a majority is not checked again until it changes.
  */
+import type { LogEnd } from "../../../core/effects.ts";
 import type { Note } from "../../../core/message.ts";
-import type { Millis, NodeId } from "../../../core/ids.ts";
+import type { GroupId, Millis, NodeId } from "../../../core/ids.ts";
 import { comparePositions, formatPosition, type Position } from "../../../core/position.ts";
 import { majority } from "../../../core/quorum.ts";
 import { metaId, type Topology } from "../../../core/topology.ts";
@@ -33,6 +34,8 @@ export interface CheckerOptions {
     send(to: NodeId, message: Note): void;
     isReachable(peer: NodeId): boolean;
     view(): NodeView;
+    decidedEnds(groups: readonly GroupId[]): LogEnd[];
+    contradicts(end: LogEnd): boolean;
   };
   readonly topology: Topology;
   readonly self: NodeId;
@@ -151,6 +154,7 @@ export class Checker {
     }
     const isComparable = message.kind === "hash" && message.basis === this.#basis();
     round.hashes.set(from, isComparable ? message.hash : null);
+    if (isComparable) round.ends.set(from, message.ends ?? []);
     if (message.kind === "hash" && (isComparable || !message.basis.startsWith(`${stateHashVersion} `))) {
       round.settled.add(from);
     }
@@ -232,7 +236,7 @@ export class Checker {
   }
 
   #join(id: RoundId): void {
-    const { self, clock, crc32, everyMs, log } = this.#options;
+    const { self, node, clock, crc32, everyMs, log } = this.#options;
     const { replica } = this.#checked;
     this.#seen.add(keyOf(id));
     if (this.#seen.size > rememberedRounds) this.#seen.delete(this.#seen.values().next().value!);
@@ -263,7 +267,7 @@ export class Checker {
           round.hashes.forEach((_, peer) => round.hashes.set(peer, null));
           round.settled.clear();
         }
-        this.#send({ ...id, kind: "hash", basis, hash });
+        this.#send({ ...id, kind: "hash", basis, hash, ends: node.decidedEnds(replica.groups) });
         round.hashes.set(self, hash);
         this.#judge(round, false);
       },
@@ -287,6 +291,13 @@ export class Checker {
     if (!round.hashes.has(self) || round.mark?.files !== replica.files || !this.#isAble()) {
       this.#drop(round);
       return this.#retry();
+    }
+    // Probes may not have found yet that the logs differ. If such peers outvoted the acceptors, each side would wait
+    // for a checkpoint of the other.
+    for (const [from, ends] of round.ends) {
+      if (!ends.some(node.contradicts)) continue;
+      round.hashes.set(from, null);
+      round.settled.delete(from);
     }
     const peers = this.#peers();
     const hashes = new Map<NodeId, StateHash>();

@@ -1,4 +1,5 @@
 /** The messages of state checks. They are sent as notes: a unique type byte followed by JSON. */
+import type { LogEnd } from "../../../core/effects.ts";
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { formatPosition, parsePosition, type Position } from "../../../core/position.ts";
 import type { StateHash } from "../../../services/integrity/state_hash.ts";
@@ -18,8 +19,8 @@ export type CheckMessage =
   & RoundId
   & (
     | { readonly kind: "ask" }
-    /** `basis`: hashes are comparable only if this is equal. */
-    | { readonly kind: "hash"; readonly basis: string; readonly hash: StateHash }
+    /** `basis`: hashes are comparable only if this is equal. `ends`: of the sender's logs; 0.5.0 sends none. */
+    | { readonly kind: "hash"; readonly basis: string; readonly hash: StateHash; readonly ends?: LogEnd[] }
     /** The sender has no hash. `applied` is its position if it has passed the requested one, and otherwise null. */
     | { readonly kind: "skip"; readonly applied: Position | null }
   );
@@ -46,7 +47,7 @@ export function decodeCheck(bytes: Uint8Array): CheckMessage | null {
   } catch {
     return null;
   }
-  const { kind, replica, home, by, number, basis, hash } = fields;
+  const { kind, replica, home, by, number, basis, hash, ends = [] } = fields;
   const position = positionIn(fields["position"]);
   if (
     typeof replica !== "string" || typeof home !== "number" || position === null || typeof by !== "number" ||
@@ -58,9 +59,15 @@ export function decodeCheck(bytes: Uint8Array): CheckMessage | null {
   if (kind === "ask") return { ...id, kind };
   if (kind === "skip") return { ...id, kind, applied: positionIn(fields["applied"]) };
   if (kind !== "hash" || typeof basis !== "string" || typeof hash !== "object" || hash === null) return null;
-  return Object.values(hash).every((part) => typeof part === "string")
-    ? { ...id, kind, basis, hash: hash as StateHash }
+  return Object.values(hash).every((part) => typeof part === "string") && Array.isArray(ends) &&
+      ends.every(isLogEnd)
+    ? { ...id, kind, basis, hash: hash as StateHash, ends }
     : null;
+}
+
+function isLogEnd(end: Partial<LogEnd> | null): boolean {
+  const started = end?.snapshotMetadata?.started;
+  return Array.isArray(started) && started.every((start) => typeof start?.instance === "number");
 }
 
 function positionIn(field: unknown): Position | null {

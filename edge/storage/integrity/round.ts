@@ -1,4 +1,5 @@
 /** One round of a state check: this node hashes its replica at the position, and collects the peers' hashes. */
+import type { LogEnd } from "../../../core/effects.ts";
 import type { Millis, NodeId } from "../../../core/ids.ts";
 import { type StateHash, StateHasher } from "../../../services/integrity/state_hash.ts";
 import type { Crc32 } from "../../../services/integrity/crc.ts";
@@ -29,6 +30,8 @@ export class Round {
   readonly id: RoundId;
   /** By node, this one included. Null: the node has no hash that can be compared. */
   readonly hashes = new Map<NodeId, StateHash | null>();
+  /** Where each peer's decided logs ended when it sent its hash. */
+  readonly ends = new Map<NodeId, readonly LogEnd[]>();
   /** The peers that another round would not help: they have sent a hash, or can compute none of this version. */
   readonly settled = new Set<NodeId>();
   /** The state that was hashed; null until the replica has reached the position. */

@@ -216,6 +216,8 @@ test("notes that cannot be read are ignored", () => {
   const id = `"replica":"main","home":1,"by":1,"number":1,"position":"${"0".repeat(20)}"`;
   const decode = (text: string) => decodeCheck(new TextEncoder().encode(` ${text}`));
   expect(decode(`{"kind":"ask",${id}}`)?.kind).toBe("ask");
+  // As 0.5.0 sends it.
+  expect(decode(`{"kind":"hash",${id},"basis":"1","hash":{}}`)).toMatchObject({ kind: "hash", ends: [] });
   for (
     const text of [
       "",
@@ -224,6 +226,7 @@ test("notes that cannot be read are ignored", () => {
       `{"kind":"ask"}`,
       `{"kind":"later",${id}}`,
       `{"kind":"hash",${id},"basis":"1","hash":{"a":1}}`,
+      `{"kind":"hash",${id},"basis":"1","hash":{},"ends":[{"group":1}]}`,
     ]
   ) {
     expect(decode(text)).toBeNull();
