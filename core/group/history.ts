@@ -67,10 +67,11 @@ export class History {
     return [...this.#divergent];
   }
 
+  /** It names no more starts than a probe, so that probes find every contradiction that it shows. */
   get decidedEnd(): LogEnd {
-    const { id, log, learner: { learned }, frontier: { started } } = this.#group;
+    const { id, log, learner: { learned } } = this.#group;
     const { ballot = 0, stamp = 0 } = log.summary(learned) ?? {};
-    return { group: id, snapshotMetadata: { instance: learned, ballot, stamp, started } };
+    return { group: id, snapshotMetadata: this.#fenced(learned, { ballot, stamp }) };
   }
 
   /**
