@@ -150,9 +150,10 @@ test("in a slow group, a replica repeats overdue decisions together, and none of
     decided.push(command.position.major);
     next();
   }
-  while (nowMs < 3_000) next();
+  while (nowMs < 6_000) next();
   expect(proposals).toEqual([
     { atMs: 500, majors: decided.slice(0, 10) },
     { atMs: 1_000, majors: decided.slice(10) },
+    { atMs: 4_500, majors: decided },
   ]);
 });

@@ -34,9 +34,13 @@ function flawWith(dead: number, ...shards: readonly object[]): string | undefine
   return flawOf(world as unknown as World)?.split(":")[0];
 }
 
-test("beside a shard with a voter of unknown zone, the others need their shape", () => {
+test("a dead voter of unknown zone must be replaced", () => {
+  expect(flawWith(3, { acceptors: [1, 2, 3], learners: home })).toBe("n3 is not replaced");
+});
+
+test("each of several shards needs its shape", () => {
   const beside = (acceptors: number[], learners = acceptors): string | undefined =>
-    flawWith(3, { acceptors: [1, 2, 3], learners: home }, { acceptors, learners });
+    flawWith(10, { acceptors: [1, 2, 3], learners: [1, 2, 3] }, { acceptors, learners });
   expect(beside([4, 5, 6])).toBeUndefined();
   expect(beside([4, 5, 6], [4, 5])).toBe("a shard lacks three replicas");
   expect(beside([4, 5, 7])).toBe("a shard depends on one host");
