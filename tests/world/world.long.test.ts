@@ -14,6 +14,18 @@ suite("determinism", () => {
     expect((await run(2)).digest).not.toBe(first.digest);
   }, 120_000);
 
+  test("whatever the stack of a failed job contains", async () => {
+    const run = () => runSeed(1, { only: ["jobs"], seconds: 3 });
+    const first = await run();
+    const { stackTraceLimit } = Error;
+    Error.stackTraceLimit = 1;
+    try {
+      expect((await run()).digest).toBe(first.digest);
+    } finally {
+      Error.stackTraceLimit = stackTraceLimit;
+    }
+  }, 120_000);
+
   test("in Bun, Deno and Node", async () => {
     const here = await digestLines();
     for (const line of here) expect(line, "a run without a violation").toEndWith(" events");

@@ -136,9 +136,14 @@ export class Jobs implements Users {
           this.#count("waits without a lease");
           return taken;
         },
-        settle: (settlement) =>
+        // A real stack depends on the runtime and the checkout's path, and its length would change the run.
+        settle: ({ stack, ...settlement }) =>
           process.call((one, options) =>
-            one.log(log).consumer(consumer).settle({ ...settlement, ...options })
+            one.log(log).consumer(consumer).settle({
+              ...settlement,
+              ...stack && { stack: "at a handler" },
+              ...options,
+            })
           ),
       };
       const handle = async (job: api.RunningJob): Promise<void> => {
