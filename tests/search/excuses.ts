@@ -65,7 +65,7 @@ export const excuses = {
   },
   "full-disk": {
     covers:
-      "`disk-full` and `compacted`, for 4 s after a disk was full at the call's node or in its groups, or after a pause that kept that node from noticing the space.",
+      "`disk-full` and `compacted`, for 4 s after a disk was full at the call's node or in its groups, or after a pause that kept that node from noticing the space. `disk-full` also for 4 s after the end of a cut that has held that node's report.",
     page: "reference/guarantees.md",
     sentence: "A full disk stops no node. Writes are rejected, and resume within 5 s once there is space",
   },

@@ -15,14 +15,18 @@ import { World } from "./world.ts";
 type Story = (world: World) => unknown;
 
 /** Runs the steps at a calm node. Resolves to the code that nothing explains, or null. */
-async function unexplained(...steps: readonly Story[]): Promise<string | null> {
-  const world = new World(drawPlan(1, { only: ["single-node"] }));
+function unexplained(...steps: readonly Story[]): Promise<string | null> {
+  return unexplainedIn(["single-node"], steps);
+}
+
+async function unexplainedIn(only: readonly string[], steps: readonly Story[]): Promise<string | null> {
+  const world = new World(drawPlan(1, { only }));
   const { loop, errors, machines } = world;
   let isDone = false;
   const tell = async (): Promise<void> => {
-    world.start(machines.get(1)!);
+    for (const machine of machines.values()) world.start(machine);
     errors.causes.begin();
-    while (!machines.get(1)!.incarnation!.up) await loop.sleep(100);
+    while (!machines.values().every(({ incarnation }) => incarnation!.up)) await loop.sleep(100);
     errors.causes.formed();
     for (const step of steps) await step(world);
     isDone = true;
@@ -72,6 +76,21 @@ test("a fault explains only the codes that fit it", async () => {
   for (const code of ["disk-full", "closed", "bad-position", "bad-request", "internal"] as const) {
     expect(await unexplained(stall, loseWrites, call(code))).toBe(code);
   }
+});
+
+test("a cut that holds the report of a full disk explains `disk-full` shortly after its end", async () => {
+  const full = (isFull: boolean): Story => ({ machines }) => machines.get(3)!.disk.full = isFull;
+  const fill = [full(true), wait(100), full(false)];
+  const cut: readonly Story[] = [({ network }) => network.cut(3, 2), wait(7_000)];
+  const mend: Story = ({ network }) => network.mend(3, 2);
+  const inCluster = (...steps: readonly Story[]): Promise<string | null> =>
+    unexplainedIn([], [wait(3_000), ({ errors }) => errors.causes.formed(), ...steps]);
+
+  expect(await inCluster(...fill, ...cut, mend, wait(500), call("disk-full"))).toBeNull();
+  expect(await inCluster(...fill, ...cut, mend, wait(500), call("compacted"))).toBe("compacted");
+  expect(await inCluster(...fill, ...cut, mend, wait(4_500), call("disk-full"))).toBe("disk-full");
+  expect(await inCluster(...fill, ...cut, call("disk-full"))).toBe("disk-full");
+  expect(await inCluster(...fill, wait(3_500), ...cut, mend, call("disk-full"))).toBe("disk-full");
 });
 
 test("a caller gets only the errors that it asks for, even after it has stopped waiting", async () => {

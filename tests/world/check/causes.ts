@@ -20,6 +20,8 @@ export type Cause =
   | "a wrong clock"
   | "a handover"
   | "a full disk"
+  /** A cut path has held a node's report that its disk is full. The receiver cannot tell its age. */
+  | "a late report"
   | "a damaged file"
   /** The cluster carries out an operator's order. */
   | "a change"
@@ -45,6 +47,8 @@ export class Causes {
   readonly #lastAt = new Map<Cause, Map<NodeId, Millis>>();
   /** The counters as of the last poll. */
   readonly #counters = new Map<string, number>();
+  /** The paths, as `from to`, that have been cut ever since the first node may have reported a full disk. */
+  readonly #heldReports = new Set<string>();
   #roundMs: Millis = 0;
   #isChanging = false;
 
@@ -95,6 +99,7 @@ export class Causes {
     const { faults, plan, residency } = this.#world;
     this.#observeMachines(readsConfigs);
     this.#observeNetworks();
+    this.#observeReports();
     this.availability.observe(this.#isChanging);
     this.#note("a disturbance", this.availability.disturbances.lastAt === this.#world.loop.queue.now);
     this.#note("a handover", this.#hasGrown("handovers", faults.counts.handover ?? 0));
@@ -144,6 +149,21 @@ export class Causes {
     const hopMs = delayMinMs + 3 * delayTypicalMs + network.extraMsMax + tickMs;
     const skipMs = topology.order.merge === "rr" ? topology.skipIntervalMs : 0;
     this.#roundMs = Math.max(this.#roundMs, 3 * hopMs + disk.syncMinMs + 3 * disk.syncTypicalMs + skipMs);
+  }
+
+  #observeReports(): void {
+    const { network, machines, loop: { queue: { now } } } = this.#world;
+    for (const from of machines.keys()) {
+      const mayReport = now <= this.lastAt("a full disk", [from]) + settleMs;
+      if (!mayReport && this.#heldReports.size === 0) continue;
+      for (const to of machines.keys()) {
+        const path = `${from} ${to}`;
+        // Without acknowledgements, a sender stops too.
+        const isCut = network.isCut(from, to) || network.isCut(to, from);
+        if (!isCut) this.#note("a late report", this.#heldReports.delete(path), from);
+        else if (mayReport) this.#heldReports.add(path);
+      }
+    }
   }
 
   #note(cause: Cause, isInForce: boolean, node: NodeId = everywhere): void {
