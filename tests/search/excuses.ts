@@ -241,6 +241,13 @@ export const excuses = {
       "While a node stays broken, an expiry time may be off by the error of a clock whose node cannot confirm the time.",
     finding: "unconfirmed-clock-shifts-expiry",
   },
+  "trimmed-unvoted-copy": {
+    covers:
+      "Work or a change that does not complete, while every replica of a group waits for the copy of a multi-group command of 0.1.1 that all nodes have trimmed. The run ends there, without its final checks.",
+    page: "design/protocol.md",
+    sentence:
+      "A group also stays blocked if another has trimmed its copy of the command before any replica of the first has read it",
+  },
   "whole-unvoted-commands": {
     covers:
       "Where values are stored is not checked in a run with the multi-group commands of 0.1.1, which give every group the whole command.",
