@@ -244,9 +244,7 @@ export const excuses = {
   "trimmed-unvoted-copy": {
     covers:
       "Work or a change that does not complete, while every replica of a group waits for the copy of a multi-group command of 0.1.1 that all nodes have trimmed. The run ends there, without its final checks.",
-    page: "design/protocol.md",
-    sentence:
-      "A group also stays blocked if another has trimmed its copy of the command before any replica of the first has read it",
+    finding: "trimmed-copy-blocks-group",
   },
   "whole-unvoted-commands": {
     covers:

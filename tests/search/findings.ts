@@ -65,6 +65,12 @@ const cluster: readonly Finding[] = [{
     },
   },
 }, {
+  name: "trimmed-copy-blocks-group",
+  summary:
+    "A replica decides an unvoted command of 0.1.x from its copy in each other group's log, and core/group/legacy/tracker.ts waits for that copy. Those groups trim without waiting for the replica. If no replica of its group has recorded the outcome by then, as after a power loss during the upgrade, the group stays blocked. A fix needs a stored outcome.",
+  harm: "lasting",
+  evidence: { kind: "test", file: "tests/world/check/trimmed_copies.test.ts" },
+}, {
   name: "change-ignores-unknown-hosts",
   summary:
     "An operator's drain or change of policy is planned with the hosts that nodes have announced so far, and `located` in edge/cluster/document/domains.ts counts an unknown host as a separate one. The change can then give one host a quorum. Only automatic changes ask such nodes first.",

@@ -3,6 +3,7 @@ import { expect, spyOn } from "bun:test";
 import { Group } from "../../../core/group/group.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { expectedFailure } from "../../harness/expected_failure.ts";
 import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { withoutVotes } from "../../harness/unvoted.ts";
@@ -15,6 +16,17 @@ const cases = [
 ];
 
 slow.test.each(cases)("$name", async ({ replicas, retained, isStuck }) => {
+  expect(await afterMiss(replicas, retained)).toEqual({ isDraining: isStuck, isExcused: isStuck });
+});
+
+slow.test(
+  "the only replica continues after the copy is trimmed",
+  expectedFailure("trimmed-copy-blocks-group", /still waits/, async () => {
+    expect((await afterMiss(["n1"], 0)).isDraining, "it still waits").toBe(false);
+  }),
+);
+
+async function afterMiss(replicas: readonly string[], retained: number) {
   const names = ["n1", "n2", "n3"];
   const groups = [
     { name: "near", keys: [{ to: "f" }], acceptors: ["n1"], learners: replicas },
@@ -56,5 +68,5 @@ slow.test.each(cases)("$name", async ({ replicas, retained, isStuck }) => {
     }
   }
   await cluster.sleep(20_000);
-  expect([isDraining(), blocksGroup()]).toEqual([isStuck, isStuck]);
-});
+  return { isDraining: isDraining(), isExcused: blocksGroup() };
+}

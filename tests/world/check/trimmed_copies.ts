@@ -1,5 +1,5 @@
 /**
- * Recognises the one state in which an unvoted command of 0.1.x blocks a group for good, as the manual says: none of the
+ * Recognises the one state in which an unvoted command of 0.1.x blocks a group for good, an open finding: none of the
  * group's replicas knows its outcome, and every node has trimmed the copy in another group, which would decide it.
  */
 import type { Entry } from "../../../core/entry.ts";
