@@ -119,10 +119,11 @@ export class QueuePostponement {
       const running = machine.running(log, from, view);
       for (const { length } of running.values()) work += length / 10;
       if (running.size === 0 && !view.rows.has(log)) continue;
+      // Another node's timestamps may be past `from` already. What they made due at once has no duration to extend.
       const pages = pagesOf(
         view.rows,
         log,
-        (due, begun) => due > from && (since === 0 || begun >= since && begun < until),
+        (due, begun) => due > Math.max(from, begun) && (since === 0 || begun >= since && begun < until),
       );
       owed.push({ since, until, micros: to - from, running, pages });
       this.#owed.set(log, owed);

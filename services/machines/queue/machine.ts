@@ -279,7 +279,7 @@ export class QueueMachine implements Machine {
         open,
         ([offset, { due, lease, settledAt }]) => ({ offset, due, begun: settledAt ?? lease }),
       );
-      all.set(name, dues.filter(({ due }) => due > now));
+      all.set(name, dues.filter(({ due, begun }) => due > Math.max(now, begun)));
     }
     return new Map([...all].filter(([, running]) => running.length > 0));
   }
