@@ -78,3 +78,20 @@ test("an added group with one vote is a violation when that node loses its disk"
   wipe();
   expect(failures).toEqual(["redundancy"]);
 });
+
+test("a diskless node has not recovered before it votes in a shard that its region has added", () => {
+  const plan: Plan = { ...drawPlan(1, { only: ["shards"] }), durability: "memory", orders: [] };
+  const first = { group: 1, epoch: 0, acceptors: [1], voting: true };
+  const shard = { group: 2, epoch: 0, acceptors: [1, 2], voting: true };
+  const running = (id: number, groups: readonly Partial<GroupView>[]): Machine =>
+    ({ id, incarnation: { up: true, node: { wholeView: () => ({ groups }) } } }) as unknown as Machine;
+  const recoveredWith = (...groups: Partial<GroupView>[]): boolean => {
+    const machines = new Map([[1, running(1, [first, shard])], [2, running(2, groups)]]);
+    return new DataLoss({ plan, machines } as unknown as FaultEnvironment, new Prng(1)).allRecovered;
+  };
+  // After a restart it has only the configuration file, in which it is no acceptor.
+  const learner = { ...first, voting: false };
+  expect(recoveredWith(learner)).toBe(false);
+  expect(recoveredWith(learner, { ...shard, voting: false })).toBe(false);
+  expect(recoveredWith(learner, shard)).toBe(true);
+});

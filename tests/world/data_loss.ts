@@ -333,8 +333,8 @@ export class DataLoss {
       incarnation.node!.wholeView().groups.every(({ acceptors, voting }) =>
         voting || !acceptors.includes(id)
       );
-    const mayBeOutdated = (this.#damagedIn.has(id) || plan.durability === "memory") &&
-      (plan.orders.length > 0 || (plan.membership ?? plan.founding) !== undefined);
+    // Groups and votes also change without an order in the plan, such as when a region adds a shard.
+    const mayBeOutdated = this.#damagedIn.has(id) || plan.durability === "memory";
     if (mayBeOutdated && !this.#followsChanges(machine)) return false;
     if (plan.durability === "memory") return votes();
     // Until its first journal is confirmed, a founder has to rejoin the groups that the others have begun.
