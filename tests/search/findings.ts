@@ -255,6 +255,12 @@ const cluster: readonly Finding[] = [{
     quote: "> foreignAheadMs * 1_000",
   },
 }, {
+  name: "leap-delays-opened-job",
+  summary:
+    "A leap extends a job's due time if that is after its beginning. A due job that a take has opened but not handed out, or an open one that `runJob` has hastened, records no exact beginning. If another node's timestamps were ahead, it can be late by one leap. Found by reading.",
+  harm: "transient",
+  evidence: { kind: "code", file: "services/machines/queue/machine.ts", quote: "begun: settledAt ?? lease" },
+}, {
   name: "leap-delivers-job-early",
   summary:
     "After all clocks leap ahead, a delayed or leased job is delivered early if the coordinator fails, or takes over 2 s to order the extension. Found by reading.",
