@@ -507,6 +507,30 @@ const applications: readonly Finding[] = [{
     quote: "if (size < valueBytesMin) continue;",
   },
 }, {
+  name: "former-replica-resumes-erasure",
+  summary:
+    "A node that loses its replica of a group drops the backlog, which alone records the purges that it has erased. If it restarts while it still has the group's log, as it does while the group has no coordinator, it takes its files for older than every purge. A `complete` erasure then loses its receipt, and is incomplete until all nodes respond and have ended their erasures. No value returns. A fix must store the erased purges without a backlog.",
+  harm: "transient",
+  evidence: {
+    kind: "seed",
+    cause: {
+      file: "edge/storage/checkpoints/erasure/ledger.ts",
+      quote: "const { purge = 0, ranges = [], settled }",
+    },
+    test: "tests/edge/cluster/erase/former_replica.test.ts",
+    oracle: "erasure",
+    message:
+      /was complete, and now has \[\{"kind":"erasing".*, only at nodes without a replica of its groups/,
+    counted: ["features: policies"],
+    seen: {
+      commit: "7435cb20",
+      target: { simulator: "world" },
+      seed: 270108633,
+      message:
+        'the erase of b-home4/0/ was complete, and now has [{"kind":"erasing","node":"n3","text":"n3 is still erasing, and continues when the node has written new checkpoints, which needs free disk space"}], only at nodes without a replica of its groups',
+    },
+  },
+}, {
   name: "move-erasure-becomes-incomplete",
   summary:
     "The erasure of a move that was `complete` is incomplete again while a node repeats it as a precaution, without a quorum of the configuration group, or while a node is down after a later change of the configuration. Its id has no position.",
