@@ -103,7 +103,14 @@ test("a baseline is kept until its test or the code changes", async () => {
 test("a seed detects nothing if it also fails without the mutation, or matches an open finding", async () => {
   using copy = new Copy(checkout.folder, ["edge/a.ts"]);
   const target = { simulator: "world" } as const;
-  const evidence = { kind: "seed", oracle: "sums", message: /seed 2/, counted: [], seen: { target } };
+  const evidence = {
+    kind: "seed",
+    cause: {},
+    oracle: "sums",
+    message: /seed 2/,
+    counted: [],
+    seen: { target },
+  };
   const open = { evidence } as unknown as Finding;
   const trials = new SeedTrials(copy, [open]);
   expect(await trials.try(mutantOf("remove", "seeded"), [...tasksOf(target, 1, 4)]))

@@ -510,7 +510,7 @@ const applications: readonly Finding[] = [{
   name: "former-replica-resumes-erasure",
   summary:
     "A node that loses its replica of a group drops the backlog, which alone records the purges that it has erased. If it restarts while it still has the group's log, as it does while the group has no coordinator, it takes its files for older than every purge. A `complete` erasure then loses its receipt, and is incomplete until all nodes respond and have ended their erasures. No value returns. A fix must store the erased purges without a backlog.",
-  harm: "transient",
+  harm: "wrong answer",
   evidence: {
     kind: "seed",
     cause: {
