@@ -71,6 +71,16 @@ const cluster: readonly Finding[] = [{
   harm: "lasting",
   evidence: { kind: "test", file: "tests/world/check/trimmed_copies.test.ts" },
 }, {
+  name: "own-trim-outruns-transfer",
+  summary:
+    "While a running node installs a peer's checkpoint, it keeps trimming its own log of that group as the others' checkpoints allow. If the trim passes the checkpoint first, the replica needs another one. That can repeat for as long as writes continue, and a key move that this node drives waits too. Seen in a simulated run that retains no log, and not yet covered by a test. By default, the group must order 8 192 entries or 32 MiB during each transfer.",
+  harm: "lasting",
+  evidence: {
+    kind: "code",
+    file: "edge/storage/checkpoints/restorer.ts",
+    quote: "tracked.isInstalling = true;",
+  },
+}, {
   name: "change-ignores-unknown-hosts",
   summary:
     "An operator's drain or change of policy is planned with the hosts that nodes have announced so far, and `located` in edge/cluster/document/domains.ts counts an unknown host as a separate one. The change can then give one host a quorum. Only automatic changes ask such nodes first.",
