@@ -33,6 +33,9 @@ finish() {
   if [ -s "$work/failed" ]; then
     say "failures"
     tail -n 150 "$work/failed"
+    # Again without their output, for a viewer that keeps only the last lines.
+    echo
+    grep -a '^(fail)' "$work/failed" | sort -u | head -n 20
   fi
   local open=("$work"/open/*)
   [ ! -e "${open[0]}" ] || printf '\nTo run what has not passed: .ci/run %s\n' "${open[*]##*/}"

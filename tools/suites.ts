@@ -13,16 +13,27 @@ export interface Suite {
   readonly usesBinary?: boolean;
   /** It leaves out the tests that are marked with tests/harness/slow.ts. */
   readonly omitsSlow?: boolean;
+  /** For each test without a limit of its own. Default: a minute. */
+  readonly timeoutMs?: number;
 }
+
+/** The time limit only ends a hang: a test that takes a minute on its own takes several on a slow, shared core. */
+const parallel = { workers: 3, loading: "compiled", usesBinary: true, timeoutMs: 900_000 } as const;
 
 export const suites: Readonly<Record<string, Suite>> = {
   "short": { ending: "test.ts", workers: 2, loading: "shared", omitsSlow: true },
   // Whole files, because a test may build on those before it.
-  "slow": { ending: "test.ts", containing: '/slow.ts";\n', workers: 2, loading: "shared" },
+  "slow": {
+    ending: "test.ts",
+    containing: '/slow.ts";\n',
+    workers: 2,
+    loading: "shared",
+    timeoutMs: 300_000,
+  },
   "binary": { ending: "test.ts", containing: "\nonVirtualTimeUnlessBinary(", workers: 2, usesBinary: true },
-  "long": { ending: "long.test.ts", workers: 3, loading: "compiled", usesBinary: true },
+  "long": { ending: "long.test.ts", ...parallel },
   "serial.long": { ending: "serial.long.test.ts", workers: 1 },
-  "release": { ending: "release.test.ts", workers: 3, loading: "compiled", usesBinary: true },
+  "release": { ending: "release.test.ts", ...parallel },
   "serial.release": { ending: "serial.release.test.ts", workers: 1 },
 };
 

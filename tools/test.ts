@@ -60,9 +60,9 @@ function filesAt(place: string): string[] {
     : refuse(`it has no file at "${place}". A file's name decides its suite: see tools/suites.ts`);
 }
 
-function flagsOf({ workers, loading }: Suite): string[] {
+function flagsOf({ workers, loading, timeoutMs = 60_000 }: Suite): string[] {
   return [
-    "--timeout=60000",
+    `--timeout=${timeoutMs}`,
     "--preload=./tests/harness/seed_properties.ts",
     `--files-from=${list}`,
     `--timings=${timings}`,

@@ -25,7 +25,6 @@ test(
     await load.stop();
     await checkNotes(cluster.nodes, load.notes);
   },
-  60_000,
 );
 
 test("all three killed simultaneously and restarted: nothing acknowledged is lost", async () => {

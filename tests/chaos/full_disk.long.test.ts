@@ -67,7 +67,6 @@ withMounts(
       unmount(n3.directory);
     }
   },
-  120_000,
 );
 
 withMounts(
@@ -124,5 +123,4 @@ withMounts(
       rmSync(directory, { recursive: true, force: true });
     }
   },
-  120_000,
 );

@@ -378,7 +378,7 @@ for (
         expect([seed, id, node.view().groups.length]).toEqual([seed, id, 2]);
       }
     }
-  }, 30_000);
+  });
 }
 
 test("ungarbled, the same three order everything", () => {

@@ -88,4 +88,4 @@ test("a node rebuilt from its records equals what it durably held", () => {
     rebuilt += world.rebuilt;
   }
   expect(rebuilt).toBeGreaterThan(100);
-}, 60_000);
+});

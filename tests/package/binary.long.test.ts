@@ -99,7 +99,7 @@ test("the binary that compiles while it runs opens what the usual one has stored
   );
   // Machine code needs no compiler beside it.
   expect(usualBytes! < otherBytes!).toBe(isAheadOfTime());
-}, 60_000);
+});
 
 test("the binary ignores .env and bunfig.toml in its working directory", async () => {
   const cwd = await empty("trap");
@@ -118,7 +118,7 @@ test("the command runs on Node, as one file", async () => {
   expect((await stat(file)).mode & 0o111).not.toBe(0);
   await smoke("node", ["node", file], "node");
   expect((await runProgram(["--version"], { command: [file] })).stdout).toBe(`${version}\n`);
-}, 60_000);
+});
 
 test("the source runs on Deno", async () => {
   await smoke(
@@ -126,7 +126,7 @@ test("the source runs on Deno", async () => {
     [join(root, "node_modules/.bin/deno"), "run", "-A", join(root, "edge/main.ts")],
     "deno",
   );
-}, 60_000);
+});
 
 test("the library runs on Node: a node in the process, and one over HTTP", async () => {
   const cwd = await empty("library");

@@ -102,4 +102,4 @@ test("the bank starts with one command, and keeps its money through a restart", 
     "fra-1.db is stopped, and misses 200 transfers",
     'fra-2.db is stopped. Totals: {"fra/bank":500,"sin/bank":500}',
   ]);
-}, 60_000);
+});

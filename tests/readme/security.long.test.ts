@@ -38,7 +38,6 @@ needs("openssl", Bun.which("openssl") !== null)(
     expect(examples.flatMap((example, at) => reader.compare(example, printed[at] ?? "not run") ?? []))
       .toEqual([]);
   },
-  60_000,
 );
 
 test("docs/operating/security.md lists every right", () => {

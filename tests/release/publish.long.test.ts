@@ -192,7 +192,7 @@ describe("publish.sh", () => {
         expect(checkout.files("hosts")).toEqual(whole.files("hosts"));
       }
     }
-  }, 120_000);
+  });
 
   test("replaces nothing of a public release, although its image was built again", async () => {
     using checkout = tried();

@@ -39,5 +39,4 @@ const different: Readonly<Record<string, string>> = {
 needsRelease(commit)(
   "the guides and library tests of 0.5.0 pass, except for the known differences",
   () => runTestsOf({ commit, tests, different }, 150),
-  360_000,
 );

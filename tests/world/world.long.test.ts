@@ -41,7 +41,7 @@ suite("determinism", () => {
     } finally {
       rmSync(folder, { recursive: true });
     }
-  }, 240_000);
+  });
 
   async function linesOf(command: string[]): Promise<string[]> {
     const child = Bun.spawn(command, { stdout: "pipe", stderr: "pipe" });

@@ -28,7 +28,7 @@ for (const guide of guides.filter(({ commands }) => commands.length > 0)) {
     // On a busy machine, any stream may begin with a heartbeat.
     expect(guide.commands.flatMap((one, at) => reader.compare(one, printed[at]!.replace(/^\n/, "")) ?? []))
       .toEqual([]);
-  }, 60_000);
+  });
 }
 
 test("the guides' commands are found", () => {
@@ -83,7 +83,7 @@ test("three nodes from nothing, as docs/start/first-steps.md has it", async () =
   expect(stderr.split("\n").filter((line) => !/private key|same on every node|^$/.test(line))).toEqual([]);
   expect(stdout).toContain(/status reads `(.+?)`/.exec(page)![1]!);
   expect([stdout.split("\n").at(-1), await shell.exited]).toEqual(["world", 0]);
-}, 60_000);
+});
 
 withCurl("the lines dev prints can be pasted", async () => {
   const started = Bun.spawn([...fromSource, "dev", "--port", "0"], {
@@ -149,7 +149,7 @@ withCurl("the lines demo prints can be pasted, in their order", async () => {
     started.kill();
     await started.exited;
   }
-}, 60_000);
+});
 
 /** A script that prints the stream of `line` up to `mark`. If given, `send` runs once the stream has caught up. */
 function streamUntil(line: string, mark: string, send?: string): string {

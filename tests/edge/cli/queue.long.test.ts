@@ -76,7 +76,6 @@ test(
     expect(info).toMatchObject({ waiting: 0, leased: 0, done: count, failed: 0, needed: count });
     expect(info.retried).toBeGreaterThan(0);
   },
-  60_000,
 );
 
 test("a loop continues when its only node is restarted, and ends when its client is closed", async () => {

@@ -76,7 +76,6 @@ test(
       for (const node of restarted) await node.stop();
     });
   },
-  60_000,
 );
 
 /** Restores into the existing directory and superblock, because copies of them are rejected. */

@@ -459,7 +459,6 @@ test.each(Object.entries(kinds))(
       { numRuns: 250 },
     );
   },
-  20_000,
 );
 
 test("impossible positions and counts are reported as corrupt", async () => {

@@ -46,7 +46,7 @@ for (const signal of ["SIGTERM", "SIGINT", "SIGHUP", "SIGKILL"] as const) {
     expect([cut.status, processesIn(temporary).length]).toEqual([200, 3]);
     process.kill(demo.pid, signal);
     await cleanedUp(temporary);
-  }, 60_000);
+  });
 }
 
 test("nodes that keep nothing on disk can be repaired as well: they restart empty", async () => {
@@ -89,7 +89,7 @@ test("when its reader goes away after the first line, which is the address", asy
   expect(await new Response(piped.stdout).text()).toMatch(/^http:\/\/localhost:\d+ /);
   expect(await piped.exited).toBe(0);
   await cleanedUp(temporary);
-}, 60_000);
+});
 
 test("dev, too, prints the address of its page first", async () => {
   const dev = Bun.spawn([...fromSource, "dev", "--port", "0"], { stdin: "ignore", stdout: "pipe" });

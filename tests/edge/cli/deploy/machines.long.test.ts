@@ -55,5 +55,4 @@ withMachine(
       rmSync(folder, { recursive: true, force: true });
     }
   },
-  600_000,
 );

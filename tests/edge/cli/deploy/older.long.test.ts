@@ -92,5 +92,5 @@ for (const commit of ["337f80f8", "1c42a026"]) {
         rmSync(cwd, { recursive: true, force: true });
       }
     }
-  }, 240_000);
+  });
 }

@@ -129,7 +129,6 @@ withMachine(
       rmSync(folder, { recursive: true, force: true });
     }
   },
-  600_000,
 );
 
 withMachine("drop-ins follow the directory, and no rollout leaves a node's data behind", async () => {
@@ -172,4 +171,4 @@ withMachine("drop-ins follow the directory, and no rollout leaves a node's data 
   } finally {
     rmSync(folder, { recursive: true, force: true });
   }
-}, 240_000);
+});
