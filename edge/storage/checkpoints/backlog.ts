@@ -78,6 +78,10 @@ export class Backlog {
     return this.#pending.size === 0;
   }
 
+  get hasPurged(): boolean {
+    return this.#pending.values().some(({ cause }) => cause === "purged");
+  }
+
   /** Whether a move's copies of purged values have yet to be erased. */
   get hasCopies(): boolean {
     return [...this.#pending.values()].some(({ hasCopies }) => hasCopies);

@@ -130,7 +130,7 @@ export class Erasure {
   poll(): void {
     this.#ledger.collect();
     this.#ledger.tellAcceptors();
-    if (this.#ageMs !== this.#savedAgeMs) void this.notice();
+    if (this.#ageMs !== this.#savedAgeMs || this.#ledger.lacksReceipts) void this.notice();
     for (const check of [...this.#waiting]) check();
   }
 

@@ -89,6 +89,8 @@ export class ErasureLedger {
   readonly #acknowledged = new Map<string, number>();
   /** What the file has, except for the ranges. Null after a failure. */
   #summary: string | null;
+  /** The position of the configuration group at the last attempt to write the file. */
+  #savedReceipts = "";
   #saving: Promise<boolean> = Promise.resolve(true);
 
   constructor(options: LedgerOptions, begin: Begin) {
@@ -267,6 +269,16 @@ export class ErasureLedger {
     );
   }
 
+  get #receipts(): string {
+    return formatPosition(this.#options.machines.kvs.get(metaId)?.replica.applied ?? start);
+  }
+
+  /** Whether a restart would take a purged range for a sign of an old disk, because the file lacks later receipts. */
+  get lacksReceipts(): boolean {
+    return [...this.backlogs.values()].some(({ hasPurged }) => hasPurged) &&
+      this.#receipts !== this.#savedReceipts;
+  }
+
   /** Resolves when the last `save` has ended. */
   get saved(): Promise<unknown> {
     return this.#saving;
@@ -274,7 +286,7 @@ export class ErasureLedger {
 
   /** Writes the file if it is outdated. Resolves to false if that has failed. */
   save(erasures: () => Pick<Facts, "isDue" | "isForced" | "ageMs">): Promise<boolean> {
-    const { node: { disk }, machines, crc32, log } = this.#options;
+    const { node: { disk }, crc32, log } = this.#options;
     return this.#saving = this.#saving.then(async () => {
       if (disk === null) return true;
       // The file must not name a move whose range it lacks.
@@ -288,12 +300,11 @@ export class ErasureLedger {
         ofLogs.map(([group, { batch, machine }]) =>
           batch > 0 || machine?.tombstones ? ` ${group}:${batch}` : ""
         ).join("");
-      const isChanged = [...this.backlogs.values()].some(({ isChanged, logs }) =>
-        isChanged || logs.isChanged
-      );
+      const isChanged = this.lacksReceipts ||
+        [...this.backlogs.values()].some(({ isChanged, logs }) => isChanged || logs.isChanged);
       if (summary === this.#summary && !isChanged) return true;
       this.#summary = null;
-      const receipts = formatPosition(machines.kvs.get(metaId)?.replica.applied ?? start);
+      const receipts = this.#savedReceipts = this.#receipts;
       const backlogs = Object.fromEntries(all.map(({ group, backlog, purge: through }) => {
         const settled = backlog.isEmpty ? undefined : this.inherited.settled(group, { through, receipts });
         return [group, { ...backlog.stored(), settled }];

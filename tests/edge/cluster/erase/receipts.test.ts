@@ -2,6 +2,7 @@
 import { expect, test } from "bun:test";
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { metaId } from "../../../../core/topology.ts";
 import { Receipts } from "../../../../edge/cluster/erase/receipts.ts";
 import { open } from "../../../../mod.ts";
 import { type Cluster, wipe } from "../../../harness/cluster.ts";
@@ -92,6 +93,58 @@ slow.test.each([
     expect(pendingAt(cluster, "fra-3")).not.toBeNull();
     expect((await cluster.node(1).erasure(id)).remaining).toEqual([]);
   }
+});
+
+const hasNotedPurge = (cluster: Cluster) =>
+  Boolean(new Map(filesAt(cluster, "fra-3")).get("erasure")?.includes(prefix));
+
+/** Gives fra-3 the checkpoints of its peers, but not that of the configuration group until the returned function is called. */
+async function replaceDiskWithoutReceipts(cluster: Cluster): Promise<() => void> {
+  await cluster.stop(3);
+  wipe(cluster.directory(3));
+  let isWithheld = true;
+  for (const peer of [1, 2]) {
+    const link = cluster.running(peer).link!;
+    const send = link.send.bind(link);
+    link.send = (envelope) => {
+      const { message } = envelope;
+      const isConfiguration = message.kind === "offer"
+        ? message.replica.startsWith("+cluster")
+        : "group" in message && message.group === metaId;
+      send({ message, to: envelope.to.filter((node) => node !== 3 || !isWithheld || !isConfiguration) });
+    };
+  }
+  await cluster.open(3);
+  await until("fra-3 has noted the purge", () => hasNotedPurge(cluster));
+  return () => isWithheld = false;
+}
+
+slow.test("it stays complete across the restart of a node that has got the receipt after a checkpoint", async () => {
+  // With this limit, the erasure does not rewrite the node's record for 10 s.
+  const checkpoints = { ...hurried()().checkpoints, eraseAfterMs: 30_000 };
+  await using cluster = await start({ fra: 3 }, { ...options, options: hurried({ checkpoints }) });
+  await fill(cluster.node(1), prefix, 3, secret);
+  const id = await erased(cluster);
+  const release = await replaceDiskWithoutReceipts(cluster);
+  release();
+  await cluster.sleep(3_000);
+  await cluster.restart([3]);
+  await cluster.sleep(1_000);
+  expect(hasNotedPurge(cluster)).toBe(true);
+  expect((await cluster.node(1).erasure(id)).remaining).toEqual([]);
+});
+
+slow.test("a new disk that restarts before it has the receipt counts until it has erased the range", async () => {
+  await using cluster = await start({ fra: 3 }, options);
+  await fill(cluster.node(1), prefix, 3, secret);
+  const id = await erased(cluster);
+  const release = await replaceDiskWithoutReceipts(cluster);
+  // Its files now look like those of the disk "with a peer's values" below.
+  await cluster.restart([3]);
+  release();
+  await cluster.sleep(2_000);
+  expect((await cluster.node(1).erasure(id)).remaining).toMatchObject([{ node: "fra-3" }]);
+  expect((await cluster.node(1).erasure(id, { waitMs: 120_000 })).complete).toBe(true);
 });
 
 slow.test.each(["before the purge", "during its erasure", "with a peer's values"])(
